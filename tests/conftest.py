@@ -1,6 +1,7 @@
 """Keeps tests out of the home directory, starts long tests first, and sets how property tests run.
 
-Property tests run without a time limit each, as machines are busy; with the same examples every time in CI.
+Property tests have no time limit for running or drawing an example, because machines are busy. In CI, they draw the
+same examples every time.
 
 A fresh machine must not fail by the luck of a draw on a change that has nothing to do with it; developers' runs draw
 anew each time, and what they find becomes an example of its own.
@@ -14,12 +15,12 @@ import signal
 from itertools import count
 
 import pytest
-from hypothesis import settings
+from hypothesis import HealthCheck, settings
 
 from tests.support.clocks import stopped_clock, without_pauses  # noqa: F401 - fixtures
 from tests.support.ordering import long_first
 
-settings.register_profile("local", deadline=None, print_blob=True)
+settings.register_profile("local", deadline=None, suppress_health_check=[HealthCheck.too_slow], print_blob=True)
 settings.register_profile("ci", settings.get_profile("local"), derandomize=True)
 settings.load_profile("ci" if os.environ.get("CI") else "local")
 

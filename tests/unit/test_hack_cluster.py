@@ -7,7 +7,6 @@ import signal
 import socket
 import subprocess
 import sys
-import time
 import tomllib
 from collections.abc import Callable, Iterator
 from pathlib import Path
@@ -144,10 +143,9 @@ def test_a_failed_command_shows_its_last_lines() -> None:
 
 
 def test_a_command_that_takes_too_long_is_stopped() -> None:
-    began = time.monotonic()
+    """The command would outlast the time limit of the test."""
     with pytest.raises(ClusterError, match="longer than 0 s"):
-        shell.run("sleep", "30", timeout=0.2)
-    assert time.monotonic() - began < 10
+        shell.run("sleep", "600", timeout=0.2)
 
 
 def test_an_unknown_command_is_named() -> None:
@@ -212,7 +210,7 @@ def test_a_broken_pid_file_means_not_running(home: Home, content: str) -> None:
 
 def test_a_process_that_ends_at_once_is_told_with_its_log(started: Callable[..., Processes]) -> None:
     found = started("sh", "-c", "echo the port is taken; exit 1")
-    shell.wait_until(lambda: not found.running("test"), "the end", 10)
+    shell.wait_until(lambda: not found.running("test"), "the end", 30)
     with pytest.raises(ClusterError, match="the port is taken"):
         found.must_run("test")
 
@@ -222,7 +220,7 @@ def test_a_process_that_ignores_the_request_is_killed(
 ) -> None:
     monkeypatch.setattr(processes, "_STOP_SECONDS", 0.2)
     found = started(sys.executable, "-c", IGNORES_TERM)
-    shell.wait_until(lambda: found.log("test").read_text() == "ready\n", "the process", 10)
+    shell.wait_until(lambda: found.log("test").read_text() == "ready\n", "the process", 30)
     found.stop(["test"])
     assert not found.running("test")
 
@@ -238,7 +236,7 @@ time.sleep(60)
 def test_a_signal_reaches_the_process(started: Callable[..., Processes]) -> None:
     found = started("sleep", "60")
     found.signal("test", signal.SIGTERM)
-    shell.wait_until(lambda: not found.running("test"), "the end", 10)
+    shell.wait_until(lambda: not found.running("test"), "the end", 30)
 
 
 def test_only_the_program_with_the_argument_is_killed() -> None:
@@ -248,10 +246,10 @@ def test_only_the_program_with_the_argument_is_killed() -> None:
     ):
         # Python goes on a moment before the kernel shows the new command lines.
         pids = (other.pid, meant.pid)
-        shell.wait_until(lambda: all(processes.command_line(pid)[:1] == ["sleep"] for pid in pids), "both", 10)
+        shell.wait_until(lambda: all(processes.command_line(pid)[:1] == ["sleep"] for pid in pids), "both", 30)
         processes.kill_matching("sleep", "61.5")
         try:
-            assert meant.wait(timeout=10) == -signal.SIGKILL
+            assert meant.wait(timeout=30) == -signal.SIGKILL
             assert other.poll() is None
         finally:
             other.kill()

@@ -63,8 +63,8 @@ def test_from_apply_to_delete(operator: Any, namespace: Any) -> None:
         namespace.delete("secrets", "demo-a-bootstrap")
         eventually(lambda: namespace.find("secrets", "demo-a-bootstrap"), "a new Secret")
 
-        with urllib.request.urlopen(health, timeout=20) as answer:
-            assert json.loads(answer.read()) == {"watchLagSeconds": 0.0, "leader": True}
+        caught_up = {"watchLagSeconds": 0.0, "leader": True}
+        eventually(lambda: json.loads(_read(health)) == caught_up, "the watch has caught up")
         eventually(lambda: 'metisfl_operator_federations{state="suspended"} 1.0' in _read(metrics), "the metric")
         assert 'metisfl_operator_reconciles_total{result="error"} 0.0' in _read(metrics)
         assert "metisfl_operator_leader 1.0" in _read(metrics)

@@ -54,4 +54,4 @@ async def test_tasks_have_the_grant_and_a_small_model(
     await server._upload(arriving(upload), context)
     assert len(upload) == messages
     context.write.assert_awaited_once_with(receipt.SerializeToString())
-    assert pb.Task.FromString(await asyncio.wait_for(anext(tasks), 10)).kind == pb.TASK_KIND_STOP
+    assert pb.Task.FromString(await asyncio.wait_for(anext(tasks), 30)).kind == pb.TASK_KIND_STOP

@@ -247,7 +247,7 @@ def test_a_log_is_followed_line_by_line(server: ApiServer, metisfl: Metisfl) -> 
 
     def written() -> Iterator[bytes]:
         yield b"first\nsec"
-        assert watched.wait(10), "the first line was not shown before the second was written"
+        assert watched.wait(30), "the first line was not shown before the second was written"
         yield b"ond\n"
 
     query = "?follow=true&tailLines=5&previous=false"

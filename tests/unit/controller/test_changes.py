@@ -160,7 +160,7 @@ async def following(
 
 async def test_an_ignored_edit_is_a_warning_until_it_is_corrected(files: ConfigurationFiles) -> None:
     messages = []
-    async with asyncio.timeout(10), following(files, messages.append) as found:
+    async with asyncio.timeout(30), following(files, messages.append) as found:
         write(files, termination={"maxRounds": 0})
         await until(lambda: any(messages))
         assert "maxRounds" in messages[-1]
@@ -170,7 +170,7 @@ async def test_an_ignored_edit_is_a_warning_until_it_is_corrected(files: Configu
 
 
 async def test_an_edit_is_handed_over_once(files: ConfigurationFiles) -> None:
-    async with asyncio.timeout(10), following(files) as found:
+    async with asyncio.timeout(30), following(files) as found:
         write(files, termination={"maxRounds": 7})
         changed = await found.get()
         assert changed.federation.spec.termination.max_rounds == 7
@@ -191,7 +191,7 @@ async def test_an_edit_is_handed_over_once(files: ConfigurationFiles) -> None:
 async def test_what_cannot_be_is_told_and_not_used(
     files: ConfigurationFiles, caplog: pytest.LogCaptureFixture, broken: dict[str, Any], told: str
 ) -> None:
-    async with asyncio.timeout(10), following(files) as found:
+    async with asyncio.timeout(30), following(files) as found:
         write(files, **broken)
         await until(lambda: caplog.messages)
         write(files, replicas=1)

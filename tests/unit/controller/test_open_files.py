@@ -27,5 +27,5 @@ def test_a_commit_waits_for_free_files() -> None:
         assert waiting.is_alive()
     finally:
         resource.setrlimit(resource.RLIMIT_NOFILE, before)
-    waiting.join(10)
+    waiting.join(30)
     assert not waiting.is_alive()

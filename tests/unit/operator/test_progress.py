@@ -41,7 +41,7 @@ def serving(status: int, body: bytes) -> Iterator[HttpControllerApi]:
     thread = threading.Thread(target=server.serve_forever)
     thread.start()
     try:
-        with httpx.Client(timeout=5, trust_env=False) as client:
+        with httpx.Client(timeout=30, trust_env=False) as client:
             yield HttpControllerApi(client, server.server_port)
     finally:
         server.shutdown()
@@ -71,7 +71,7 @@ def test_an_unexpected_response_is_an_error_that_names_the_cause(status: int, bo
 
 def test_a_refused_connection_is_an_error_that_names_the_address(unused_tcp_port_factory: Callable[[], int]) -> None:
     with (
-        httpx.Client(timeout=5, trust_env=False) as client,
+        httpx.Client(timeout=30, trust_env=False) as client,
         pytest.raises(ControllerApiError, match=r"http://127\.0\.0\.1"),
     ):
         HttpControllerApi(client, unused_tcp_port_factory()).read("127.0.0.1", None)

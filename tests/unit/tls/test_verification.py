@@ -158,7 +158,7 @@ def grpc_connects(server: KeyPair, client_ca: bytes | None, client: KeyPair | No
     options = [("grpc.ssl_target_name_override", server_name("u-1"))]
     try:
         with grpc.secure_channel(f"127.0.0.1:{port}", credentials, options) as channel:
-            return bool(channel.unary_unary("/any/Call")(b"hello", timeout=10) == b"hello")
+            return bool(channel.unary_unary("/any/Call")(b"hello", timeout=30) == b"hello")
     except grpc.RpcError:
         return False
     finally:

@@ -7,7 +7,7 @@ import re
 
 import numpy as np
 import pytest
-from hypothesis import HealthCheck, given, settings
+from hypothesis import given, settings
 from hypothesis import strategies as st
 from numba import njit
 
@@ -16,10 +16,9 @@ from metisfl.wire.layout import Layout, aligned_zeros
 from metisfl_controller.aggregation.kernels import adders, readers
 from metisfl_controller.aggregation.kernels.flaws import Search
 from metisfl_controller.aggregation.kernels.folding import Source, fold
+from tests.support.health_checks import WITH_FIXTURES
 
-SEEDED = settings(
-    max_examples=25, deadline=None, derandomize=True, suppress_health_check=[HealthCheck.function_scoped_fixture]
-)
+SEEDED = settings(max_examples=25, deadline=None, derandomize=True, suppress_health_check=WITH_FIXTURES)
 sizes = st.sampled_from([1, 15, 16, 63, 64, 65, 127, 4097, 200_001])
 seeds = st.integers(0, 2**32 - 1)
 

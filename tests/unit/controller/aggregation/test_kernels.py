@@ -10,7 +10,7 @@ from typing import Any
 import ml_dtypes
 import numpy as np
 import pytest
-from hypothesis import HealthCheck, given, settings
+from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from metisfl.wire.codecs import Codec, Encoding
@@ -18,11 +18,12 @@ from metisfl.wire.layout import Layout
 from metisfl_controller.aggregation.kernels import adders, conversions
 from metisfl_controller.aggregation.kernels.flaws import Search
 from metisfl_controller.kernel_cache import BASELINE
+from tests.support.health_checks import WITH_FIXTURES
 
 BFLOAT16 = np.dtype(ml_dtypes.bfloat16)
 FLOATS = (np.dtype(np.float16), BFLOAT16, np.dtype(np.float32), np.dtype(np.float64))
 DENSE = (Codec.FLOAT32, Codec.BFLOAT16, Codec.FLOAT16, Codec.INT8)
-FAST = settings(max_examples=25, deadline=None, suppress_health_check=[HealthCheck.function_scoped_fixture])
+FAST = settings(max_examples=25, deadline=None, suppress_health_check=WITH_FIXTURES)
 
 pytestmark = pytest.mark.usefixtures("kernels")
 

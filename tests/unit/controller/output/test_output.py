@@ -28,6 +28,7 @@ from metisfl_controller.output.urls import open_destination
 from metisfl_controller.state.records import Outcome, StoredVersion
 from tests.support.waiting import until
 
+WAIT_SECONDS = 30
 UID = "0123456789abcdef"
 ENDED = Outcome("Complete", "MaxRoundsReached", "done", 9.0, 2)
 
@@ -174,7 +175,7 @@ async def test_versions_arrive_in_order_each_before_the_file_that_tells_of_it(
     committed.commit(0)
     committed.commit(1)
     delivery.start()
-    await delivery.finish(5)
+    await delivery.finish()
     await delivery.close()
     assert shelf.order == [
         "lineage.json",
@@ -192,11 +193,11 @@ async def test_quick_versions_share_a_lineage_file(committed: CommittedState, de
     delivery.start()
     for number in range(5):
         committed.commit(number)
-        await delivery.finish(5)
+        await delivery.finish()
     assert [name for name in shelf.order if name == "lineage.json"] == ["lineage.json"]
     assert len(shelf.order) == 6
     committed.outcome = ENDED
-    await delivery.finish(5)
+    await delivery.finish()
     assert delivered_by(shelf.objects["lineage.json"], UID) == {0, 1, 2, 3, 4}
     await delivery.close()
 
@@ -208,7 +209,7 @@ async def test_what_has_arrived_is_told_in_time_though_nothing_follows(
     delivery = deliver(shelf := Shelf())
     committed.commit(0)
     delivery.start()
-    await until(lambda: delivered_by(shelf.objects.get("lineage.json"), UID) == {0}, 5)
+    await until(lambda: delivered_by(shelf.objects.get("lineage.json"), UID) == {0})
     written = len(shelf.order)
     assert written <= 3
     await asyncio.sleep(0.2)
@@ -222,7 +223,7 @@ async def test_the_end_of_the_controller_tells_of_what_has_arrived(
     delivery = deliver(shelf := Shelf())
     committed.commit(0)
     delivery.start()
-    await delivery.finish(5)
+    await delivery.finish()
     assert delivered_by(shelf.objects["lineage.json"], UID) == set()
     await delivery.close()
     assert delivered_by(shelf.objects["lineage.json"], UID) == {0}
@@ -235,10 +236,10 @@ async def test_rounds_that_deliver_nothing_write_nothing(
     delivery.start()
     for number in range(3):
         committed.commit(number)
-        await delivery.finish(5)
+        await delivery.finish()
     assert shelf.order == ["lineage.json"]
     committed.outcome = ENDED
-    await delivery.finish(5)
+    await delivery.finish()
     await delivery.close()
     assert shelf.order[1:] == ["lineage.json", "v000002.safetensors", "lineage.json"]
     assert json.loads(shelf.objects["lineage.json"])["outcome"]["reason"] == "MaxRoundsReached"
@@ -249,11 +250,12 @@ async def test_what_fails_is_told_and_tried_again(committed: CommittedState, del
     shelf.broken, delivery = True, deliver(shelf)
     committed.commit(0)
     delivery.start()
+    await until(lambda: delivery.document.message)
     await delivery.finish(0.05)  # comes back although nothing arrived
     assert delivery.document is not None
     assert (delivery.document.delivered, delivery.document.message) == (None, "out of order")
     shelf.broken = False
-    await delivery.finish(5)
+    await delivery.finish()
     assert delivery.document is not None
     assert (delivery.document.delivered, delivery.document.message, delivery.document.pending) == (0, "", 0)
     await delivery.close()
@@ -267,7 +269,7 @@ async def test_whoever_starts_again_carries_nothing_twice(
         committed.commit(number)
         delivery = deliver(shelf)
         delivery.start()
-        await delivery.finish(5)
+        await delivery.finish()
         await delivery.close()
     assert [name for name in shelf.order if name != "lineage.json"] == ["v000000.safetensors", "v000001.safetensors"]
 
@@ -281,7 +283,10 @@ async def test_a_lineage_file_that_may_not_be_read_is_created_and_never_replaced
         committed.commit(number)
         delivery = deliver(shelf)
         delivery.start()
-        await delivery.finish(0.2 if number else 5)
+        if number:
+            await until(lambda delivery=delivery: delivery.document.message)
+        else:
+            await delivery.finish()
         await delivery.close()
     assert shelf.order == ["lineage.json", "v000000.safetensors", "lineage.json"]
     assert delivery.document is not None
@@ -289,9 +294,9 @@ async def test_a_lineage_file_that_may_not_be_read_is_created_and_never_replaced
 
     delivery = deliver(shelf)
     delivery.start()
-    await delivery.finish(0.05)
+    await until(lambda: delivery.document.message)
     shelf.readable = True
-    await delivery.finish(5)
+    await delivery.finish()
     await delivery.close()
     assert delivered_by(shelf.objects["lineage.json"], UID) == {0, 1}
 
@@ -304,7 +309,7 @@ async def test_a_version_that_is_kept_no_longer_is_left_out(
     committed.commit(1)
     committed.path(version(0)).unlink()
     delivery.start()
-    await delivery.finish(5)
+    await delivery.finish()
     await delivery.close()
     assert delivered_by(shelf.objects["lineage.json"], UID) == {1}
 
@@ -313,10 +318,10 @@ async def test_closing_lets_go_of_whoever_waits(deliver: Callable[..., Delivery]
     shelf = Shelf()
     shelf.broken, delivery = True, deliver(shelf)
     delivery.start()
-    waiting = asyncio.create_task(delivery.finish(60))
+    waiting = asyncio.create_task(delivery.finish())
     await asyncio.sleep(0)
     await delivery.close()
-    await asyncio.wait_for(waiting, 5)
+    await asyncio.wait_for(waiting, WAIT_SECONDS)
 
 
 async def test_without_an_output_nothing_is_waited_for(committed: CommittedState, log: ContextLogger) -> None:
@@ -325,7 +330,7 @@ async def test_without_an_output_nothing_is_waited_for(committed: CommittedState
 
     delivery = delivery_of(federation, committed, never, log)
     delivery.start()
-    await asyncio.wait_for(delivery.finish(60), 5)
+    await asyncio.wait_for(delivery.finish(), WAIT_SECONDS)
     assert delivery.document is None
     await delivery.close()
 
@@ -336,7 +341,7 @@ async def edited(committed: CommittedState, log: ContextLogger) -> AsyncIterator
     edited = Edited(committed, log)
     committed.commit(0)
     edited.delivery.start()
-    await edited.delivery.finish(5)
+    await edited.delivery.finish()
     assert edited.told("s3://bucket/x") == set()
     yield edited
     await edited.delivery.close()
@@ -351,7 +356,7 @@ async def test_a_destination_that_is_asked_for_no_longer_is_told_of_once_and_lef
     shelf.broken = broken
     attempts = shelf.attempts
     edited.edit()
-    await until(lambda: shelf.attempts != attempts, 5)
+    await until(lambda: shelf.attempts != attempts)
     await asyncio.sleep(0)
     assert edited.told("s3://bucket/x") == (set() if broken else {0})
     looks = edited.looks
@@ -362,7 +367,7 @@ async def test_a_destination_that_is_asked_for_no_longer_is_told_of_once_and_lef
 
 async def test_another_url_is_served_once_the_old_one_is_told_of_what_lies_there(edited: Edited) -> None:
     edited.edit(url="s3://bucket/y", versions="All")
-    await edited.delivery.finish(5)
+    await edited.delivery.finish()
     assert edited.told("s3://bucket/x") == {0}
     assert edited.shelves["s3://bucket/y"].order == ["lineage.json", "v000000.safetensors"]
 
@@ -370,7 +375,7 @@ async def test_another_url_is_served_once_the_old_one_is_told_of_what_lies_there
 async def test_an_old_destination_that_fails_does_not_stop_the_new_one(edited: Edited) -> None:
     edited.shelves["s3://bucket/x"].broken = True
     edited.edit(url="s3://bucket/y", versions="All")
-    await edited.delivery.finish(5)
+    await edited.delivery.finish()
     assert edited.shelves["s3://bucket/y"].order == ["lineage.json", "v000000.safetensors"]
 
 

@@ -43,7 +43,7 @@ async def test_no_more_wait_than_the_group_has_learners() -> None:
     calls.certificates.announce({"a-0": "pod-0", "a-1": "announced", "b-0": "pod-b"})
     assert await calls._enrol(GROUP, 1, "announced", "key") == 1
     calls.certificates.announce({"a-0": "pod-0", "a-1": "pod-1", "b-0": "pod-b"})
-    assert await asyncio.wait_for(asyncio.gather(first, second, other), 10) == [0, 1, 0]
+    assert await asyncio.wait_for(asyncio.gather(first, second, other), 30) == [0, 1, 0]
 
 
 async def test_a_call_that_ends_makes_room() -> None:
@@ -56,4 +56,4 @@ async def test_a_call_that_ends_makes_room() -> None:
     waiting = asyncio.create_task(calls._enrol(group, 0, "pod", "key"))
     await asyncio.sleep(0)
     calls.certificates.announce({"b-0": "pod"})
-    assert await asyncio.wait_for(waiting, 10) == 0
+    assert await asyncio.wait_for(waiting, 30) == 0

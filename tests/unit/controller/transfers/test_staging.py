@@ -32,6 +32,8 @@ MakePool = Callable[..., StagingPool]
 
 @pytest.fixture
 def make_pool(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[MakePool]:
+    """No upload counts as slow, however long the test takes, unless the test is `impatient`."""
+    monkeypatch.setattr(admission, "WATCH_SECONDS", 1e9)
     with ThreadPoolExecutor(2) as executor:
 
         def make(slots: int = 1, on_disk: bool = False, idle: bool = False, **more: int) -> StagingPool:
@@ -43,7 +45,7 @@ def make_pool(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[MakeP
 
 
 @pytest.fixture
-def impatient(monkeypatch: pytest.MonkeyPatch) -> None:
+def impatient(make_pool: MakePool, monkeypatch: pytest.MonkeyPatch) -> None:
     """Uploads are judged after a moment."""
     monkeypatch.setattr(admission, "WATCH_SECONDS", 0.02)
     monkeypatch.setattr(staging, "POLL_SECONDS", 0.005)
@@ -107,13 +109,7 @@ async def test_no_two_slots_in_use_share_bytes(make_pool: MakePool) -> None:
             slot.leave()
 
 
-@pytest.fixture
-def patient(monkeypatch: pytest.MonkeyPatch) -> None:
-    """No upload counts as slow."""
-    monkeypatch.setattr(admission, "WATCH_SECONDS", 1e9)
-
-
-async def test_an_idle_controller_admits_all_uploads_within_its_budget(make_pool: MakePool, patient: None) -> None:
+async def test_an_idle_controller_admits_all_uploads_within_its_budget(make_pool: MakePool) -> None:
     pool = make_pool(slots=2, spare_slots=5, idle=True)
     slots = [request(pool) for _ in range(12)]
     for slot in slots:
@@ -124,7 +120,7 @@ async def test_an_idle_controller_admits_all_uploads_within_its_budget(make_pool
 
 
 async def test_files_leave_the_disk_space_that_a_commit_needs(
-    make_pool: MakePool, patient: None, monkeypatch: pytest.MonkeyPatch
+    make_pool: MakePool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     checks, really = [], staging.shutil.disk_usage
     monkeypatch.setattr(staging.shutil, "disk_usage", lambda path: checks.append(path) or really(path))
@@ -216,7 +212,7 @@ async def test_what_is_read_by_the_time_that_its_file_is_there_stays_in_memory(
     else:
         first.set_use(use)
         disk.go_on.set()
-        await asyncio.sleep(0.05)
+        await until(lambda: not pool._disk_calls)
         assert (first.in_memory, second.admitted.done()) == (True, False)
         first.leave()
     disk.go_on.set()
@@ -266,8 +262,7 @@ async def test_leaving_in_mid_move_gives_memory_back_when_it_has_been_read(
     await admitted(second)
     assert second.in_memory
     await first.settled()
-    await asyncio.sleep(0)
-    assert open_descriptors() <= before + 1  # the mapping of first.buffer
+    await until(lambda: open_descriptors() <= before + 1)  # the mapping of first.buffer
 
 
 async def test_on_disk_everything_is_a_file(make_pool: MakePool, tmp_path: Path) -> None:
@@ -328,7 +323,7 @@ async def test_a_chunk_that_came_while_its_upload_was_copied_is_not_lost(
     request(pool)
     await moved(slot)
     writing = asyncio.create_task(write(slot, 600, b"y" * 400))
-    await asyncio.sleep(0.01)
+    await asyncio.sleep(0)
     writing.cancel()
     with pytest.raises(asyncio.CancelledError):
         await writing
@@ -346,7 +341,7 @@ async def test_descriptors_of_files_are_given_back(make_pool: MakePool) -> None:
         await write(slot, 0, b"abc")
         slot.leave()
     del slot
-    assert open_descriptors() <= before + 3  # the executor's threads come with none
+    await until(lambda: open_descriptors() <= before + 3)  # the executor's threads come with none
 
 
 async def test_what_is_kept_is_not_reused(make_pool: MakePool) -> None:
@@ -380,13 +375,13 @@ async def test_with_a_full_disk_uploads_wait_for_memory(make_pool: MakePool, ful
     first = request(pool)
     first.set_use(Use.BROKEN)
     second = request(pool)
-    await until(lambda: not names(tmp_path), 10)
+    await until(lambda: not names(tmp_path))
     assert first.in_memory
     assert not second.admitted.done()
     first.leave()
     await admitted(second)
     assert second.in_memory
-    assert open_descriptors() <= before + 3  # the executor's threads come with none
+    await until(lambda: open_descriptors() <= before + 3)  # the executor's threads come with none
 
 
 async def test_a_full_disk_that_keeps_all_uploads_out_is_a_failure(

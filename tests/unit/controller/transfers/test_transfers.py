@@ -135,7 +135,7 @@ async def test_a_model_in_memory_is_let_go_once_its_messages_are_made() -> None:
     model = global_model(encoding, content)
     del content
     assert len([message async for message in model.stream([0], lambda _: None)]) == 5
-    await until(lambda: gone() is None, 10)
+    await until(lambda: gone() is None, 30)
 
 
 async def test_what_goes_wrong_while_chunks_are_made_reaches_every_download() -> None:

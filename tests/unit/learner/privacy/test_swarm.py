@@ -17,6 +17,7 @@ from metisfl_learner.privacy.protection import model_digest
 from metisfl_learner.privacy.swarm import Swarm, UpdateRefusedError
 from metisfl_learner.terms import Terms
 from metisfl_learner.updates.mean import RunningMean
+from tests.support.waiting import until
 
 KEY = ModelKey(bytes(range(32)))
 ENCRYPTION = pb.Encryption(scheme="Swarm", key_fingerprint=KEY.fingerprint, weighting="TrainingExamples")
@@ -36,6 +37,10 @@ async def merge(content_of, ids=("task-0",)):
     async def update(task_id):
         return content_of(task_id)
 
+    return await merge_downloads(update, ids)
+
+
+async def merge_downloads(update, ids):
     async def base():
         return BASE
 
@@ -69,18 +74,27 @@ async def test_no_update_counts_twice(ids):
 
 
 async def test_memory_does_not_grow_with_the_number_of_updates():
-    async def peak(count):
-        tracemalloc.start()
-        try:
-            mean = await merge(
-                lambda task_id: encrypted(replace(LABEL, task_id=task_id), int(task_id)), list(map(str, range(count)))
-            )
-            assert (mean == (count - 1) / 2).all()
-            return tracemalloc.get_traced_memory()[1]
-        finally:
-            tracemalloc.stop()
+    """No earlier update is alive when a download ends. A thread can hold one for a moment after its work is done, so
+    each download waits for the memory to be freed."""
+    at_first_download = None
 
-    assert await peak(50) < await peak(3) + 2 * LAYOUT.nbytes
+    def allocated():
+        return tracemalloc.get_traced_memory()[0]
+
+    async def download(task_id):
+        nonlocal at_first_download
+        if at_first_download is None:
+            at_first_download = allocated()
+        await until(lambda: allocated() < at_first_download + LAYOUT.nbytes / 2)
+        return encrypted(replace(LABEL, task_id=task_id), int(task_id))
+
+    await merge(lambda _: encrypted())  # The first merge can import modules.
+    tracemalloc.start()
+    try:
+        mean = await merge_downloads(download, [str(number) for number in range(50)])
+    finally:
+        tracemalloc.stop()
+    assert (mean == 24.5).all()
 
 
 @pytest.mark.parametrize(

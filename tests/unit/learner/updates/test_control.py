@@ -112,7 +112,7 @@ class SlowStore(MemoryStore):
 
     def save(self, array: Buffer) -> None:
         self.saving.set()
-        assert self.go_on.wait(10)
+        assert self.go_on.wait(30)
         super().save(array)
 
 
@@ -122,12 +122,12 @@ def test_the_next_task_waits_until_an_accepted_variate_is_saved() -> None:
     change(own, "one", 3, received(0))
     with ThreadPoolExecutor(2) as threads:
         threads.submit(own.accepted, "one")
-        assert store.saving.wait(10)
+        assert store.saving.wait(30)
         correction = threads.submit(own.correction, received(0))
         with pytest.raises(TimeoutError):
             correction.result(timeout=0.05)
         store.go_on.set()
-        assert correction.result(timeout=10)["wide"].tolist() == [6, 6]
+        assert correction.result(timeout=30)["wide"].tolist() == [6, 6]
 
 
 def test_another_generation_begins_at_zero(make: Callable[[], ControlVariate]) -> None:

@@ -38,12 +38,12 @@ async def test_cancelled_caller_leaves_a_running_call_and_drops_a_waiting_one() 
 
     def wait() -> None:
         begun.set()
-        assert go_on.wait(10)
+        assert go_on.wait(30)
         ran.append("running")
 
     running = asyncio.create_task(worker.run(wait))
     waiting = asyncio.create_task(worker.run(lambda: ran.append("waiting")))
-    await asyncio.to_thread(begun.wait, 10)
+    await asyncio.to_thread(begun.wait, 30)
     running.cancel()
     waiting.cancel()
     await asyncio.gather(running, waiting, return_exceptions=True)

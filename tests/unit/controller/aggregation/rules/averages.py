@@ -5,14 +5,15 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 import numpy as np
-from hypothesis import HealthCheck, settings
+from hypothesis import settings
 
 from metisfl.wire.codecs import Codec, Encoding
 from metisfl.wire.layout import Layout
 from metisfl_controller.aggregation.rule import Staged
 from metisfl_controller.aggregation.rules.fedavg import FedAvg
+from tests.support.health_checks import WITH_FIXTURES
 
-FAST = settings(max_examples=25, deadline=None, suppress_health_check=[HealthCheck.function_scoped_fixture])
+FAST = settings(max_examples=25, deadline=None, suppress_health_check=WITH_FIXTURES)
 
 
 def exact_mean(models: Sequence[np.ndarray], weights: Sequence[float]) -> np.ndarray:

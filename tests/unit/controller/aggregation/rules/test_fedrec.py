@@ -8,7 +8,7 @@ from pathlib import Path
 
 import numpy as np
 import pytest
-from hypothesis import HealthCheck, example, given, settings
+from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
 from metisfl.wire.codecs import Codec, Encoding
@@ -23,9 +23,10 @@ from metisfl_controller.aggregation.rule import Staged
 from metisfl_controller.aggregation.rules.fedrec import FedRec
 from metisfl_controller.aggregation.rules.mean import PLAIN, MeanOptions
 from metisfl_controller.aggregation.sums import largest_of
+from tests.support.health_checks import WITH_FIXTURES
 from tests.unit.controller.aggregation.rules.samples import FLOATS, Round, stepped
 
-FAST = settings(max_examples=15, deadline=None, suppress_health_check=[HealthCheck.function_scoped_fixture])
+FAST = settings(max_examples=15, deadline=None, suppress_health_check=WITH_FIXTURES)
 LAYOUT = Layout.of({"w": np.zeros(1000, np.float32), "wide": np.zeros(33), "n": np.zeros(5, np.int64)})
 ENCODING = Encoding(LAYOUT, Codec.FLOAT32)
 

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import numpy as np
 import pytest
-from hypothesis import HealthCheck, given, settings
+from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from metisfl.wire.codecs import Codec
@@ -18,9 +18,10 @@ from metisfl_controller.aggregation.optimizers.optimizer import ServerOptimizer,
 from metisfl_controller.aggregation.rules.fedavg import FedAvg
 from metisfl_controller.aggregation.rules.fednova import FedNova
 from metisfl_controller.aggregation.rules.mean import MeanOptions, WeightedMean
+from tests.support.health_checks import WITH_FIXTURES
 from tests.unit.controller.aggregation.rules.samples import FLOATS, Arrays, Round, stepped
 
-FAST = settings(max_examples=20, deadline=None, suppress_health_check=[HealthCheck.function_scoped_fixture])
+FAST = settings(max_examples=20, deadline=None, suppress_health_check=WITH_FIXTURES)
 
 pytestmark = pytest.mark.usefixtures("kernels")
 

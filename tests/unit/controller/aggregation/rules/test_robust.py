@@ -8,7 +8,7 @@ from pathlib import Path
 
 import numpy as np
 import pytest
-from hypothesis import HealthCheck, given, settings
+from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from metisfl.wire.codecs import Codec, Encoding
@@ -24,10 +24,11 @@ from metisfl_controller.aggregation.rules.krum import Krum, MultiKrum
 from metisfl_controller.aggregation.rules.median import Median
 from metisfl_controller.aggregation.rules.trimmed_mean import TrimmedMean, trimmed_on_each_side
 from tests.support import rule_oracles as oracles
+from tests.support.health_checks import WITH_FIXTURES
 from tests.support.robust_rules import COMPARING, ROBUST, UNWEIGHTED, robust_rule
 from tests.unit.controller.aggregation.rules.samples import FLOATS, FROZEN, Arrays, Round, stepped
 
-FAST = settings(max_examples=20, deadline=None, suppress_health_check=[HealthCheck.function_scoped_fixture])
+FAST = settings(max_examples=20, deadline=None, suppress_health_check=WITH_FIXTURES)
 
 pytestmark = pytest.mark.usefixtures("kernels")
 

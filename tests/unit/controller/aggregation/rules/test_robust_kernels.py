@@ -6,7 +6,7 @@ import tracemalloc
 
 import numpy as np
 import pytest
-from hypothesis import HealthCheck, given, settings
+from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from metisfl.wire.codecs import Codec, Encoding
@@ -19,9 +19,10 @@ from metisfl_controller.aggregation.kernels.products import PIECE, add_products
 from metisfl_controller.aggregation.kernels.ranks import sum_around_median, sum_ranks
 from metisfl_controller.aggregation.rules.distances import squared_distances
 from tests.support import rule_oracles as oracles
+from tests.support.health_checks import WITH_FIXTURES
 from tests.unit.controller.aggregation.rules.samples import FLOATS, dtype_of
 
-FAST = settings(max_examples=25, deadline=None, suppress_health_check=[HealthCheck.function_scoped_fixture])
+FAST = settings(max_examples=25, deadline=None, suppress_health_check=WITH_FIXTURES)
 DTYPES = (*FLOATS, "int8", "int16", "int32", "int64", "uint8", "bool")
 
 pytestmark = pytest.mark.usefixtures("kernels")
