@@ -131,7 +131,7 @@ class ControllerVariable(Variable):
     CODE_FOLDERS = (
         "METISFL_CODE_FOLDERS",
         "folders with the coordinator's code, separated by colons. Learners that join with the present content cause "
-        "no warning, even if it was edited during the run; `metisfl run` sets this",
+        "no warning, even if it was edited during the run; `metisfl run` and the operator set this",
     )
     CHECKPOINTS = (
         "METISFL_CHECKPOINTS",

@@ -70,7 +70,10 @@ class Servicer:
             await abort(context, grpc.StatusCode.FAILED_PRECONDITION, str(error))
         self._conductor.code_check.joined(learner.id, request)
         self._audit.record(Action.JOINED, name, context.peer())
-        return self._calls.terms(learner)
+        terms = self._calls.terms(learner)
+        if self._conductor.code_check.needs_whole_partition(request):
+            terms.partition.CopyFrom(pb.Partition(index=0, count=1))
+        return terms
 
     async def leave(self, request: pb.LeaveRequest, context: Context) -> pb.LeaveResponse:
         learner = await holder(self._conductor, self._authorizer, request.lease_id, context)

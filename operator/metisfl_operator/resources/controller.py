@@ -14,6 +14,7 @@ from metisfl_operator.resources.claim import claim_name
 from metisfl_operator.resources.edition import CONTINUE_ANNOTATION, FIRST_EDITION, Edition
 from metisfl_operator.resources.groups import ENDPOINT_FILE, aggregator, parent_volumes
 from metisfl_operator.resources.metadata import Manifest, Owner, digest, metadata
+from metisfl_operator.resources.source import Code
 from metisfl_operator.settings import Settings
 
 EARLIER_TOKEN = "earlier-token"
@@ -60,6 +61,7 @@ def controller_set(
                         _access(owner, federation),
                         pod.scratch(),
                         *([{"name": pod.SOURCE_VOLUME, "configMap": {"name": source.name}}] if source else []),
+                        *_learner_code(federation, edition).volumes,
                         *(parent_volumes(federation, spec.parent) if spec.parent else []),
                         *spec.controller.volumes,
                     ],
@@ -97,6 +99,7 @@ def _container(owner: Owner, federation: Federation, settings: Settings, edition
                 if spec.source_ref
                 else []
             ),
+            *_learner_code(federation, edition).mounts,
             *spec.volume_mounts,
         ],
         # Kernels are compiled before the first response, which takes time on a busy node.
@@ -117,6 +120,7 @@ def _environment(owner: Owner, federation: Federation, settings: Settings, editi
             ControllerVariable.ADOPT_STATE: "true" if spec.storage.existing_claim else None,
             ControllerVariable.CONTINUE_BEFORE: edition.annotations.get(CONTINUE_ANNOTATION),
             ControllerVariable.SOURCE_SHA256: edition.source.sha256 if edition.source else None,
+            ControllerVariable.CODE_FOLDERS: _learner_code(federation, edition).import_path,
             ControllerVariable.GRPC_ADDRESS: f"0.0.0.0:{names.GRPC_PORT}",
             ControllerVariable.HTTP_ADDRESS: f"0.0.0.0:{names.HTTP_PORT}",
             ControllerVariable.ENDPOINT_FILE: ENDPOINT_FILE if federation.spec.parent else None,
@@ -131,6 +135,17 @@ def _environment(owner: Owner, federation: Federation, settings: Settings, editi
             ControllerVariable.THREADS: None if spec.threads is None else str(spec.threads),
             "PYTHONPATH": pod.CONTROLLER_SOURCE_DIRECTORY if spec.source_ref else None,
         }
+    )
+
+
+def _learner_code(federation: Federation, edition: Edition) -> Code:
+    """The controller compares the code of external sites with that of the learners' ConfigMap, and never runs it."""
+    if edition.source is None or not any(group.external for group in federation.spec.learner_groups):
+        return Code()
+    return Code(
+        volumes=[{"name": pod.LEARNER_CODE_VOLUME, "configMap": {"name": edition.source.name, "optional": True}}],
+        mounts=[pod.mount(pod.LEARNER_CODE_VOLUME, pod.LEARNER_CODE_DIRECTORY, read_only=True)],
+        import_path=pod.LEARNER_CODE_DIRECTORY,
     )
 
 

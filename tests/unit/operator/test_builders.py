@@ -22,7 +22,10 @@ from metisfl_operator.reconcile.desired import desired
 from metisfl_operator.reconcile.lifecycle import Lifecycle
 from metisfl_operator.reconcile.observe import Observed
 from metisfl_operator.resources.configmap import controller_config
+from metisfl_operator.resources.controller import controller_set
+from metisfl_operator.resources.edition import Edition
 from metisfl_operator.resources.metadata import DIGEST_ANNOTATION, Owner
+from metisfl_operator.resources.source import Source
 from metisfl_operator.settings import Settings
 from tests.support.pod_security import violations
 
@@ -374,3 +377,20 @@ def test_a_command_reaches_the_learners_pods_unexpanded(objects: Callable[..., O
     assert str(command.folder) == variables["PYTHONPATH"]
     assert str(command.folder) in mounts.values()
     assert LearnerVariable.COMMAND not in environment_of(made["StatefulSet", "demo-controller"])
+
+
+@pytest.mark.parametrize("has_sites", [False, True])
+def test_the_controller_can_read_the_code_that_external_sites_should_run(
+    owner: Owner, settings: Settings, has_sites: bool
+) -> None:
+    group = {"name": "a", "external": True, "maxLearners": 1} if has_sites else {"name": "a"}
+    head = {"apiVersion": "metisfl.dev/v1alpha1", "kind": "Federation", "metadata": {"name": "f"}}
+    found = parse_federation(head | {"spec": {"learner": FULL["learner"], "learnerGroups": [group]}})
+    edition = Edition(Source("pinned", "0" * 64, frozenset({"learner.py"})))
+    pod = controller_set(owner, found, settings, 1, edition)["spec"]["template"]["spec"]
+    (container,) = pod["containers"]
+    volumes = [each["name"] for each in pod["volumes"] if each.get("configMap", {}).get("name") == "pinned"]
+    mounted = [each["mountPath"] for each in container["volumeMounts"] if each["name"] in volumes]
+    named = [each["value"] for each in container["env"] if each["name"] == ControllerVariable.CODE_FOLDERS]
+    assert mounted == named
+    assert bool(named) == has_sites

@@ -9,10 +9,12 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from metisfl.api.warnings import WarningReason
-from metisfl.code_digest import SHOWN_DIGITS, code_of
+from metisfl.code_digest import SHOWN_DIGITS
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.spec import FederationSpec
 from metisfl.text import listed
+from metisfl.wire.rpc import AGGREGATOR
+from metisfl_controller.conductor.learners.coordinator_code import CoordinatorCode
 from metisfl_controller.state.committed import CommittedState
 from metisfl_controller.state.learner_code import LearnerCode
 from metisfl_controller.state.registry import Registry
@@ -31,8 +33,25 @@ class CodeCheck:
     registry: Registry
     expected: str = ""
     folders: Sequence[Path] = ()
-    _edited: str = field(default="", init=False)
-    """The digest of the coordinator's copy when it was last read. New code can be offered without a restart."""
+    _at_start: CoordinatorCode = field(default_factory=CoordinatorCode, init=False)
+    _edited: CoordinatorCode = field(default_factory=CoordinatorCode, init=False)
+    """The coordinator's copy when it was last read. New code can be offered without a restart."""
+
+    def __post_init__(self) -> None:
+        if self.folders:
+            self._at_start = CoordinatorCode.read(self.spec().learner.entrypoint, self.folders)
+            self.expected = self.expected or self._at_start.sha256
+
+    def needs_whole_partition(self, request: pb.JoinRequest) -> bool:
+        """Return whether a learner that has joined must get partition 0 of 1, so that it uses all of its site's table.
+
+        Earlier releases apply `divide` by `context.partition`. That can only be changed for code that is known to make
+        no other use of it, and not for an aggregator, whose group cannot resume with another partition.
+        """
+        if request.reads_source_partitions or request.framework == AGGREGATOR or not self._is_external(request.group):
+            return False
+        known = (self._at_start, self._edited)
+        return any(code.sha256 == request.code_sha256 and code.only_divides_tables for code in known)
 
     def refusal(self, request: pb.JoinRequest) -> str | None:
         """Why this learner may not join; None if it may."""
@@ -112,9 +131,9 @@ class CodeCheck:
     def _coordinators(self, sha256: str) -> str:
         """Return the digest of the coordinator's code with which a learner's `sha256` is compared, or an empty text if
         it is unknown. An edit of the coordinator's files counts as soon as a learner joins with it."""
-        if self.folders and sha256 not in (self.expected, self._edited):
-            self._edited = code_of(self.spec().learner.entrypoint, self.folders).sha256
-        return self._edited if sha256 == self._edited else self.expected
+        if self.folders and sha256 not in (self.expected, self._edited.sha256):
+            self._edited = CoordinatorCode.read(self.spec().learner.entrypoint, self.folders)
+        return sha256 if sha256 == self._edited.sha256 else self.expected
 
     def _is_external(self, name: str) -> bool:
         return any(group.external and group.name == name for group in self.spec().learner_groups)

@@ -389,6 +389,7 @@ class JoinRequest(_message.Message):
     CODE_SHA256_FIELD_NUMBER: _builtins.int
     WANTS_MODEL_FIELD_NUMBER: _builtins.int
     ONLY_TO_LEAVE_FIELD_NUMBER: _builtins.int
+    READS_SOURCE_PARTITIONS_FIELD_NUMBER: _builtins.int
     protocol_version: _builtins.int
     group: _builtins.str
     """The learner group, and the learner's ordinal in it. Together, they identify the learner."""
@@ -404,6 +405,8 @@ class JoinRequest(_message.Message):
     """The learner downloads the published model after STOP, and then leaves."""
     only_to_leave: _builtins.bool
     """The learner takes no part, and only joins to say why in Leave."""
+    reads_source_partitions: _builtins.bool
+    """The learner applies JoinResponse.source_partitions. Learners of earlier releases leave it out."""
     @_builtins.property
     def codecs(self) -> _containers.RepeatedScalarFieldContainer[_model_pb2.Codec.ValueType]: ...
     @_builtins.property
@@ -429,10 +432,11 @@ class JoinRequest(_message.Message):
         code_sha256: _builtins.str = ...,
         wants_model: _builtins.bool = ...,
         only_to_leave: _builtins.bool = ...,
+        reads_source_partitions: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["capabilities", b"capabilities", "code_sha256", b"code_sha256", "codecs", b"codecs", "compressions", b"compressions", "framework", b"framework", "group", b"group", "key_fingerprint", b"key_fingerprint", "only_to_leave", b"only_to_leave", "ordinal", b"ordinal", "protocol_version", b"protocol_version", "software_version", b"software_version", "wants_model", b"wants_model"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["capabilities", b"capabilities", "code_sha256", b"code_sha256", "codecs", b"codecs", "compressions", b"compressions", "framework", b"framework", "group", b"group", "key_fingerprint", b"key_fingerprint", "only_to_leave", b"only_to_leave", "ordinal", b"ordinal", "protocol_version", b"protocol_version", "reads_source_partitions", b"reads_source_partitions", "software_version", b"software_version", "wants_model", b"wants_model"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

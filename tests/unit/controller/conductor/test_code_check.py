@@ -1,5 +1,6 @@
 """The code of learners is compared with the coordinator's and with each other's."""
 
+import zipfile
 from unittest.mock import Mock
 
 import pytest
@@ -8,6 +9,7 @@ from metisfl.code_digest import code_of
 from metisfl.federation.partitions import PartitionPlan
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.spec import parse_federation
+from metisfl.workspace import ARCHIVE
 from metisfl_controller.conductor.learners.code_check import CodeCheck
 from metisfl_controller.state.learner_code import CodeRecord
 from metisfl_controller.state.registry import Registry
@@ -101,3 +103,35 @@ def test_code_that_the_coordinator_offers_without_a_restart_is_its_own(tmp_path)
     assert study.difference is None
     study.join("b", first)
     assert "b-0" in study.difference
+
+
+def test_the_coordinators_code_in_a_cluster_is_that_of_the_submitted_project(tmp_path):
+    (tmp_path / "learner.py").write_text("STEP = 1")
+    (mounted := tmp_path / "mounted").mkdir()
+    with zipfile.ZipFile(mounted / ARCHIVE, "w") as archive:
+        archive.write(tmp_path / "learner.py", "learner.py")
+    study = Study("", [mounted])
+    study.join("a", OLD)
+    assert f"{code_of('learner:Mine', [tmp_path]).sha256[:10]} at the coordinator" in study.difference
+
+
+DIVIDES = "table = context.table(context.parameters['data'], divide=True)"
+
+
+@pytest.mark.parametrize(
+    ("code", "fields", "is_whole"),
+    [
+        (DIVIDES, {}, True),
+        (DIVIDES, {"reads_source_partitions": True}, False),
+        (DIVIDES, {"code_sha256": OLD}, False),
+        (DIVIDES, {"framework": "aggregator"}, False),
+        (f"{DIVIDES}; site = context.partition.index", {}, False),
+        ("table = context.table(context.parameters['data'])", {}, False),
+    ],
+)
+def test_a_site_of_an_earlier_release_uses_its_whole_table_if_nothing_else_depends_on_its_partition(
+    tmp_path, code, fields, is_whole
+):
+    (tmp_path / "learner.py").write_text(code)
+    request = pb.JoinRequest(**{"group": "a", "code_sha256": code_of("learner:Mine", [tmp_path]).sha256} | fields)
+    assert Study("", [tmp_path]).check.needs_whole_partition(request) == is_whole

@@ -1,0 +1,44 @@
+"""Reads the coordinator's own copy of the learners' code, without importing it."""
+
+from __future__ import annotations
+
+import re
+import zipfile
+from collections.abc import Sequence
+from dataclasses import dataclass
+from pathlib import Path
+from tempfile import TemporaryDirectory
+
+from metisfl.code_digest import code_of
+from metisfl.workspace import ARCHIVE
+
+
+@dataclass(frozen=True)
+class CoordinatorCode:
+    """What the controller knows about one edition of the code. `sha256` is empty if the code cannot be read."""
+
+    sha256: str = ""
+    only_divides_tables: bool = False
+    """The code passes `divide` to `context.table`, and makes no other use of `context.partition`."""
+
+    @classmethod
+    def read(cls, entrypoint: str, folders: Sequence[Path]) -> CoordinatorCode:
+        """Read the code from the first folder that has it. A folder can also hold the archive of `metisfl submit`."""
+        try:
+            with TemporaryDirectory() as scratch:
+                code = code_of(entrypoint, [_unpacked(folder, Path(scratch)) for folder in folders])
+                text = b"\n".join(file.read_bytes() for file in code.files.values())
+        except (OSError, zipfile.BadZipFile):
+            return cls()
+        divides = re.search(rb"\bdivide\s*=", text) is not None
+        reads_partition = re.search(rb"\.partition\b", text) is not None
+        return cls(code.sha256, only_divides_tables=divides and not reads_partition)
+
+
+def _unpacked(folder: Path, scratch: Path) -> Path:
+    """Return the folder itself, or `scratch` with the Python files of the folder's archive."""
+    if not (folder / ARCHIVE).is_file():
+        return folder
+    with zipfile.ZipFile(folder / ARCHIVE) as archive:
+        archive.extractall(scratch, [name for name in archive.namelist() if name.endswith(".py")])
+    return scratch
