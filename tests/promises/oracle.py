@@ -28,7 +28,7 @@ _WIDE_WORDS = 20
 FIELDS = {
     "EnrollRequest": "certificateRequest ordinal instance",
     "JoinRequest": "protocolVersion group ordinal framework softwareVersion codecs compressions capabilities "
-    "keyFingerprint codeSha256 wantsModel onlyToLeave",
+    "keyFingerprint codeSha256 wantsModel onlyToLeave readsSourcePartitions",
     "LearnerMessage": "ready heartbeat evaluation failure masking warnings delayed hasPersonalTensors",
     "Ready": "leaseId trainExamples testExamples layout heldTasks runningTask unsent inputNames offersEarlierLayout",
     "Heartbeat": "activity taskId progress",

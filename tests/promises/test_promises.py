@@ -31,7 +31,8 @@ SLOW = [range(first, first + 40) for first in range(100, 500, 40)]
 pytestmark = pytest.mark.filterwarnings("ignore::RuntimeWarning")
 
 NOT_DRAWN = {
-    "JoinResponse": {"lease", "capabilities"},  # The scripted controller sets them.
+    # The scripted controller sets the first two. The others only affect code that divides its data.
+    "JoinResponse": {"lease", "capabilities", "sourcePartitions", "possiblyShared"},
     # The controller plays `masking`. The others describe a task, shorten transfers, or refer to other tasks and files.
     "Task": {
         "reason",
@@ -43,6 +44,7 @@ NOT_DRAWN = {
         "continues",
         "frozenSha256",
         "published",
+        "best",
         "unrounded",
     },
     "Encryption": {"keyFingerprint"},
