@@ -206,6 +206,16 @@ def test_a_step_that_overflows_is_halved():
     assert result.terms[1].ratio == pytest.approx(rates[1] / rates[0])
 
 
+@pytest.mark.parametrize("seed", range(5))
+def test_a_correct_model_of_death_rates_has_no_warning(seed):
+    random = np.random.default_rng(seed)
+    frame = patients(600, seed)
+    death = random.exponential(800 * np.exp(0.3 * frame.arm.cat.codes.to_numpy(float)))
+    end = random.uniform(300, 1100, 600)
+    frame = frame.assign(time=np.ceil(np.minimum(death, end)), died=1.0 * (death <= end))
+    assert reasons(run(frame, type="Glm", family="Poisson", outcome="died", exposure="time", terms=["arm"])) == {}
+
+
 def test_overdispersion_is_named_unless_errors_are_robust():
     frame = patients()
     frame["falls"] *= 3

@@ -219,7 +219,7 @@ class Glm(Model):
         if self.is_stratified and self.both_outcomes and totals["rows"] < _ROWS_PER_SITE * totals["strata"]:
             message = f"the sites have fewer than {_ROWS_PER_SITE} rows on average, so odds ratios are too far from 1"
             return [Problem(reason=ProblemReason.SMALL_SAMPLE, message=message)]
-        dispersion = max(float(totals.get("pearson", 0)) / freedom, 1) if self.has_events else mean_deviance
+        dispersion = self._dispersion(totals, freedom) if self.has_events else mean_deviance
         return diagnostics.confounding(self, stage.coding, totals, fit, dispersion, "set sites to Intercepts")
 
     def _at(self, eta: Floats, y: Floats) -> tuple[Floats, Floats, Floats]:
@@ -255,8 +255,18 @@ class Glm(Model):
         rows = int(totals["rows"])
         return -rows / 2 * (math.log(2 * math.pi * deviance / rows) + 1) if deviance else None
 
+    def _dispersion(self, totals: Arrays, freedom: int) -> float:
+        """Return Pearson's χ² for each degree of freedom, but at least 1.
+
+        The statistic says nothing if no row has more than one event. In a model of death rates, an early death has a
+        tiny expected count, and so a huge residual.
+        """
+        if self.is_binary(totals):
+            return 1.0
+        return max(float(totals.get("pearson", 0)) / freedom, 1)
+
     def _overdispersion(self, totals: Arrays, freedom: int) -> list[Problem]:
-        dispersion = float(totals.get("pearson", 0)) / freedom
+        dispersion = self._dispersion(totals, freedom)
         if self.is_robust or dispersion <= _OVERDISPERSED:
             return []
         message = (
