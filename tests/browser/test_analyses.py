@@ -8,12 +8,12 @@ import pytest
 import yaml
 
 from metisfl.api import CalibrationCurve
-from metisfl.api.analyses import AnalysesDocument
+from metisfl.api.analyses import AnalysesDocument, ColumnLabel
 from metisfl.publication import publication_of
 from metisfl_driver.local.results.publication import write_publication
 from metisfl_driver.local.results.report import write_report
 from tests.support.analyses_in_memory import patients, run
-from tests.support.analysis_results import FORMULA, LONG, MARKUP, results
+from tests.support.analysis_results import FORMULA, LONG, MARKUP, results, term
 from tests.support.local_samples import record
 
 _CUT_OR_OVERLAPPING = """
@@ -103,7 +103,7 @@ def test_weights_heterogeneity_and_tests_of_hazards_have_tables(browser, tmp_pat
         f"all terms{hazards.proportional_hazards[-1].chi_square:.2f}",
         f"{MARKUP}{hazards.weighting.balance[0].before:.2f}",
         f"stage=I, %{table.characteristics[1].weighted_cells[0].percent:.1f}",
-        f"≈{pooled.proportional_hazards[-1].p:g}Time is transformed by a rounded Kaplan-Meier curve of all sites",
+        "Time is transformed by a rounded Kaplan-Meier curve of all sites",
         "each site's own Kaplan-Meier curve",
         "weighted (ATE)",
         "Firth's estimate",
@@ -173,9 +173,41 @@ def test_the_page_of_a_publication_has_its_figures_and_says_what_is_rounded(brow
     for text in (
         f"no estimates: empty, {MARKUP}",
         "Number at risk",
-        "Rounding moves the estimates by at most",
+        "Rounding moves the curves by at most",
         "further off just before a step",
     ):
         assert text in browser.text("main")
     assert browser.run("return document.documentElement.scrollWidth") <= screen[0]
     assert browser.run(_CUT_OR_OVERLAPPING) == browser.complaints() == []
+
+
+def test_a_publication_prints_true_digits_and_a_journals_words(browser, tmp_path):
+    frame = patients(300)
+    frame.loc[:2, "age"] = np.nan
+    labels = {"arm": ColumnLabel(value_labels={"drug": MARKUP}), "time": ColumnLabel(unit="days")}
+    terms = [term("arm", np.log(20), np.log(170.3 / 20) / 1.959964, "drug", "placebo")]
+    odds = {"type": "Glm", "method": "Logistic regression", "outcome": "ill", "ratioName": "Odds ratio", "terms": terms}
+    team = {
+        "curves": run(frame, type="KaplanMeier", time="time", event="died", by="arm", times=["2", "365"]),
+        "table": run(frame[1:], type="Table", by="arm", columns=["age"]),
+        "odds": AnalysesDocument.model_validate({"it": odds}).root["it"],
+        "risk": results().root["risk"],
+    }
+    team = {name: each.model_copy(update={"labels": labels, "min_count": 11}) for name, each in team.items()}
+    publication = publication_of(AnalysesDocument(team))
+    write_publication(publication, tmp_path)
+    browser.show(tmp_path / "index.html")
+    browser.until(lambda: browser.run("return document.querySelectorAll('svg.plot').length") == 2, "all plots")
+    assert browser.text("#review li").startswith("Nearly the same number of rows: curves on one side, and table")
+    curves, forest = browser.run("return [...document.querySelectorAll('svg.plot')].map((svg) => svg.textContent)")
+    assert ("Time (days)" in curves, f"arm = {MARKUP}" in curves, "median" in curves) == (True, True, False)
+    assert "&amp;20.0 (2.35 to 170)" in forest
+    total = publication.analyses.root["table"].characteristics[0].total
+    for text in (
+        "Time (days), median",
+        " and 1.00, no CI",
+        f"{total.mean_least:g} to {total.mean_most:g}",
+        "auc 0.884",
+    ):
+        assert text in browser.text("main")
+    assert browser.complaints() == []

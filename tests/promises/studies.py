@@ -159,8 +159,7 @@ def _at_close_times(random):
 def events_between_times(random):
     """Two close estimates differ by the share of the few events between them."""
     frame, shown = _at_close_times(random)
-    exact = [each for each in shown if not getattr(each, "rounded", False)]
-    ended = [frame.died[frame.time <= each.time].sum() for each in exact if each.survival is not None]
+    ended = [frame.died[frame.time <= each.time].sum() for each in shown if each.survival is not None]
     return any(0 < count < 11 for count in np.diff(ended))
 
 

@@ -194,6 +194,15 @@ spec:
                           minLength: 1
                           type: string
                           description: Shown after the label, such as mmHg. No value is converted.
+                        valueLabels:
+                          maxProperties: 200
+                          type: object
+                          description: 'Category: what the tables and figures of analyses call coded values, such as {"0":
+                            Female, "1": Male}.'
+                          additionalProperties:
+                            maxLength: 100
+                            minLength: 1
+                            type: string
                         auxiliary:
                           type: boolean
                           description: If true, only the expressions in spec.derived and where read the column. It is not

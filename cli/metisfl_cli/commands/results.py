@@ -105,7 +105,7 @@ def _publish(found: _Found, folder: Path, *, as_json: bool) -> None:
 
     _write(write, folder)
     _show(publication.analyses, as_json=as_json)
-    for note in publication.notes:
+    for note in (*publication.similar_rows, *publication.notes):
         click.echo(printable(note), err=True)
 
 

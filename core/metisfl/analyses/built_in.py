@@ -165,9 +165,9 @@ class BuiltIn(RowReader):
             "rows_left_out": left_out,
             "min_count": self.table.min_count,
             "labels": {
-                each.name: ColumnLabel(label=each.label, unit=each.unit)
+                each.name: ColumnLabel(label=each.label, unit=each.unit, value_labels=each.value_labels or {})
                 for each in map(self.declared.__getitem__, (*self.columns, *self.also_required))
-                if each.label or each.unit
+                if each.label or each.unit or each.value_labels
             },
             "problems": found,
             **self.event_values(self.spec.event),
@@ -283,6 +283,15 @@ def rounded(value: float, least: float) -> float:
         return value
     step = round_step(least)
     return round(round(value / step) * step, 1 - math.floor(math.log10(step)))
+
+
+def outwards(least: float, most: float, places: int) -> tuple[float, float]:
+    """Round the ends of a range outwards to `places` decimals, so that it still contains all its values."""
+    factor = 10.0**places
+    # The margin keeps an end that is round but for the error of binary numbers.
+    lower = math.floor(least * factor + 1e-9) / factor
+    upper = math.ceil(most * factor - 1e-9) / factor
+    return round(lower, places), round(upper, places)
 
 
 def significant(value: float, digits: int = 2) -> float:

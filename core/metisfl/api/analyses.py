@@ -17,9 +17,12 @@ from metisfl.api.flow import Exclusion
 from metisfl.api.kinds import (
     Coarse,
     Count,
-    Derived,
+    Difference,
     Estimate,
-    Magnitude,
+    Kind,
+    Percent,
+    Probability,
+    PValue,
     Setting,
     TeamCount,
     TeamValue,
@@ -69,7 +72,8 @@ class ProblemReason(StrEnum):
     NO_CONVERGENCE = "NoConvergence"
     """The fit has found no maximum after 50 iterations, so there is no model."""
     OVERDISPERSION = "Overdispersion"
-    """Pearson's χ² of a Poisson model is above 1.5 for each degree of freedom. The result is still complete."""
+    """Pearson's χ² of a Poisson model is above 1.5 for each degree of freedom, and some rows have several events.
+    The result is still complete."""
     COARSE_TIMES = "CoarseTimes"
     """Rounding to multiples of timeStep makes many times equal."""
     COARSE_BINS = "CoarseBins"
@@ -137,6 +141,7 @@ class ColumnLabel(_Document):
 
     label: str | None = None
     unit: str | None = None
+    value_labels: dict[str, str] = {}
 
 
 class Balance(_Document):
@@ -144,8 +149,8 @@ class Balance(_Document):
 
     column: str
     value: str | None = None
-    before: Estimate | None = None
-    after: Estimate | None = None
+    before: Difference | None = None
+    after: Difference | None = None
 
 
 class Weighting(_Document):
@@ -156,7 +161,7 @@ class Weighting(_Document):
     estimand: str
     treatment: str = Field(description="The column of that model's outcome")
     treated_value: str = Field(default="1", description="Its value that counts as treated: a category's second one")
-    mean_weight: Magnitude
+    mean_weight: Estimate
     effective_rows: WeightedCount
     effective_untreated: WeightedCount
     effective_treated: WeightedCount
@@ -170,7 +175,7 @@ class _Result(_Document):
     rows_left_out: Count | None = Field(default=0, description="For missing values; null if fewer than minCount")
     min_count: Setting = 1
     for_publication: bool = Field(default=False, description="All counts and estimates are rounded for publication")
-    labels: dict[str, ColumnLabel] = Field(default={}, description="Of the columns that have a label or a unit")
+    labels: dict[str, ColumnLabel] = Field(default={}, description="Of the columns that have labels or a unit")
     weighting: Weighting | None = None
     problems: list[Problem] = []
 
@@ -190,13 +195,13 @@ class Term(_Document):
     value: str | None = None
     reference: str | None = Field(default=None, description="The category's first value that enough rows have")
     estimate: Estimate | None = None
-    standard_error: Magnitude | None = None
-    lower: Derived | None = None
-    upper: Derived | None = None
-    p: Derived | None = None
-    ratio: Derived | None = Field(default=None, description="exp(estimate); null for family Gaussian")
-    ratio_lower: Derived | None = None
-    ratio_upper: Derived | None = None
+    standard_error: Estimate | None = None
+    lower: Estimate | None = None
+    upper: Estimate | None = None
+    p: PValue | None = None
+    ratio: Estimate | None = Field(default=None, description="exp(estimate); null for family Gaussian")
+    ratio_lower: Estimate | None = None
+    ratio_upper: Estimate | None = None
     rows: Count | None = Field(default=None, description="With this value of a category; null if withheld")
     events: Count | None = Field(default=None, description="In these rows, for Poisson as a sum; null if withheld")
     reference_rows: Count | None = Field(default=None, description="As rows, for the reference")
@@ -215,21 +220,21 @@ class Heterogeneity(_Document):
 
     term: str
     sites: Setting = Field(description="Those that have an estimate")
-    q: Magnitude = Field(description="Cochran's Q")
-    p: Derived = Field(description="Of Q")
-    i_squared: Derived = Field(description="In percent")
-    tau_squared: Magnitude
+    q: Estimate = Field(description="Cochran's Q")
+    p: PValue = Field(description="Of Q")
+    i_squared: Percent = Field(description="In percent")
+    tau_squared: Estimate
     estimate: Estimate
-    standard_error: Magnitude
-    lower: Derived
-    upper: Derived
-    ratio: Derived | None = None
-    ratio_lower: Derived | None = None
-    ratio_upper: Derived | None = None
+    standard_error: Estimate
+    lower: Estimate
+    upper: Estimate
+    ratio: Estimate | None = None
+    ratio_lower: Estimate | None = None
+    ratio_upper: Estimate | None = None
     fixed_estimate: Estimate = Field(
         description="The mean of the sites' estimates, weighted by their inverse variances"
     )
-    fixed_standard_error: Magnitude
+    fixed_standard_error: Estimate
 
 
 TimeScale: TypeAlias = Literal["PooledCurve", "SiteCurves", "Pieces"]
@@ -239,15 +244,15 @@ class HazardsTest(_Document):
     """A test of whether hazard ratios stay the same over time."""
 
     term: str | None = Field(default=None, description="An entry of terms; null for all of them")
-    chi_square: Magnitude
+    chi_square: Estimate
     degrees_of_freedom: Setting
-    p: Derived
+    p: PValue
     time_scale: TimeScale | None = Field(
         default=None,
         description="How time is transformed: by the Kaplan-Meier curve of all sites, as in R's cox.zph, by each "
         "site's own curve, or by the rank of the baseline's piece. Null in results of release 0.4.0",
     )
-    rounded: bool = Field(default=False, description="The pooled curve is approximate, so chiSquare and p are rounded")
+    rounded: bool = Field(default=False, description="In results of release 0.5.0: chiSquare and p have few digits")
 
 
 class RegressionResult(_ResultOfEvents):
@@ -261,7 +266,7 @@ class RegressionResult(_ResultOfEvents):
     ratio_name: str | None = Field(default=None, description="Odds ratio, Risk ratio, Rate ratio or Hazard ratio")
     events: Count | None = Field(default=None, description="Rows with an event; for Poisson, with one or more")
     event_sum: WeightedCount | None = Field(default=None, description="Poisson: the sum of the outcome")
-    exposure_sum: Magnitude | None = Field(default=None, description="Poisson: the sum of the exposure")
+    exposure_sum: Estimate | None = Field(default=None, description="Poisson: the sum of the exposure")
     persons: Count | None = Field(default=None, description="With errors Clustered")
     terms: list[Term] = []
     heterogeneity: list[Heterogeneity] = []
@@ -290,14 +295,20 @@ class Cell(_Document):
     """One group's part of a characteristic."""
 
     count: Count | None = Field(default=None, description="Rows with this value; for a numeric column, with any value")
-    percent: Derived | None = Field(default=None, description="Categories: of the group's rows")
+    percent: Percent | None = Field(default=None, description="Categories: of the group's rows")
     mean: Estimate | None = None
-    deviation: Magnitude | None = Field(default=None, description="Standard deviation, with n - 1 as divisor")
+    deviation: Estimate | None = Field(default=None, description="Standard deviation, with n - 1 as divisor")
     rounded: bool = Field(default=False, description="The count, or the mean and deviation, are rounded")
     median: Coarse | None = None
     lower_quartile: Coarse | None = None
     upper_quartile: Coarse | None = None
     quartile_step: Coarse | None = Field(default=None, description="Median and quartiles are rounded by less than this")
+    percent_least: Coarse | None = Field(default=None, description="With percentMost, the range of a withheld percent")
+    percent_most: Coarse | None = None
+    mean_least: Coarse | None = Field(default=None, description="With meanMost, the range of a mean that is not exact")
+    mean_most: Coarse | None = None
+    deviation_least: Coarse | None = None
+    deviation_most: Coarse | None = None
 
 
 class Characteristic(_Document):
@@ -309,11 +320,13 @@ class Characteristic(_Document):
     cells: list[Cell] = Field(description="In the order of the groups")
     has_median: bool = Field(default=False, description="The analysis lists the column under medians")
     total: Cell | None = Field(default=None, description="Of all groups, if there are several")
-    standardised_difference: Derived | None = Field(
-        default=None, description="The largest between two groups, without its sign; approximate if a cell is rounded"
+    standardised_difference: Difference | None = Field(
+        default=None, description="The largest between two groups, without its sign; null if a cell is rounded"
     )
+    difference_least: Coarse | None = Field(default=None, description="With differenceMost, its range in that case")
+    difference_most: Coarse | None = None
     weighted_cells: list[Cell] = Field(default=[], description="With weights: percentages, means and deviations")
-    weighted_difference: Derived | None = Field(default=None, description="The standardised difference of these")
+    weighted_difference: Difference | None = Field(default=None, description="The standardised difference of these")
 
 
 class TableResult(_Result):
@@ -335,10 +348,10 @@ class CurvePoint(_Document):
     the last."""
 
     time: Time
-    survival: Estimate
-    standard_error: Magnitude | None = Field(default=None, description="By Greenwood's formula; robust with weights")
-    lower: Derived | None = Field(default=None, description="On the log-log scale")
-    upper: Derived | None = None
+    survival: Probability
+    standard_error: Estimate | None = Field(default=None, description="By Greenwood's formula; robust with weights")
+    lower: Probability | None = Field(default=None, description="On the log-log scale")
+    upper: Probability | None = None
     at_risk: TeamCount | None = Field(default=None, description="Rows that are still observed after this time")
     events: TeamCount | None = Field(default=None, description="Since the previous point")
 
@@ -347,11 +360,11 @@ class SurvivalAt(_Document):
     """A group at one of the result's `times`. The fields are those of a point."""
 
     time: Time
-    survival: Estimate | None = Field(default=None, description="Null if few rows are at risk, or few have an event")
-    standard_error: Magnitude | None = None
-    lower: Derived | None = None
-    upper: Derived | None = None
-    at_risk: TeamCount | None = None
+    survival: Probability | None = Field(default=None, description="Null if few rows are at risk, or few have an event")
+    standard_error: Estimate | None = None
+    lower: Probability | None = None
+    upper: Probability | None = None
+    at_risk: Count | None = None
     at_risk_least: TeamCount | None = Field(
         default=None, description="With atRiskMost, the bounds of a withheld atRisk"
     )
@@ -360,7 +373,9 @@ class SurvivalAt(_Document):
         default=None, description="With survivalMost, the bounds of the exact survival; not a confidence interval"
     )
     survival_most: TeamValue | None = None
-    rounded: bool = Field(default=False, description="The survival and its interval come from rounded counts")
+    rounded: bool = Field(
+        default=False, description="The survival and its interval come from rounded counts, as in roundedAtTimes"
+    )
     at_risk_before: Count | None = Field(default=None, description="Includes the rows that end at this time, as in R")
     at_risk_rounded: bool = Field(default=False, description="atRiskBefore is rounded to a multiple of 5")
 
@@ -383,7 +398,7 @@ class Curve(_Document):
     at_times: list[SurvivalAt] = []
     rounded_events: Count | None = Field(default=None, description="Also known if the exact number is withheld")
     rounded_points: list[CurvePoint] = Field(default=[], description="The curve from counts that are rounded to 5")
-    rounded_at_times: list[SurvivalAt] = []
+    rounded_at_times: Annotated[list[SurvivalAt], Kind.TEAM_ONLY] = []
     rounding_error: Coarse | None = Field(
         default=None, description="At its points and chosen times, that curve is at most this far from the exact one"
     )
@@ -392,9 +407,9 @@ class Curve(_Document):
 class LogRankTest(_Document):
     """A test of whether all groups have the same survival."""
 
-    chi_square: Magnitude
+    chi_square: Estimate
     degrees_of_freedom: Setting
-    p: Derived
+    p: PValue
 
 
 class SurvivalResult(_ResultOfEvents):
@@ -427,11 +442,11 @@ class TreesResult(_ResultOfEvents):
     type: Literal["BoostedTrees"] = "BoostedTrees"
     outcome: str
     family: str | None = None
-    trees: TeamCount = 0
+    trees: Setting = 0
     features: list[str] = Field(default=[], description="The model's inputs in order; column=value is 0 or 1")
     importance: dict[str, TeamValue] = Field(default={}, description="Each feature's share of the gain of all splits")
-    held_out_rows: TeamCount | None = None
-    metrics: dict[str, TeamValue] = Field(
+    held_out_rows: Count | None = None
+    metrics: dict[str, Estimate] = Field(
         default={}, description="On the held-out rows: auc and log_loss, or rmse, mae and r2"
     )
     model: dict[str, Any] | None = Field(default=None, description="In XGBoost's JSON format")

@@ -11,19 +11,25 @@ class Kind(Enum):
     """It tells nothing about a person, as with a chosen time or the number of sites. It stays as it is."""
 
     COARSE = auto()
-    """The team's result has rounded it already, as with a quartile. It stays as it is."""
+    """The team's result has rounded it already, as with a quartile or the ends of a range. It stays as it is."""
 
     COUNT = auto()
     """It is rounded to a multiple of 5."""
 
-    MAGNITUDE = auto()
-    """It keeps two significant digits, as with an error or a deviation."""
-
     ESTIMATE = auto()
-    """It is rounded to a step that depends on its uncertainty."""
+    """It keeps at least three significant digits."""
 
-    DERIVED = auto()
-    """It is computed again from rounded numbers, as with a share, an interval or a p-value."""
+    P_VALUE = auto()
+    """It keeps two significant digits, and more near 0.05."""
+
+    PERCENT = auto()
+    """It keeps one decimal."""
+
+    DIFFERENCE = auto()
+    """A standardised difference keeps two decimals."""
+
+    PROBABILITY = auto()
+    """It keeps two decimals, and more near 0 and 1."""
 
     TEAM_ONLY = auto()
     """It is left out."""
@@ -34,8 +40,10 @@ Time: TypeAlias = Annotated[float, Kind.SETTING]
 Coarse: TypeAlias = Annotated[float, Kind.COARSE]
 Count: TypeAlias = Annotated[int, Kind.COUNT]
 WeightedCount: TypeAlias = Annotated[float, Kind.COUNT]
-Magnitude: TypeAlias = Annotated[float, Kind.MAGNITUDE]
 Estimate: TypeAlias = Annotated[float, Kind.ESTIMATE]
-Derived: TypeAlias = Annotated[float, Kind.DERIVED]
+PValue: TypeAlias = Annotated[float, Kind.P_VALUE]
+Percent: TypeAlias = Annotated[float, Kind.PERCENT]
+Difference: TypeAlias = Annotated[float, Kind.DIFFERENCE]
+Probability: TypeAlias = Annotated[float, Kind.PROBABILITY]
 TeamCount: TypeAlias = Annotated[int, Kind.TEAM_ONLY]
 TeamValue: TypeAlias = Annotated[float, Kind.TEAM_ONLY]

@@ -10,7 +10,6 @@ from metisfl.api.kinds import (
     Coarse,
     Count,
     Estimate,
-    Magnitude,
     Setting,
 )
 
@@ -43,14 +42,16 @@ class ColumnStatistics(_Document):
     count: Count | None = Field(default=None, description="Values that are not missing")
     missing: Count | None = None
     mean: Estimate | None = None
-    deviation: Magnitude | None = Field(default=None, description="Standard deviation, with the count as divisor")
-    mean_error: Magnitude | None = Field(
+    deviation: Estimate | None = Field(default=None, description="Standard deviation, with the count as divisor")
+    mean_error: Estimate | None = Field(
         default=None, description="Private statistics: the deviation of the mean's noise"
     )
     too_few_rows: bool = Field(
         default=False, description="Private statistics: the noise hides the deviation, so this is an upper bound"
     )
-    rounded: bool = Field(default=False, description="Mean and deviation are rounded, to hide a small count")
+    rounded: bool = Field(
+        default=False, description="Mean and deviation are rounded, to hide a small count or for publication"
+    )
     quantiles: dict[str, Estimate] = Field(
         default={}, description="By percent; exact if minCount rows have the value, otherwise from a fine histogram"
     )
@@ -68,7 +69,7 @@ class StatisticsDocument(_Document):
     )
     columns: list[ColumnStatistics]
     excluded: list[Exclusion] = Field(default=[], description="By spec.where, before rows are held out")
-    count_error: Magnitude | None = Field(
+    count_error: Estimate | None = Field(
         default=None,
         description="Set for private statistics: the deviation of the noise in each count of a column. Their "
         "deviations are estimated from mean absolute deviations, and they have no histograms",

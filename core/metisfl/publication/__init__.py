@@ -1,14 +1,18 @@
-"""Makes the results for publication from those for the team (docs/privacy/publication.md). Pure."""
+"""Makes the results for publication from those for the team (docs/privacy/publication.md). Pure.
+
+Each published number is the true value at ordinary precision, or a range that contains it, or absent.
+"""
 
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
 from itertools import combinations
 
-from metisfl.api.analyses import AnalysesDocument, CustomResult, ProblemReason, TreesResult
+from metisfl.api.analyses import AnalysesDocument, AnalysisResult, CustomResult, ProblemReason, TreesResult
 from metisfl.api.documents import _Document
 from metisfl.api.statistics import StatisticsDocument
 from metisfl.disclosure.counts import ROUNDING
+from metisfl.publication.corrections import corrected
 from metisfl.publication.fields import with_rounded_numbers
 
 _WITHHOLDING = (
@@ -25,6 +29,8 @@ class Publication(_Document):
 
     analyses: AnalysesDocument
     statistics: StatisticsDocument | None = None
+    similar_rows: list[str] = []
+    """The analyses whose difference could reveal a person. A reviewer reads this first."""
     notes: list[str] = []
 
 
@@ -36,26 +42,36 @@ def publication_of(
     Raises TypeError for a number whose field declares no kind.
     """
     team = analyses.root if analyses else {}
-    kept = {name: each for name, each in team.items() if not isinstance(each, TreesResult | CustomResult)}
-    public = AnalysesDocument(dict(kept))
-    for name, result in kept.items():
-        if result.min_count > 1 and not result.for_publication:
-            public.root[name] = with_rounded_numbers(result).model_copy(update={"for_publication": True})
+    kept = {name: each for name, each in team.items() if not isinstance(each, CustomResult)}
+    public = AnalysesDocument({name: _published(result) for name, result in kept.items()})
     min_count = max((each.min_count for each in (*kept.values(), statistics) if each), default=0)
     if statistics and statistics.min_count > 1:
         statistics = with_rounded_numbers(statistics)
 
     notes = _on_rounding(min_count)
+    if names := [name for name, each in kept.items() if each.for_publication]:
+        notes = [f"Copied from another publication: {', '.join(names)}. Publish the run itself for corrected numbers."]
     if names := [name for name in team if name not in kept]:
-        notes.append(f"Left out, because trees and custom results cannot be rounded: {', '.join(names)}.")
+        notes.append(f"Left out, because custom results cannot be rounded: {', '.join(names)}.")
     if names := [*public.without_estimates(), *(name for name in expected if name not in team)]:
         notes.append(f"These analyses have no estimates: {', '.join(names)}.")
     if names := [
         name for name, each in kept.items() if any(problem.reason in _WITHHOLDING for problem in each.problems)
     ]:
         notes.append(f"Some numbers are withheld, and the result's warnings say which: {', '.join(names)}.")
-    notes += _on_similar_rows({name: each.rows for name, each in kept.items() if each.rows}, min_count)
-    return Publication(analyses=public, statistics=statistics, notes=notes)
+    rows = {name: each.rows for name, each in kept.items() if each.rows and not each.for_publication}
+    similar_rows = list(_on_similar_rows(rows, min_count))
+    return Publication(analyses=public, statistics=statistics, similar_rows=similar_rows, notes=notes)
+
+
+def _published(result: AnalysisResult) -> AnalysisResult:
+    if isinstance(result, CustomResult) or result.for_publication:
+        return result
+    if isinstance(result, TreesResult):
+        result = result.model_copy(update={"model": None, "importance": {}})
+    if result.min_count == 1:
+        return corrected(result)
+    return with_rounded_numbers(corrected(result)).model_copy(update={"for_publication": True})
 
 
 def _on_rounding(min_count: int) -> list[str]:
@@ -65,11 +81,9 @@ def _on_rounding(min_count: int) -> list[str]:
         return ["Nothing is rounded, and small counts are shown, because the study has minCount: 1."]
     return [
         f"Counts are rounded to multiples of {ROUNDING}, and those of fewer than {min_count} rows are withheld. "
-        "Percentages and survival curves come from rounded counts. Parts may not add up to their total.",
-        "Means and coefficients are rounded to a step of about half their standard error. Errors, deviations and test "
-        "statistics have two digits. Intervals, ratios and p-values are computed from these rounded numbers. "
-        "A p-value can therefore be several times larger or smaller than the exact one. Rounding has not changed "
-        "whether it is below 0.05, or whether an interval includes no effect.",
+        "Each count is rounded on its own, so parts need not add up to their total.",
+        "Estimates, means and percentages are true values at ordinary precision. A range contains the true value. "
+        "Only the figures of survival curves are drawn from rounded counts.",
     ]
 
 
@@ -81,5 +95,6 @@ def _on_similar_rows(rows: Mapping[str, int], min_count: int) -> Iterator[str]:
         if abs(one - other) < min_count:
             yield (
                 f"Nearly the same number of rows: {', '.join(names[one])} on one side, and {', '.join(names[other])} "
-                "on the other. If they differ by a few persons, their difference gives a hint of these persons' values."
+                "on the other. If they differ by one known patient, they can reveal that patient's outcome. To avoid "
+                "this, set table.analysedRows to Complete, or publish only one side."
             )

@@ -1,45 +1,36 @@
-"""Applies to each number of a document what its `Kind` requires."""
+"""Rounds each number of a document as its `Kind` requires. No number is computed from a rounded one."""
 
 from __future__ import annotations
 
-import re
 from collections.abc import Callable, Mapping
+from functools import partial
 from typing import Any, TypeVar, get_args
 
 from pydantic import BaseModel
 
-from metisfl.analyses.built_in import significant
-from metisfl.api.analyses import (
-    Curve,
-    HazardsTest,
-    Heterogeneity,
-    LogRankTest,
-    Problem,
-    SurvivalResult,
-    TableResult,
-    Term,
-    Weighting,
-)
 from metisfl.api.kinds import Kind
-from metisfl.api.statistics import StatisticsDocument
 from metisfl.disclosure.counts import rounded_count
-from metisfl.publication import curves, estimates, tables
+from metisfl.publication import digits
+from metisfl.publication.special import special_fields
 
 _Part = TypeVar("_Part", bound=BaseModel)
 
+_ROUNDINGS: Mapping[Kind, Callable[[float], float]] = {
+    Kind.COUNT: rounded_count,
+    Kind.ESTIMATE: digits.estimate,
+    Kind.P_VALUE: digits.p_value,
+    Kind.PERCENT: partial(digits.decimals, places=1),
+    Kind.DIFFERENCE: partial(digits.decimals, places=2),
+    Kind.PROBABILITY: digits.probability,
+}
+
 
 def with_rounded_numbers(exact: _Part) -> _Part:
-    """A copy for publication. Raises TypeError for a number whose field declares no kind.
-
-    Estimates and derived numbers depend on other fields. They are removed first, and only the part's entry in
-    `_COMPLETIONS` can put them back, so one that it overlooks stays out.
-    """
+    """Return a copy for publication. Raises TypeError for a number whose field declares no kind."""
     part = type(exact)
     fields = {name: _value(value, kind_of(part, name), f"{part.__name__}.{name}") for name, value in exact}
     public = exact.model_copy(update=fields)
-    if part in _COMPLETIONS:
-        return public.model_copy(update=_COMPLETIONS[part](exact, public))
-    return public
+    return public.model_copy(update=special_fields(exact, public))
 
 
 def kind_of(part: type[BaseModel], name: str) -> Kind | None:
@@ -57,7 +48,7 @@ def kind_of(part: type[BaseModel], name: str) -> Kind | None:
 def _value(value: Any, kind: Kind | None, field: str) -> Any:
     if value is None or isinstance(value, str | bool) or kind in (Kind.SETTING, Kind.COARSE):
         return value
-    if kind in (Kind.ESTIMATE, Kind.DERIVED, Kind.TEAM_ONLY):
+    if kind is Kind.TEAM_ONLY:
         return type(value)() if isinstance(value, list | dict) else None
     if isinstance(value, BaseModel):
         return with_rounded_numbers(value)
@@ -67,27 +58,4 @@ def _value(value: Any, kind: Kind | None, field: str) -> Any:
         return {key: _value(each, kind, field) for key, each in value.items()}
     if kind is None:
         raise TypeError(f"{field} declares no kind of number, so it cannot be published; see metisfl.api.kinds")
-    return rounded_count(value) if kind is Kind.COUNT else significant(value)
-
-
-def _problem(exact: Problem, _: Problem) -> dict[str, Any]:
-    """Only this message has a count of rows. The numbers in the others are thresholds, or count sites and terms."""
-    found = re.fullmatch(r"left out ([\d,]+)( .*)", exact.message, re.DOTALL)
-    if found is None:
-        return {}
-    return {"message": f"left out about {rounded_count(int(found[1].replace(',', ''))):,}{found[2]}"}
-
-
-_COMPLETIONS: Mapping[type[BaseModel], Callable[[Any, Any], dict[str, Any]]] = {
-    Term: estimates.of_term,
-    Heterogeneity: estimates.of_heterogeneity,
-    HazardsTest: estimates.of_test,
-    LogRankTest: estimates.of_test,
-    Curve: curves.of_curve,
-    SurvivalResult: curves.of_curves,
-    TableResult: tables.of_table,
-    Weighting: tables.of_weighting,
-    StatisticsDocument: tables.of_statistics,
-    Problem: _problem,
-}
-"""Each gets the exact part and its copy with rounded counts, and returns further fields of the copy."""
+    return _ROUNDINGS[kind](value)

@@ -29,6 +29,8 @@ from metisfl.host.files import write_text
 
 Rows: TypeAlias = list[dict[str, Any]]
 
+ROUNDED_MARK = "roundedForPublication"
+
 _FILE_NAME = re.compile(r"[a-z0-9][-.a-z0-9]*")
 _NEGATIVE_NUMBER = re.compile(r"-[0-9]+(\.[0-9]+)?")
 
@@ -51,8 +53,8 @@ def tables_of(results: Mapping[str, AnalysisResult]) -> dict[str, Rows]:
 
 
 def marked_as_rounded(rows: Rows) -> Rows:
-    """Adds a last column. A CSV file has no caption, and a ratio of 0.951 from a coefficient of -0.05 looks exact."""
-    return [{**row, "roundedForPublication": True} for row in rows]
+    """Adds a last column. A CSV file has no caption, and a rounded count looks exact."""
+    return [{**row, ROUNDED_MARK: True} for row in rows]
 
 
 def _parts(result: AnalysisResult) -> Iterator[tuple[str, Rows]]:
@@ -112,7 +114,8 @@ def _totals(result: TableResult) -> Iterable[dict[str, Any]]:
     for line in result.characteristics:
         if line.total is not None:
             total = {"rows": result.rows, **_fields(line.total), "standardisedDifference": line.standardised_difference}
-            yield {**_what(line), **total, **_label(result, line.column)}
+            bounds = line.model_dump(by_alias=True, include={"difference_least", "difference_most"})
+            yield {**_what(line), **total, **_label(result, line.column), **bounds}
 
 
 def _what(line: Characteristic) -> dict[str, Any]:
@@ -130,7 +133,7 @@ def _groups(result: SurvivalResult) -> Iterable[dict[str, Any]]:
 
 
 def _label(result: RegressionResult | TableResult | SurvivalResult, column: str | None) -> dict[str, Any]:
-    return _fields(result.labels.get(column or "", ColumnLabel()))
+    return _fields(result.labels.get(column or "", ColumnLabel()), "value_labels")
 
 
 def _summary(result: AnalysisResult) -> Rows:

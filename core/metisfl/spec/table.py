@@ -84,6 +84,9 @@ class ColumnSpec(SpecModel):
     unit: Text | None = None
     """Shown after the label, such as mmHg. No value is converted."""
 
+    value_labels: Annotated[dict[Text, Text], Field(max_length=MAX_VALUES)] | None = None
+    """Category: what the tables and figures of analyses call coded values, such as {"0": Female, "1": Male}."""
+
     auxiliary: bool | None = None
     """If true, only the expressions in spec.derived and where read the column. It is not an input of the model, and has
     no statistics."""
@@ -112,6 +115,8 @@ class ColumnSpec(SpecModel):
             raise ValueError(f"column '{self.name}': min must be less than max")
         if twice := _repeated([value.strip() for value in self.values or ()]):
             raise ValueError(f"column '{self.name}' has the value '{twice[0]}' twice")
+        if unknown := [value for value in self.value_labels or () if value not in (self.values or ())]:
+            raise ValueError(f"column '{self.name}': valueLabels has '{unknown[0]}', which is not one of its values")
         return self
 
 

@@ -14,6 +14,7 @@ from tests.integration.released.release import assert_contains, unpacked
 from tests.integration.released.store_0_3 import INTERRUPTED
 from tests.integration.released.store_0_4 import ARCHIVES, STORED_0_4
 from tests.integration.released.trial import ANALYSES, JOIN, MAX_SUMS, POLICY, TRIAL, check_results, check_trees
+from tests.support.true_numbers import is_rounding
 
 AGAINST_POLICY = 8
 
@@ -54,9 +55,9 @@ def test_stored_results_can_be_rounded_for_publication(analyses, study, source):
     Machine(analyses / study).at_once("results", source, "--publication", "-o", "public")
     exact, public = loaded(analyses / "complete/run/results.json"), loaded(analyses / study / "public/results.json")
     for before, now in zip(exact["odds"]["terms"], public["odds"]["terms"], strict=True):
-        assert 0 < abs(now["estimate"] - before["estimate"]) < 0.7 * before["standardError"]
+        assert is_rounding(now["estimate"], before["estimate"], digits=3)
     for before, now in zip(exact["curves"]["curves"], public["curves"]["curves"], strict=True):
-        assert abs(now["points"][0]["survival"] - before["points"][0]["survival"]) <= now["roundingError"]
+        assert is_rounding(now["points"][0]["survival"], before["points"][0]["survival"], decimals=2)
 
 
 def test_an_archive_has_the_results_that_were_known_when_it_was_made(analyses):

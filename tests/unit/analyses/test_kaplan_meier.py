@@ -58,8 +58,7 @@ def test_no_small_count_and_no_single_time_is_shown(seed):
         frame["died"] = 1.0 * (frame.index > seed / 2)
     result = run(frame, **CURVES, times=["30", "90", "95", "100", "365", "900"] if seed % 2 else None)
     for curve, (_, rows) in zip(result.curves, frame.groupby("stage", observed=False), strict=True):
-        exact = [each for each in curve.at_times if not each.rounded]
-        shown = {each.time: each for each in (*exact, *curve.points) if each.survival is not None}
+        shown = {each.time: each for each in (*curve.at_times, *curve.points) if each.survival is not None}
         times = np.array(sorted(shown))
         limits = [each or 0 for each in (curve.median, curve.median_lower, curve.median_upper)]
         assert not (np.append(times, limits) % 5).any()
@@ -133,9 +132,9 @@ def test_a_time_before_the_last_few_events_has_bounds():
     (curve,) = run(frame, **CURVES | {"by": None}, times=["700"]).curves
     (at,), last = curve.at_times, curve.points[-1]
     exact = KaplanMeierFitter().fit(frame.time, frame.died).predict(700)
-    assert abs(at.survival - exact) <= curve.rounding_error
-    assert (at.rounded, at.at_risk, at.survival_most) == (True, None, last.survival)
-    assert 0.75 * exact < at.survival_least < exact < at.survival_most
+    assert (at.survival, at.lower, at.at_risk) == (None, None, None)
+    assert 0.75 * exact < at.survival_least < exact < at.survival_most <= last.survival
+    assert at.survival_most - at.survival_least <= 2 * curve.rounding_error + 1e-12
     assert 50 <= at.at_risk_least <= 60 <= at.at_risk_most
     assert at.at_risk_most - at.at_risk_least >= 10
 
@@ -146,7 +145,7 @@ def test_a_range_at_risk_does_not_count_the_last_events():
     frame = pd.DataFrame({"time": times}).eval("died = 1.0 * (time != 150)")
     (curve,) = run(frame, **CURVES | {"by": None}, times=["100", "200"]).curves
     at = curve.at_times[1]
-    assert (curve.points[-1].survival, at.rounded, at.at_risk_least, at.at_risk_most) == (0, True, 0, 27)
+    assert (curve.points[-1].survival, at.survival, at.at_risk_least, at.at_risk_most) == (0, None, 0, 27)
 
 
 @pytest.mark.parametrize("long_times", [2, 200])
@@ -198,12 +197,11 @@ def test_a_site_refuses_impossible_times_and_without_masks_small_groups():
         run(patients(100), masked=False, **CURVES)
 
 
-def test_a_few_later_events_do_not_cost_the_main_endpoint():
+def test_a_few_later_events_leave_a_narrow_range_for_the_main_endpoint():
     frame = pd.DataFrame({"time": [*range(1, 402), 910, 920, 930, *[1000] * 496]}).eval("died = 1.0 * (time < 1000)")
     main, end = run(frame, **CURVES | {"by": None}, times=["900", "1000"]).curves[0].at_times
-    fit = KaplanMeierFitter().fit(frame.time, frame.died)
-    assert (main.survival, main.rounded) == (pytest.approx(500 / 900), True)
-    assert [main.lower, main.upper] == pytest.approx(list(fit.confidence_interval_.loc[401]), abs=0.002)
+    assert main.survival is None
+    assert 0.55 < main.survival_least <= 499 / 900 <= main.survival_most < 0.565
     assert (end.at_risk_before, end.at_risk_rounded) == (495, True)
     assert run(frame, 1, **CURVES | {"by": None}, times=["1000"]).curves[0].at_times[0].at_risk_before == 496
 

@@ -7,9 +7,7 @@ from scipy import stats
 
 from metisfl.analyses.built_in import without
 from metisfl.analyses.interface import AnalysisError
-from metisfl.analyses.regression.pooled_curve import CURVE, _rounded, covering_curves
-from metisfl.api.analyses import HazardsTest
-from metisfl.publication.fields import with_rounded_numbers
+from metisfl.analyses.regression.pooled_curve import CURVE, covering_curves
 from metisfl.spec.analyses import AnalysisSpec
 from metisfl_driver.display.analyses import analyses_lines
 from tests.support.analyses_in_memory import analysis_of, patients, rows_of, run, table_of
@@ -38,11 +36,11 @@ def test_the_p_value_is_that_of_the_exact_pooled_curve(seed):
     frame["time"] = (frame.time + frame.index / 1000) / (1 + frame.site * np.pi / 3)
     result = run(frame, **COX, curves=CURVES, restarts=True, min_sites=3)
     test, expected = result.proportional_hazards[-1], statistic_of_cox_zph(frame, result.terms[0].estimate)
-    assert (test.time_scale, test.rounded) == ("PooledCurve", True)
+    assert (test.time_scale, test.rounded) == ("PooledCurve", False)
     assert np.sqrt(test.chi_square) == pytest.approx(np.sqrt(expected), abs=0.04)
-    assert test.p == float(f"{stats.chi2.sf(expected, 1):.1g}")
-    assert f"≈{test.p:g}" in "".join(analyses_lines({"it": result}))
-    assert with_rounded_numbers(test) == test
+    assert test.p == pytest.approx(stats.chi2.sf(expected, 1), abs=0.03)
+    assert test.p == pytest.approx(stats.chi2.sf(test.chi_square, 1))
+    assert "close to R's cox.zph" in "".join(analyses_lines({"it": result}))
 
 
 def test_the_curve_costs_no_query_and_changes_no_estimate():
@@ -50,11 +48,6 @@ def test_the_curve_costs_no_query_and_changes_no_estimate():
     result = run(patients(), **COX, heterogeneity=True, curves=CURVES, log=with_curve)
     expected = run(patients(), **COX, heterogeneity=True, log=plain)
     assert (result.terms, result.heterogeneity, len(with_curve)) == (expected.terms, expected.heterogeneity, len(plain))
-
-
-@pytest.mark.parametrize(("exact", "shown"), [(0.044, 0.04), (0.046, 0.046), (0.0499, 0.049), (0.054, 0.05)])
-def test_rounding_keeps_a_p_value_on_its_side_of_the_usual_level(exact, shown):
-    assert _rounded(HazardsTest(chi_square=4, degrees_of_freedom=1, p=exact)).p == shown
 
 
 @pytest.mark.parametrize(

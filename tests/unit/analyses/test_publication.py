@@ -1,4 +1,4 @@
-"""The results for publication: what is rounded, by how much, and what a reader can still compute."""
+"""The results for publication: what is rounded, and how it is printed. tests/promises checks that they are true."""
 
 import csv
 from typing import get_args
@@ -7,16 +7,18 @@ import numpy as np
 import pytest
 from lifelines import KaplanMeierFitter
 from pydantic import BaseModel
-from scipy import stats
 
-from metisfl.api.analyses import AnalysesDocument, LogRankTest, Term
+from metisfl.api.analyses import AnalysesDocument, Problem, Term
 from metisfl.api.statistics import StatisticsDocument
-from metisfl.publication import estimates, publication_of, tables
+from metisfl.publication import digits, publication_of
 from metisfl.publication.fields import kind_of, with_rounded_numbers
 from metisfl.result_files.publication import publication_files
+from metisfl_driver.display.analyses import analyses_lines
+from metisfl_driver.display.estimates import PublishedDigits
 from tests.support.analyses_in_memory import patients, run
 from tests.support.analysis_results import results, term
 from tests.support.table_statistics import NUMBER, statistics
+from tests.support.true_numbers import is_rounding
 
 CURVES = {"type": "KaplanMeier", "time": "time", "event": "died", "by": "arm", "times": ["30", "33", "365"]}
 TABLE = {"type": "Table", "by": "arm", "columns": ["age", "stage", "ill"]}
@@ -82,73 +84,105 @@ def test_no_exact_count_and_no_long_number_is_left(weights):
     team = {entry["type"]: run(frame, **entry, **weights) for entry in (CURVES, TABLE, COX, LINEAR)}
     public = published(**team)
     for name, value in numbers(AnalysesDocument(public).model_dump()):
-        assert float(f"{value:.5g}") == value, name
+        assert float(f"{value:.6g}") == value, name
         if name != "min_count" and any(word in name for word in ("rows", "events", "count", "at_risk")):
             assert value % 5 == 0, name
     assert all("left out about 25 of the rows" in str(each.problems) for each in public.values())
     assert published(**public) == public
     for exact, curve in zip(team["KaplanMeier"].curves, public["KaplanMeier"].curves, strict=True):
-        assert abs(exact.at_times[0].survival - curve.at_times[0].survival) <= curve.rounding_error < 0.05
-
-
-def test_shares_and_totals_come_from_the_rounded_counts():
-    frame = patients(403)
-    table = published(it=run(frame, **TABLE))["it"]
-    age, *stages, ill = table.characteristics
-    for at, (_, rows) in enumerate(frame.groupby("arm", observed=True)):
-        size = table.groups[at].rows
-        assert abs(age.cells[at].mean - rows.age.mean()) < rows.age.sem() / 3
-        assert ill.cells[at].mean * size == pytest.approx(5 * round(rows.ill.sum() / 5), abs=0.2)
-        for line in stages:
-            count = 5 * round((rows.stage == line.value).sum() / 5)
-            assert (line.cells[at].count, line.cells[at].percent) == (count, round(100 * count / size, 1))
-            assert line.total.count == sum(cell.count for cell in line.cells)
+        assert is_rounding(curve.at_times[0].survival, exact.at_times[0].survival, decimals=2)
+        assert curve.at_times[1].survival is None
 
 
 @pytest.mark.parametrize("rows", [140, 900])
-def test_a_curve_stays_within_its_stated_error(rows):
+def test_a_drawn_curve_stays_within_its_stated_error(rows):
     frame = patients(rows)
     for curve in published(it=run(frame, **CURVES))["it"].curves:
         own = frame[frame.arm == curve.name]
         fit = KaplanMeierFitter().fit(own.time, own.died)
-        for point in (*curve.points, *curve.at_times[:2]):
+        for point in curve.rounded_points:
             assert abs(point.survival - fit.predict(point.time)) <= curve.rounding_error < 30 / rows
             assert point.lower <= fit.predict(point.time) <= point.upper
         assert curve.at_times[0].at_risk_before == 5 * round((own.time >= 30).sum() / 5)
 
 
-def test_rounding_keeps_each_conclusion():
-    random = np.random.default_rng(0)
-    for z, error in zip(
-        random.choice([-1, 1], 500) * random.normal(1.96, 0.2, 500), 10 ** random.uniform(-6, 0.5, 500), strict=True
-    ):
-        exact = Term(**term("age", z * error, error))
-        public, has_effect = with_rounded_numbers(exact), exact.p < 0.05
-        assert (public.lower * public.upper > 0) == (public.p < 0.05) == has_effect
-        assert (public.ratio_lower <= 1 <= public.ratio_upper) != has_effect
-        assert abs(public.estimate - exact.estimate) < 0.35 * error
-        assert public.p == pytest.approx(2 * stats.norm.sf(abs(public.estimate) / public.standard_error), rel=0.05)
-        test = with_rounded_numbers(LogRankTest(chi_square=z * z, degrees_of_freedom=1, p=exact.p))
-        assert (test.p < 0.05) == has_effect
+@pytest.mark.parametrize(
+    ("p", "text"),
+    [
+        (0.0451, "0.045"),
+        (0.0496, "0.0496"),
+        (0.04996, "0.04996"),
+        (0.0503, "0.0503"),
+        (0.298, "0.30"),
+        (1e-9, "<0.001"),
+    ],
+)
+def test_a_p_value_has_two_digits_and_more_near_the_usual_level(p, text):
+    assert PublishedDigits().p(digits.p_value(p)) == text
 
 
-def test_a_borderline_result_stays_borderline():
-    public = with_rounded_numbers(Term(**term("arm", np.log(1.55), np.log(1.55) / stats.norm.isf(0.045 / 2))))
-    assert (public.ratio, public.p) == (1.58, 0.037)
+@pytest.mark.parametrize(
+    ("value", "text"),
+    [(170.3, "170"), (0.6446, "0.645"), (-2.0, "-2.00"), (12345.6, "12346"), (1234567.0, "1.23e+06"), (0.0, "0")],
+)
+def test_an_estimate_is_printed_with_its_true_digits_only(value, text):
+    assert PublishedDigits().estimate(digits.estimate(value)) == text
 
 
-@pytest.mark.parametrize("error", [0.11, 0.19, 0.22, 0.24, 0.33, 0.45, 0.77])
-def test_each_published_coefficient_stands_for_at_least_half_a_step(error):
-    sizes = np.arange(error, 3 * error, estimates.step_for(error) / 40)
-    public = [with_rounded_numbers(Term(**term("age", size, error))).estimate for size in sizes.tolist()]
-    assert public == sorted(public)
-    assert np.unique(public, return_counts=True)[1][1:-1].min() >= 19
+@pytest.mark.parametrize(("value", "shown"), [(0.6446, 0.64), (0.9963, 0.996), (0.0004, 0.0004), (1, 1), (0, 0)])
+def test_survival_is_one_only_without_deaths(value, shown):
+    assert digits.probability(value) == shown
 
 
-def test_close_estimates_are_published_alike():
-    assert with_rounded_numbers(Term(**term("age", 0.412, 0.121))) == with_rounded_numbers(
-        Term(**term("age", 0.397, 0.118))
+def test_a_narrow_interval_keeps_the_digits_that_tell_its_ends_apart():
+    public = with_rounded_numbers(Term(**term("age", 0.00329, 0.00099)))
+    assert (public.ratio, public.ratio_lower, public.ratio_upper) == (1.0033, 1.0014, 1.0052)
+
+
+def test_the_quality_of_trees_is_published_but_not_the_trees():
+    trees = results().root["risk"].model_copy(update={"metrics": {"auc": 0.88449}, "held_out_rows": 182})
+    for min_count, auc, rows in ((11, 0.884, 180), (1, 0.88449, 182)):
+        public = published(it=trees.model_copy(update={"min_count": min_count}))["it"]
+        assert (public.metrics, public.held_out_rows, public.model, public.importance) == ({"auc": auc}, rows, None, {})
+
+
+def test_what_release_0_5_0_computed_from_rounded_counts_becomes_a_range():
+    stored = AnalysesDocument.model_validate(
+        {
+            "table": {
+                "type": "Table",
+                "minCount": 11,
+                "groups": [{"name": "a", "rows": 100}, {"name": "b", "rows": 100}],
+                "characteristics": [
+                    {
+                        "column": "smokes",
+                        "kind": "Value",
+                        "cells": [{"count": 50, "percent": 50, "rounded": True}, {"count": 31, "percent": 31}],
+                        "total": {"count": 80, "percent": 40, "rounded": True},
+                        "standardisedDifference": 0.394,
+                    }
+                ],
+            },
+            "curves": {
+                **CURVES,
+                "timeStep": 1,
+                "minCount": 11,
+                "curves": [
+                    {"name": "a", "roundingError": 0.025, "atTimes": [{"time": 30, "survival": 1, "rounded": True}]}
+                ],
+            },
+        }
     )
+    text = " ".join(" ".join(analyses_lines(published(**stored.root))).split())
+    assert "50 (48.0 to 52.0) 30 (31.0) 80 (39.0 to 41.0) 0.35 to 0.44" in text
+    assert "a 30 between 0.97 and 1.00" in text
+
+
+@pytest.mark.parametrize(("outcome", "is_kept"), [("died", False), ("falls", True)])
+def test_a_stored_warning_of_overdispersion_is_kept_only_for_counts(outcome, is_kept):
+    rates = run(patients(), type="Glm", family="Poisson", outcome=outcome, exposure="time", terms=["arm"])
+    stored = rates.model_copy(update={"problems": [Problem(reason="Overdispersion", message="too narrow")]})
+    assert bool(published(it=stored)["it"].problems) == is_kept
 
 
 def test_a_min_count_of_one_turns_the_rounding_off():
@@ -160,60 +194,24 @@ def test_the_notes_name_what_is_left_out_and_what_has_similar_rows():
     frame = patients()
     team = results().root | {"all": run(frame, **LINEAR), "most": run(frame[1:], **LINEAR)}
     publication = publication_of(AnalysesDocument(team), expected=["failed"])
-    assert team.keys() - publication.analyses.root.keys() == {"risk", "mine"}
-    for text in ("rounded: risk, mine.", "no estimates: empty, failed.", "all on one side, and most on the other"):
+    assert team.keys() - publication.analyses.root.keys() == {"mine"}
+    for text in ("rounded: mine.", "no estimates: empty, failed.", "need not add up"):
         assert text in " ".join(publication.notes)
+    assert "all on one side, and most on the other" in publication.similar_rows[0]
     earlier = publication.analyses.root["curves"].curves[0]
-    assert (earlier.events, earlier.points[0].survival) == (35, round(70 / 90, 4))
+    assert (earlier.events, earlier.points[0].survival) == (35, 0.8)
 
 
 def test_statistics_are_rounded():
     values = np.random.default_rng(0).normal(60, 10, 403)
     (column,) = publication_of(None, statistics(NUMBER, *np.array_split(values, 3))).statistics.columns
-    assert (column.count, column.mean, column.deviation) == (405, round(5 * values.mean()) / 5, round(values.std(), 1))
+    assert (column.count, column.mean, column.deviation) == (405, round(values.mean(), 1), round(values.std(), 2))
     assert {each.count % 5 for each in column.histogram} == {0}
     assert column.quantiles["50"] == round(column.quantiles["50"], 1) == pytest.approx(np.median(values), abs=0.5)
 
 
-@pytest.fixture(scope="module")
-def planted():
-    """Studies of 1,500 patients. The stage of one is missing, so a table and a model leave that patient out."""
-    studies = []
-    for seed in range(60):
-        frame = patients(1500, seed, sites=1)[["arm", "stage", "pressure"]].copy()
-        frame.loc[0, "stage"] = np.nan
-        team = {}
-        for by in ("arm", "stage"):
-            team[f"table-{by}"] = run(frame, type="Table", by=by, columns=["pressure"])
-            team[f"model-{by}"] = run(frame, **LINEAR | {"terms": [by]})
-        studies.append((frame, team))
-    return studies
-
-
-def explained(studies, release):
-    """The share of the variance of the patient's pressure that the best linear combination of all results explains.
-    The reader even knows the exact size of each group."""
-
-    def sums(frame, found, by):
-        sizes, (line,) = frame[by].value_counts(sort=False).to_numpy(), found[f"table-{by}"].characteristics
-        estimates = [(each.estimate, (each.lower + each.upper) / 2) for each in found[f"model-{by}"].terms]
-        of_model = np.array([sizes.sum(), *sizes[1:]]) @ estimates
-        return np.array([sizes @ [cell.mean for cell in line.cells], sizes.sum() * line.total.mean, *of_model])
-
-    clues = []
-    for frame, team in studies:
-        found = release(**team)
-        clues.append([1, *sums(frame, found, "arm") - sums(frame, found, "stage")])
-    secrets = np.array([frame.pressure[0] for frame, _ in studies])
-    return 1 - np.var(secrets - clues @ np.linalg.lstsq(clues, secrets, rcond=None)[0]) / secrets.var()
-
-
-def test_all_results_of_a_publication_together_do_not_give_a_planted_person(planted):
-    assert explained(planted, dict) > 0.999
-    assert explained(planted, published) < 0.3
-
-
-@pytest.mark.parametrize("module", [tables, estimates], ids=["means", "coefficients"])
-def test_without_either_rounding_they_do(planted, monkeypatch, module):
-    monkeypatch.setattr(module, "step_for", lambda _: 1e-9)
-    assert explained(planted, published) > 0.999
+def test_a_mean_that_the_statistics_have_blurred_is_not_published():
+    values = np.append(np.random.default_rng(0).normal(60, 1, 400), 1e6)
+    team = statistics(NUMBER, *np.array_split(values, 3))
+    (column,) = publication_of(None, team).statistics.columns
+    assert (team.columns[0].rounded, column.mean, column.deviation) == (True, None, None)

@@ -62,11 +62,8 @@ def check_curve(curve, rows, step):
     expected = fit.survival_function_.join(fit.confidence_interval_)
     for each in (*curve.points, *curve.at_times):
         survival, *interval = expected.loc[: each.time].iloc[-1]
-        if getattr(each, "rounded", False):
-            assert abs(each.survival - survival) <= curve.rounding_error
-        else:
-            assert each.survival in (None, pytest.approx(survival))
-            assert each.lower is None or [each.lower, each.upper] == pytest.approx(interval)
+        assert each.survival in (None, pytest.approx(survival))
+        assert each.lower is None or [each.lower, each.upper] == pytest.approx(interval)
         assert each.at_risk in (None, (rows.time > each.time).sum())
     for each in curve.at_times:
         survival = expected.loc[: each.time].iloc[-1, 0]
@@ -99,7 +96,7 @@ def test_tables_agree_with_numpy(seed):
         for cell, part in zip((*line.cells, line.total), (*parts, values.dropna()), strict=True):
             is_complete = check_cell(cell, part, line.kind)
             assert is_complete or named(result) & {line.column, *(group.name for group in result.groups)}
-        if line.standardised_difference is not None and not line.total.rounded:
+        if line.standardised_difference is not None:
             moments = [(part.mean(), part.var(ddof=int(line.kind == "Number"))) for part in parts if len(part)]
             pairs = [abs(a - b) / np.sqrt((v + w) / 2 or 1) for (a, v), (b, w) in combinations(moments, 2)]
             assert line.standardised_difference == pytest.approx(max(pairs))
@@ -111,7 +108,8 @@ def check_cell(cell, values, kind):
     """Returns whether nothing is withheld or rounded."""
     if kind != "Number":
         count = 5 * round(values.sum() / 5) if cell.rounded else values.sum()
-        assert cell.count is None or (cell.count, cell.percent) == pytest.approx((count, 100 * count / len(values)))
+        assert cell.count in (None, count)
+        assert cell.percent == (None if cell.rounded or cell.count is None else pytest.approx(100 * values.mean()))
         return cell.count is not None
     assert cell.count in (None, 5 * round(len(values) / 5) if cell.rounded else len(values))
     if cell.mean is not None:

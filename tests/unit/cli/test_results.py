@@ -184,9 +184,27 @@ def test_the_publication_of_an_earlier_run_is_written_beside_the_results_of_the_
     for _ in range(2):
         shown = command(run, "--publication", "--json")
         assert json.loads(shown.stdout) == json.loads((run / "publication/results.json").read_text(encoding="utf-8"))
-    assert "cannot be rounded: risk, mine" in shown.stderr
+    assert "cannot be rounded: mine" in shown.stderr
     assert list(pd.read_csv(run / "publication/curves_groups.csv").events) == [35, 10, 0]
     assert "0.259" not in (run / "publication/index.html").read_text(encoding="utf-8")
+
+
+def test_a_table_that_an_earlier_publication_had_and_this_one_lacks_is_removed(run):
+    command(run, "--publication")
+    stale = run / "publication/curves_rounded.csv"
+    stale.write_bytes((run / "publication/curves.csv").read_bytes())
+    assert (command(run, "--publication").exit_code, stale.exists()) == (0, False)
+
+
+def test_coded_values_are_printed_with_their_labels(run):
+    document = json.loads(results().to_json())
+    document["baseline"]["labels"] = {
+        "arm": {"valueLabels": {"-1": "Placebo"}},
+        "smokes": {"valueLabels": {"yes": "Daily"}},
+    }
+    (run / "results.json").write_text(json.dumps(document))
+    text = " ".join(command(run).stdout.split())
+    assert all(each in text for each in ("Placebo (n = 90)", "Daily 50 (31.3)"))
 
 
 def test_a_publication_neither_replaces_nor_joins_exact_results(run):
@@ -201,4 +219,4 @@ def test_a_run_with_only_statistics_has_a_publication(tmp_path):
     (tmp_path / "summary.json").write_text(made.model_dump_json(by_alias=True), encoding="utf-8")
     assert command(tmp_path, "--publication").exit_code == 0
     (column,) = pd.read_csv(tmp_path / "publication/statistics.csv").to_dict("records")
-    assert (column["count"], column["mean"], column["deviation"]) == (205, 100, 59)
+    assert (column["count"], column["mean"], column["deviation"]) == (205, 101, 58.6)

@@ -1,6 +1,7 @@
 """The total and the standardised difference of a line of a baseline table. Pure.
 
-Both are computed only from the cells as they are shown, so no subtraction gives a reader anything new.
+Both are computed only from the cells as they are shown, so no subtraction gives a reader anything new. If a
+cell is rounded, `ranges` takes their place.
 """
 
 from __future__ import annotations
@@ -10,7 +11,6 @@ from itertools import combinations
 
 import numpy as np
 
-from metisfl.analyses.built_in import rounded
 from metisfl.api.analyses import Cell, Characteristic, Group
 
 
@@ -22,22 +22,21 @@ def total_of(line: Characteristic, groups: list[Group]) -> Cell:
     count, rows = None if None in counts else sum(filter(None, counts)), sum(filter(None, sizes))
     if line.kind != "Number":
         return Cell(count=count, percent=100 * count / rows if count is not None and rows else None)
-    # If a count is hidden, a few values are missing, and the group's size is near it.
-    filled = [(cell.count or size, cell) for cell, size in zip(line.cells, sizes, strict=True) if cell.count != 0]
-    if not filled or any(cell.mean is None for _, cell in filled):
+    filled = [cell for cell in line.cells if cell.count != 0]
+    if not count or any(cell.mean is None for cell in filled):
         return Cell(count=count)
-    n, means, deviations = np.array([(size, cell.mean, cell.deviation or 0) for size, cell in filled], np.float64).T
+    n, means, deviations = np.array([(cell.count, cell.mean, cell.deviation or 0) for cell in filled], np.float64).T
     mean = float(n @ means / n.sum())
     deviation = math.sqrt(((n - 1) @ deviations**2 + n @ (means - mean) ** 2) / max(n.sum() - 1, 1))
-    if count is None:
-        step = float(4 * deviation / n.sum())
-        return Cell(mean=rounded(mean, step), deviation=rounded(deviation, step), rounded=True)
     return Cell(count=count, mean=mean, deviation=deviation if count > 1 else None)
 
 
 def standardised_difference(line: Characteristic, groups: list[Group]) -> float | None:
     """The largest |m₁ - m₂| / √((v₁ + v₂) / 2) of two groups with values, where a share p has the variance p·(1 - p)
-    (Austin, Statistics in Medicine 28:3083, 2009). None if a cell is hidden, or if groups differ without variance."""
+    (Austin, Statistics in Medicine 28:3083, 2009). None if a cell is hidden or rounded, or if groups differ without
+    variance."""
+    if any(cell.rounded for cell in line.cells):
+        return None
     moments = []
     for cell, group in zip(line.cells, groups, strict=True):
         if cell.mean is not None and cell.deviation is not None:

@@ -18,6 +18,7 @@ from metisfl.analyses.descriptive import quartiles
 from metisfl.analyses.descriptive.across_groups import standardised_difference, total_of
 from metisfl.analyses.descriptive.admit import FEW_ROWS, FEW_SITES, SHOWN
 from metisfl.analyses.descriptive.fit import Mask, Moments, TableSums, parts_of
+from metisfl.analyses.descriptive.ranges import with_ranges
 from metisfl.analyses.interface import Arrays, Question
 from metisfl.api.analyses import Cell, Characteristic, Group, Problem, ProblemReason, TableResult
 from metisfl.disclosure.counts import hidden_parts, rounded_count
@@ -59,12 +60,13 @@ class Results(Rules):
         )
 
     def with_rounded_counts(self, result: TableResult, question: Question, totals: Arrays) -> TableResult:
-        """Adds the large counts that are hidden only to protect a small one, rounded and marked."""
+        """Adds the large counts that are hidden only to protect a small one, rounded and marked, and the ranges."""
         counts, few = self.sums.counts_by_column(totals), self.sums.by_column(question["few"])
         lines = []
         for line in result.characteristics:
             column = self.analysis.declared[line.column]
-            lines.append(self._rounded_line(line, result, parts_of(column, counts[column.name]), few[column.name]))
+            with_counts = self._rounded_line(line, result, parts_of(column, counts[column.name]), few[column.name])
+            lines.append(with_ranges(with_counts, result.groups, self.min_count))
         return result.model_copy(update={"characteristics": lines})
 
     def _rounded_line(self, line: Characteristic, result: TableResult, parts: Counts, few: Mask) -> Characteristic:
@@ -74,24 +76,19 @@ class Results(Rules):
         protects_sites = np.asarray((few & ~self.analysis.small(parts)).any(axis=1))
         cells = list(line.cells)
         for group in np.flatnonzero(~protects_sites):
-            cells[group] = self._rounded_cell(line, cells[group], int(parts[group, at]), result.groups[group].rows)
+            cells[group] = self._rounded_cell(cells[group], int(parts[group, at]), result.groups[group].rows)
         line = line.model_copy(update={"cells": cells})
         if line.total is None:
             return line
         total = line.total
         if not protects_sites.any() and parts[~few[:, at], at].any():
-            total = self._rounded_cell(line, total, int(parts[:, at].sum()), result.rows)
-        return line.model_copy(
-            update={"total": total, "standardised_difference": standardised_difference(line, result.groups)}
-        )
+            total = self._rounded_cell(total, int(parts[:, at].sum()), result.rows)
+        return line.model_copy(update={"total": total})
 
-    def _rounded_cell(self, line: Characteristic, cell: Cell, count: int, rows: int | None) -> Cell:
+    def _rounded_cell(self, cell: Cell, count: int, rows: int | None) -> Cell:
         if cell.count is not None or not rows or self.analysis.small(count):
             return cell
-        count = rounded_count(count)
-        if line.kind == "Number":
-            return cell.model_copy(update={"count": count, "rounded": True})
-        return Cell(count=count, percent=min(100 * count / rows, 100), rounded=True)
+        return cell.model_copy(update={"count": rounded_count(count), "rounded": True})
 
     def _completed(self, line: Characteristic, groups: list[Group], question: Question) -> Characteristic:
         """With its total, its standardised difference, and its quartiles."""
@@ -121,6 +118,7 @@ class Results(Rules):
                 cells.append(Cell(count=cell.count))
             elif cell.count is None:
                 # Values are often multiples of a unit, and then the exact mean fits only the true count.
+                # `ranges` infers this step from the cell.
                 unit = max(2 * deviation, 1.0 if counts[index, -2] == 0 else 0.0)
                 step = 2 * unit / int(parts[index].sum())
                 cells.append(Cell(mean=rounded(mean, step), deviation=rounded(deviation, step), rounded=True))

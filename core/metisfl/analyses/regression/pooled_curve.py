@@ -17,13 +17,13 @@ from itertools import takewhile
 import numpy as np
 from numpy.typing import ArrayLike
 
-from metisfl.analyses.built_in import Floats, significant, without
+from metisfl.analyses.built_in import Floats, without
 from metisfl.analyses.interface import AnalysisError, Arrays, Question, Rows
 from metisfl.analyses.regression.analysis import Regression
 from metisfl.analyses.regression.stages import Describing, Fitting, Reviewing
 from metisfl.analyses.survival.kaplan_meier import KaplanMeier
 from metisfl.analyses.survival.pooled import interval_ends
-from metisfl.api.analyses import AnalysisResult, HazardsTest, RegressionResult, SurvivalResult
+from metisfl.api.analyses import AnalysisResult, RegressionResult, SurvivalResult
 from metisfl.spec.analyses import AnalysisSpec, AnalysisType, Errors
 from metisfl.spec.derived import recipe_of
 from metisfl.spec.table import TableSpec
@@ -102,7 +102,9 @@ class CoxWithPooledCurve(Regression):
         found = super().step(question, totals)
         if isinstance(found, Question) or CURVE not in question:
             return found
-        return found.model_copy(update={"proportional_hazards": list(map(_rounded, found.proportional_hazards))})
+        # The score test holds for any scale of time, so its numbers are exact although the curve is rounded.
+        tests = [test.model_copy(update={"time_scale": "PooledCurve"}) for test in found.proportional_hazards]
+        return found.model_copy(update={"proportional_hazards": tests})
 
     def _survival_at(self, survival: Floats, times: Floats) -> Floats:
         """Times are rounded up to multiples of `timeStep` first, because a site's policy can forbid finer ones."""
@@ -124,12 +126,3 @@ class CoxWithPooledCurve(Regression):
         ranks = times.searchsorted(times) + times.searchsorted(times, side="right")
         fallen = 1 - self._survival_at(survival, times)
         return bool(fallen[0] < fallen[-1] and np.corrcoef(ranks, fallen)[0, 1] >= _LEAST_CORRELATION)
-
-
-def _rounded(test: HazardsTest) -> HazardsTest:
-    """The curve is approximate, so the p-value keeps one digit. It keeps two if it would otherwise rise to 0.05."""
-    p = significant(test.p, 1)
-    if test.p < 0.05 <= p:
-        p = min(significant(test.p), 0.049)
-    fields = {"time_scale": "PooledCurve", "rounded": True, "chi_square": significant(test.chi_square), "p": p}
-    return test.model_copy(update=fields)

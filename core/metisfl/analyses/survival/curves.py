@@ -2,7 +2,7 @@
 
 The estimate is computed on all cells of time, but shown only at some. Most cells have at most one event, and a step at
 each would show each person's time. The points of the curve and the estimates at chosen times are selected together,
-because their differences are counts too. A curve from `rounded` counts fills the gaps.
+because their differences are counts too. A curve from `rounded` counts gives ranges for the gaps.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from numpy.typing import NDArray
 
 from metisfl.analyses.built_in import Counts, Floats
 from metisfl.analyses.survival.fit import at_risk, log_log_interval, product_limit
-from metisfl.analyses.survival.rounded import RoundedEstimate, estimate_of_rounded
+from metisfl.analyses.survival.rounded import RoundedEstimate, estimate_of_rounded, with_survival_ranges
 from metisfl.api.analyses import Curve, CurvePoint, MedianStatus, SurvivalAt
 from metisfl.disclosure.counts import bounds_of, is_small, rounded_count, spaced
 
@@ -81,11 +81,11 @@ class Estimate:
         )
 
     def _with_rounded(self, curve: Curve) -> Curve:
-        """Adds the curve from rounded counts. Its numbers also take the place of withheld ones at the chosen times."""
+        """Adds the curve from rounded counts. It also narrows the ranges of withheld estimates at the chosen times."""
         rounded = self._rounded()
         cells = rounded.cells(self._is_round, self._chosen)
         at_times = [rounded.at(cell) for cell in self._chosen]
-        return curve.model_copy(
+        completed = curve.model_copy(
             update={
                 "at_times": list(map(_completed, curve.at_times, at_times)),
                 "rounded_events": rounded_count(self._ended[-1]),
@@ -94,6 +94,7 @@ class Estimate:
                 "rounding_error": rounded.largest_error(self._survival, cells),
             }
         )
+        return with_survival_ranges(completed)
 
     def _small(self, counts: Any) -> _Mask:
         return is_small(counts, self._min_count)

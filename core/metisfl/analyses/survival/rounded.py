@@ -1,4 +1,4 @@
-"""A Kaplan-Meier curve from rounded counts, which can have an estimate at any time. Pure.
+"""A Kaplan-Meier curve from rounded counts, for figures. Tables take only ranges from it. Pure.
 
 The running totals of events and of censored rows are rounded, so the errors of the counts do not add up over time.
 """
@@ -13,7 +13,7 @@ from numpy.typing import NDArray
 
 from metisfl.analyses.built_in import Counts, Floats, significant
 from metisfl.analyses.survival.fit import at_risk, log_log_interval, product_limit
-from metisfl.api.analyses import CurvePoint, SurvivalAt
+from metisfl.api.analyses import Curve, CurvePoint, SurvivalAt
 from metisfl.disclosure.counts import is_small, rounded_count, rounded_counts
 
 _UNSEEN = 7.23
@@ -30,6 +30,22 @@ def estimate_of_rounded(counts: Counts | Floats) -> tuple[Floats, Floats]:
     steps = np.diff(running, axis=1, prepend=0)
     risk = rounded_count(float(counts.sum())) - (running - steps).sum(axis=0)
     return product_limit(steps[1], np.maximum(risk, steps[1]).astype(np.float64))
+
+
+def with_survival_ranges(curve: Curve) -> Curve:
+    """Return the curve with a range in place of each estimate from rounded counts at a chosen time."""
+    at_times = [_as_range(at, curve.rounding_error or 0) for at in curve.at_times]
+    return curve.model_copy(update={"at_times": at_times})
+
+
+def _as_range(at: SurvivalAt, error: float) -> SurvivalAt:
+    """The true estimate is within `error` of the rounded one, and within the bounds that the exact points give."""
+    if not at.rounded or at.survival is None:
+        return at
+    least = max(at.survival - error, at.survival_least or 0.0)
+    most = min(at.survival + error, 1.0 if at.survival_most is None else at.survival_most)
+    withheld = dict.fromkeys(("survival", "standard_error", "lower", "upper"))
+    return at.model_copy(update={**withheld, "survival_least": least, "survival_most": most, "rounded": False})
 
 
 class RoundedEstimate:

@@ -1,12 +1,14 @@
 // The results of spec.analyses: a table or a figure for each.
 
 import { element, find, show } from "./elements.js";
-import { columnTitle, countsText, estimateText, intervalText, knownText, marked, noEstimateText, pText, statisticText } from "./estimates.js";
+import { coefficientText, columnTitle, countsText, estimateText, featureTitle, intervalText, knownText, levelTitle, marked } from "./estimates.js";
+import { noEstimateText, pText, rangeText, ROUNDED_COUNTS, statisticText, survivalText, termTitle, valueTitle } from "./estimates.js";
 import { excludedTexts } from "./flow.js";
 import { drawForest, effectsOf } from "./forest.js";
 import { decimals, number, plural, sentence } from "./format.js";
 import { plotFigure } from "./plot.js";
-import { curveLabel, drawnPoints, drawSurvival, logRankTexts, riskText, riskTitle, survivalCaption } from "./survival.js";
+import { curveLabel, curveName, drawnPoints, drawSurvival, isDrawnRounded, logRankTexts, medianNote, medianText } from "./survival.js";
+import { riskText, riskTitle, survivalCaption, timeTitle } from "./survival.js";
 import { Table } from "./table.js";
 
 const MAX_FEATURES = 20;
@@ -33,8 +35,11 @@ const describeResult = (what, counts) => sentence([what, countsText(counts)].fil
 const roundedRows = (result) => marked(result, result.roundedRows !== undefined, result.roundedRows);
 
 /** The column, with the value that is modelled if it has two. */
-const eventTitle = (result, column) =>
-  `${columnTitle(result, column)}${result.eventValue === undefined ? "" : ` = ${result.eventValue} against ${result.eventReference}`}`;
+function eventTitle(result, column) {
+  if (result.eventValue === undefined) return columnTitle(result, column);
+  const [event, reference] = [result.eventValue, result.eventReference].map((value) => valueTitle(result, column, value));
+  return `${columnTitle(result, column)} = ${event} against ${reference}`;
+}
 
 /** All that the page says around a figure, for its file. */
 const figureNotes = ({ problems = [] }, description, caption) => [description, caption, ...problems.map(({ reason, message }) => `${reason}: ${message}.`)];
@@ -52,7 +57,7 @@ const weighted = ({ weighting }) => (weighting ? `, weighted (${weighting.estima
 const smdText = (value) => value?.toFixed(2) ?? "–";
 
 const TIME_SCALES = {
-  PooledCurve: "Time is transformed by a rounded Kaplan-Meier curve of all sites, so p approximates R's cox.zph.",
+  PooledCurve: "Time is transformed by a rounded Kaplan-Meier curve of all sites, so p is close to R's cox.zph.",
   SiteCurves: "Time is transformed by each site's own Kaplan-Meier curve, so p differs from R's cox.zph.",
   Pieces: "Time is the rank of the baseline's piece, so p differs from R's cox.zph.",
 };
@@ -61,20 +66,20 @@ const TIME_SCALES = {
 function modelDetails(result, name) {
   const { groups = [], characteristics = [], heterogeneity = [], proportionalHazards = [], weighting, ratioName } = result;
   const table = (title, label, columns, items) => (items.length ? resultTable(`${name}: ${title}`, [[title, label], ...columns], items) : undefined);
-  const level = ({ column, value }) => `${columnTitle(result, column)}${value === undefined ? "" : `=${value}`}`;
+  const level = (line) => levelTitle(result, line);
   const weightedCell = ({ kind }, cell) => (kind === "Number" ? baselineCell(result, kind, cell) : cell.percent?.toFixed(1) ?? "–");
   return [
     table("after weighting", (line) => `${level(line)}, ${line.kind === "Number" ? "mean (SD)" : "%"}`, [
-      ...groups.map((group, index) => [group.name, (line) => weightedCell(line, line.weightedCells[index])]),
+      ...groups.map((group, index) => [valueTitle(result, result.by, group.name), (line) => weightedCell(line, line.weightedCells[index])]),
       ...(groups.length > 1 ? [["SMD", ({ weightedDifference }) => smdText(weightedDifference)]] : []),
     ], characteristics.filter(({ kind, weightedCells }) => kind !== "Missing" && weightedCells?.length)),
     table("heterogeneity", ({ term }) => term, [
       ["sites", ({ sites }) => String(sites)],
-      ["I²", ({ iSquared }) => `${statisticText(result, iSquared, 1)} %`],
-      ["τ²", ({ tauSquared }) => number(tauSquared)],
-      ["p", ({ p }) => pText(p)],
+      ["I²", ({ iSquared }) => `${iSquared.toFixed(1)} %`],
+      ["τ²", ({ tauSquared }) => coefficientText(result, tauSquared)],
+      ["p", ({ p }) => pText(result, p)],
       [`random-effects ${ratioName?.toLowerCase() ?? "coefficient"} (95 % CI)`,
-        (each) => (ratioName ? intervalText(each.ratio, each.ratioLower, each.ratioUpper) : intervalText(each.estimate, each.lower, each.upper))],
+        (each) => (ratioName ? intervalText(result, each.ratio, each.ratioLower, each.ratioUpper) : intervalText(result, each.estimate, each.lower, each.upper))],
     ], heterogeneity),
     heterogeneity.length && ratioName
       ? element("p", { class: "soft" }, "A site at which a group has no events contributes Firth's estimate, unless a warning says it is left out.")
@@ -82,10 +87,10 @@ function modelDetails(result, name) {
     table("test of proportional hazards", ({ term }) => columnTitle(result, term ?? "all terms"), [
       ["χ²", ({ chiSquare, rounded }) => (rounded ? `≈${chiSquare}` : statisticText(result, chiSquare))],
       ["df", ({ degreesOfFreedom }) => String(degreesOfFreedom)],
-      ["p", ({ p, rounded }) => (rounded && p >= 0.001 ? `≈${p}` : pText(p))],
+      ["p", ({ p, rounded }) => (rounded && p >= 0.001 ? `≈${p}` : pText(result, p))],
     ], proportionalHazards),
     proportionalHazards[0]?.timeScale && element("p", { class: "soft" }, TIME_SCALES[proportionalHazards[0].timeScale]),
-    weighting && element("p", { class: "soft" }, `${weighting.estimand} weights for ${columnTitle(result, weighting.treatment)}=${weighting.treatedValue} from ${weighting.model}: `
+    weighting && element("p", { class: "soft" }, `${weighting.estimand} weights for ${level({ column: weighting.treatment, value: weighting.treatedValue })} from ${weighting.model}: `
       + `${weighting.effectiveTreated.toFixed(0)} treated and ${weighting.effectiveUntreated.toFixed(0)} untreated effective rows. Counts are not weighted.`),
     table("balance", level, [["SMD before", ({ before }) => smdText(before)], ["SMD after", ({ after }) => smdText(after)]], weighting?.balance ?? []),
   ];
@@ -95,14 +100,16 @@ function baselineView(result, name) {
   const { by, rows, sites, minCount, groups, characteristics } = result;
   const description = describeResult(`Baseline characteristics${by === undefined ? "" : ` by ${columnTitle(result, by)}`}`, { row: rows ?? roundedRows(result), site: sites });
   if (!groups.length) return [description];
-  const hasTotal = characteristics.some(({ total }) => total), columns = hasTotal ? [...groups, { name: "Total", rows }] : groups;
+  const hasTotal = characteristics.some(({ total }) => total);
+  const columns = groups.map((group) => ({ ...group, name: valueTitle(result, by, group.name) }));
+  if (hasTotal) columns.push({ name: "Total", rows });
   const lines = characteristics.flatMap((line, index) => {
     const title = columnTitle(result, line.column), cells = hasTotal ? [...line.cells, line.total] : line.cells;
     const own = { texts: cells.map((cell) => baselineCell(result, line.kind, cell)), difference: differenceText(result, line) };
     if (line.kind === "Number") {
       return [{ ...own, label: `${title}, mean (SD)` }, ...(line.hasMedian ? [{ label: `${title}, median (Q1 to Q3)`, texts: cells.map(quartilesText) }] : [])];
     }
-    const label = line.kind === "Missing" ? { text: "missing", kind: "level soft" } : { text: line.value, kind: "level" };
+    const label = line.kind === "Missing" ? { text: "missing", kind: "level soft" } : { text: valueTitle(result, line.column, line.value), kind: "level" };
     return [...(characteristics[index - 1]?.column === line.column ? [] : [{ label: `${title}, n (%)`, texts: [] }]), { ...own, label }];
   });
   const table = resultTable(name, [
@@ -114,15 +121,18 @@ function baselineView(result, name) {
   const notes = [
     shows("–") && `– is unknown, or would reveal a count below ${minCount}.`,
     shows("≈") && "≈ is rounded, so that no small count follows from it.",
-    result.forPublication && "Counts are rounded to multiples of 5, and means to about half their standard error.",
+    result.forPublication && `${ROUNDED_COUNTS} Percentages are those of the true counts.`,
+    characteristics.some(({ cells }) => cells.some(({ percentMost, meanMost }) => (percentMost ?? meanMost) !== undefined))
+      && "A range in place of a mean, percentage or SMD contains the true value, which could reveal a small count.",
     characteristics.some(({ hasMedian }) => hasMedian) && "Medians and quartiles are rounded, by about a twentieth of their distance at most.",
     hasTotal && "SMD: the largest standardised mean difference between two groups.",
   ].filter(Boolean).join(" ");
   return [description, table, notes ? element("p", { class: "soft" }, notes) : undefined];
 }
 
-function differenceText(result, { standardisedDifference, cells }) {
+function differenceText(result, { standardisedDifference, differenceLeast, differenceMost, cells }) {
   if (standardisedDifference !== undefined) return marked(result, cells.some(({ rounded }) => rounded), standardisedDifference.toFixed(2));
+  if (differenceLeast !== undefined) return rangeText(differenceLeast, differenceMost, 2);
   // If nothing is hidden, groups differ without variance, which is the largest imbalance.
   const known = cells.filter(({ percent, deviation }) => (percent ?? deviation) !== undefined);
   return known.length > 1 && cells.every((cell) => known.includes(cell) || cell.count === 0) ? "∞" : "–";
@@ -131,12 +141,20 @@ function differenceText(result, { standardisedDifference, cells }) {
 const quartilesText = ({ median, lowerQuartile, upperQuartile, quartileStep }) =>
   (quartileStep === undefined ? "–" : `${knownText(median)} (${knownText(lowerQuartile)} to ${knownText(upperQuartile)})`);
 
-function baselineCell(result, kind, { count, percent, mean, deviation, rounded }) {
-  if (kind !== "Number") return count === undefined ? "–" : marked(result, rounded, `${count}${percent === undefined ? "" : ` (${percent.toFixed(1)})`}`);
-  if (mean === undefined) return "–";
+const baselineCell = (result, kind, cell) => (kind === "Number" ? momentsText(result, cell) : shareText(result, cell));
+
+function shareText(result, { count, percent, percentLeast, percentMost, rounded }) {
+  if (count === undefined) return "–";
+  const text = marked(result, rounded, String(count));
+  if (percent !== undefined) return `${text} (${percent.toFixed(1)})`;
+  return percentLeast === undefined ? text : `${text} (${rangeText(percentLeast, percentMost, 1)})`;
+}
+
+function momentsText(result, { mean, deviation, meanLeast, meanMost, deviationLeast, deviationMost, rounded }) {
+  if (mean === undefined) return meanLeast === undefined ? "–" : `${rangeText(meanLeast, meanMost)}\n(${rangeText(deviationLeast, deviationMost)})`;
   // Zeros after a rounded value would look like known digits.
-  if (rounded) return marked(result, true, `${Number(estimateText(mean))} (${Number(estimateText(deviation))})`);
-  return `${estimateText(mean)} (${estimateText(deviation)})`;
+  if (rounded && !result.forPublication) return `≈${knownText(mean)} (${knownText(deviation)})`;
+  return `${estimateText(result, mean)} (${estimateText(result, deviation)})`;
 }
 
 function regressionView(result, name) {
@@ -147,16 +165,16 @@ function regressionView(result, name) {
   const description = describeResult(`${method}${weighted(result)}; outcome ${eventTitle(result, outcome)}`, counts);
   if (!terms.length) return [description];
   const table = resultTable(name, [
-    ["term", (term) => (term.column === undefined ? term.name : `${columnTitle(result, term.column)}${term.value === undefined ? "" : `=${term.value}`}`)],
-    ["coefficient", (term) => (term.estimate === undefined ? noEstimateText(result, term) : number(term.estimate))],
-    ["standard error", ({ standardError }) => standardError && number(standardError)],
+    ["term", (term) => termTitle(result, term)],
+    ["coefficient", (term) => (term.estimate === undefined ? noEstimateText(result, term) : coefficientText(result, term.estimate))],
+    ["standard error", ({ standardError }) => standardError && coefficientText(result, standardError)],
     [`${ratioName?.toLowerCase() ?? "coefficient"} (95 % CI)`, (term) => term.estimate === undefined ? ""
-      : ratioName ? intervalText(term.ratio, term.ratioLower, term.ratioUpper) : intervalText(term.estimate, term.lower, term.upper)],
-    ["p", ({ p }) => pText(p)],
+      : ratioName ? intervalText(result, term.ratio, term.ratioLower, term.ratioUpper) : intervalText(result, term.estimate, term.lower, term.upper)],
+    ["p", ({ p }) => pText(result, p)],
   ], terms);
   if (!effectsOf(result).length) return [description, table];
   const caption = "All terms are in one model. For a numeric column, the estimate is for an increase by 1."
-    + (result.forPublication ? " Counts are rounded to multiples of 5, and coefficients to about half their standard error." : "")
+    + (result.forPublication ? ` ${ROUNDED_COUNTS}` : "")
     + (terms.some(({ entry, isSpline }) => entry && !isSpline) ? " A term that is part of an interaction has its effect where the other parts are 0 or the reference." : "")
     + (terms.some(({ isSpline }) => isSpline) ? " The coefficients of splines are only in the table." : "");
   const figure = plotFigure(name, `Forest plot. ${description}`, (width) => drawForest(result, width), caption, figureNotes(result, description, caption));
@@ -166,12 +184,12 @@ function regressionView(result, name) {
 function survivalView(result, name) {
   const { event, by, rows, sites, curves } = result, group = by === undefined ? "group" : columnTitle(result, by);
   const description = describeResult(`Kaplan-Meier estimate${weighted(result)}; event ${eventTitle(result, event)}${by === undefined ? "" : `; by ${group}`}`, { row: rows ?? roundedRows(result), site: sites });
-  const [points, chosen] = ["points", "atTimes"].map((field) => curves.flatMap((curve) => (curve[field] ?? []).map((each) => ({ ...each, group: curve.name }))));
-  if (!curves.some((curve) => drawnPoints(curve).length)) return [description, ...[...curves.map((curve) => curveLabel(result, curve)), ...logRankTexts(result)].map((text) => element("p", {}, text))];
+  const [points, chosen] = ["points", "atTimes"].map((field) => curves.flatMap((curve) => (curve[field] ?? []).map((each) => ({ ...each, group: curveName(result, curve) }))));
+  if (!curves.some((curve) => drawnPoints(curve).length)) return [description, ...[...curves.map((curve) => curveLabel(result, curve, true)), ...logRankTexts(result)].map((text) => element("p", {}, text))];
   const table = (label, items, ...others) => resultTable(`${name}: ${label}`, [
     [group, (item) => item.group],
-    [columnTitle(result, result.time), ({ time }) => number(time, 6)],
-    ["survival (95 % CI)", (item) => marked(result, item.rounded, survivalText(item))],
+    [timeTitle(result), ({ time }) => number(time, 6)],
+    ["survival (95 % CI)", (item) => marked(result, item.rounded, survivalText(result, item))],
     ...others,
   ], items);
   const counts = result.forPublication ? [] : [["events", ({ events }) => knownText(events)], ["at risk after it", ({ atRisk }) => knownText(atRisk)]];
@@ -179,25 +197,33 @@ function survivalView(result, name) {
   return [
     description,
     plotFigure(name, description, (width) => drawSurvival(result, width), caption, figureNotes(result, description, caption)),
+    ...(isDrawnRounded(result) ? medianTable(result, name, group) : []),
     chosen.length ? table("chosen times", chosen, [riskTitle(result).toLowerCase(), (item) => riskText(result, item)]) : undefined,
-    asDetails(result.forPublication ? "All steps as a table" : "All exact points as a table", table("steps", points, ...counts)),
+    chosen.some(({ survival, survivalMost }) => survival === undefined && survivalMost !== undefined)
+      ? element("p", { class: "soft" }, "A range contains the true estimate, which could reveal a small number of events. It is not a confidence interval.")
+      : undefined,
+    asDetails("All exact points as a table", table("steps", points, ...counts)),
   ];
 }
 
-/** Bounds are rounded outwards. */
-function survivalText({ survival, lower, upper, survivalLeast, survivalMost }) {
-  if (survival !== undefined || survivalLeast === undefined) return intervalText(survival, lower, upper);
-  const [least, most] = [Math.floor(100 * survivalLeast + 1e-9), Math.ceil(100 * survivalMost - 1e-9)].map((percent) => (percent / 100).toFixed(2));
-  return `between ${least} and ${most}, no CI`;
+function medianTable(result, name, group) {
+  const table = resultTable(`${name}: medians`, [
+    [group, (curve) => curveName(result, curve)],
+    [`${timeTitle(result)}, median`, (curve) => medianText(result, curve) ?? "–"],
+  ], result.curves);
+  const note = medianNote(result);
+  return [table, note ? element("p", { class: "soft" }, note) : undefined];
 }
 
 function treesView(result) {
   const { outcome, trees, rows, heldOutRows, sites, metrics, importance } = result;
   const counts = { "training row": rows, "held-out row": heldOutRows, site: sites };
   const description = describeResult(`${plural(trees, "boosted tree")}; outcome ${eventTitle(result, outcome)}`, counts);
-  const measured = Object.entries(metrics).map(([metric, value]) => `${metric} ${decimals(value)}`).join(" · ");
+  const metricText = (value) => (result.forPublication ? estimateText(result, value) : decimals(value));
+  const measured = Object.entries(metrics).map(([metric, value]) => `${metric} ${metricText(value)}`).join(" · ");
+  const quality = measured ? element("p", {}, `On the held-out rows: ${measured}`) : undefined;
   const features = Object.entries(importance).sort((a, b) => b[1] - a[1]).slice(0, MAX_FEATURES);
-  if (!features.length) return [description];
+  if (!features.length) return [description, quality];
   const count = Object.keys(importance).length;
   const which = features.length < count ? `The ${features.length} most important of ${count} features` : "The features";
   const bars = features.flatMap(([feature, share]) => [
@@ -205,15 +231,9 @@ function treesView(result) {
     element("progress", { max: features[0][1] || 1, value: share, "aria-hidden": "true" }),
     element("span", { class: "number" }, `${(100 * share).toFixed(1)} %`),
   ]);
-  return [description, element("figure", { class: "card" }, measured ? element("p", {}, `On the held-out rows: ${measured}`) : undefined,
+  return [description, element("figure", { class: "card" }, quality,
     element("div", { class: "categories" }, ...bars),
     element("figcaption", {}, `${which}, by their share of the gain of all splits.`))];
-}
-
-/** `name`: a column, or column=value. Both may contain an equals sign. */
-function featureTitle(result, name) {
-  const [column = name] = Object.keys(result.labels ?? {}).filter((each) => `${name}=`.startsWith(`${each}=`)).sort((a, b) => b.length - a.length);
-  return columnTitle(result, column) + name.slice(column.length);
 }
 
 /** Also for types that a later release has added. */

@@ -1,30 +1,66 @@
-// Estimates as papers print them. `metisfl_driver.display.analyses` prints the same in a terminal.
+// Estimates as papers print them. `metisfl_driver.display.estimates` prints the same in a terminal.
+
+import { number } from "./format.js";
 
 const MAX_DECIMALS = 8;
 
-/** Two decimals, or two significant digits for small values. */
-export function estimateText(value) {
+const needsExponent = (value) => Math.abs(value) >= 1e6 || (value !== 0 && Math.abs(value) < 1e-4);
+
+/** A published number was rounded to at least `least` significant digits. Rounding it again, or adding further zeros,
+ * would make its digits wrong. */
+function ownDigits(value, least) {
+  if (value === 0) return "0";
+  const digits = Math.max(least, value.toExponential().replace(/e.*|\D/g, "").length);
+  if (needsExponent(value)) return value.toExponential(digits - 1);
+  return Math.abs(value) >= 1000 ? String(value) : value.toPrecision(digits);
+}
+
+/** For the team: two decimals, or two significant digits for small values. */
+export function estimateText(result, value) {
   if (value === undefined) return "–";
+  if (result.forPublication) return ownDigits(value, 3);
+  if (needsExponent(value)) return value.toExponential(1);
   const magnitude = Math.abs(value);
-  if (magnitude >= 1e6 || (magnitude > 0 && magnitude < 1e-4)) return value.toExponential(1);
   return magnitude > 0 && magnitude < 0.1 ? value.toPrecision(2) : value.toFixed(magnitude < 1000 ? 2 : 0);
 }
 
+export const coefficientText = (result, value) => (result.forPublication ? ownDigits(value, 3) : number(value));
+
+const withLimits = (text, value, lower, upper) =>
+  (lower === undefined && upper === undefined ? text(value) : `${text(value)} (${text(lower)} to ${text(upper)})`);
+
 /** `1.52 (1.10 to 2.09)`. */
-export function intervalText(value, lower, upper) {
-  if (lower === undefined && upper === undefined) return estimateText(value);
+export function intervalText(result, value, lower, upper) {
   // The ratio for a small unit would be 1.00 (1.00 to 1.00).
   const width = upper - lower;
-  const isNarrow = Math.abs(value) >= 0.1 && width > 0 && width < 0.02;
-  const text = isNarrow ? (each) => each.toFixed(Math.min(Math.ceil(-Math.log10(width / 2)), MAX_DECIMALS)) : estimateText;
-  return `${text(value)} (${text(lower)} to ${text(upper)})`;
+  if (!result.forPublication && Math.abs(value) >= 0.1 && width > 0 && width < 0.02) {
+    const places = Math.min(Math.ceil(-Math.log10(width / 2)), MAX_DECIMALS);
+    return withLimits((each) => each.toFixed(places), value, lower, upper);
+  }
+  return withLimits((each) => estimateText(result, each), value, lower, upper);
 }
 
-/** With three decimals below 0.1, so that 0.046 and 0.054 differ. */
-export function pText(p) {
-  if (p === undefined) return "";
-  return p < 0.001 ? "<0.001" : p.toFixed(p < 0.1 ? 3 : 2);
+/** An estimate of survival with its interval, or the range that contains it. Ranges are rounded outwards. */
+export function survivalText(result, { survival, lower, upper, survivalLeast, survivalMost }) {
+  if (survival === undefined && survivalLeast !== undefined) {
+    const least = Math.floor(100 * survivalLeast + 1e-9) / 100;
+    const most = Math.ceil(100 * survivalMost - 1e-9) / 100;
+    return `between ${least.toFixed(2)} and ${most.toFixed(2)}, no CI`;
+  }
+  if (!result.forPublication || survival === undefined) return intervalText(result, survival, lower, upper);
+  return withLimits((each) => (Number(each.toFixed(2)) === each ? each.toFixed(2) : knownText(each)), survival, lower, upper);
 }
+
+/** For the team: with three decimals below 0.1, so that 0.046 and 0.054 differ. */
+export function pText(result, p) {
+  if (p === undefined) return "";
+  if (p < 0.001) return "<0.001";
+  return result.forPublication ? ownDigits(p, 2) : p.toFixed(p < 0.1 ? 3 : 2);
+}
+
+/** The ends of a range that were rounded before, with their own digits or with so many decimals. */
+export const rangeText = (least, most, places) =>
+  [least, most].map((end) => (places === undefined ? knownText(end) : end.toFixed(places))).join(" to ");
 
 /** `920 rows, 509 events`, without the counts that are not shown. */
 export function countsText(counts) {
@@ -38,6 +74,26 @@ export function columnTitle({ labels }, column) {
   return `${label ?? column}${unit === undefined ? "" : ` (${unit})`}`;
 }
 
+/** What a paper calls a value of a column. */
+export function valueTitle({ labels }, column, value) {
+  const names = labels?.[column]?.valueLabels ?? {};
+  return Object.hasOwn(names, value) ? names[value] : value;
+}
+
+/** `name`: a column, or column=value. Both may contain an equals sign. */
+export function featureTitle(result, name) {
+  const [column = name] = Object.keys(result.labels ?? {}).filter((each) => `${name}=`.startsWith(`${each}=`)).sort((a, b) => b.length - a.length);
+  return levelTitle(result, { column, value: column === name ? undefined : name.slice(column.length + 1) });
+}
+
+/** A column, with one of its values if there is one: `Sex=Male`. */
+export const levelTitle = (result, { column, value }) =>
+  `${columnTitle(result, column)}${value === undefined ? "" : `=${valueTitle(result, column, value)}`}`;
+
+/** The name of an interaction joins its features with colons. */
+export const termTitle = (result, term) =>
+  (term.column === undefined ? term.name.split(":").map((part) => featureTitle(result, part)).join(":") : levelTitle(result, term));
+
 /** A value that was rounded before, with the digits that it has. */
 export const knownText = (value) => (value === undefined ? "–" : String(Number(value.toPrecision(12))));
 
@@ -50,5 +106,6 @@ export function noEstimateText({ problems = [] }, term) {
   return term.rows === 0 ? "no rows" : "not estimable";
 }
 
-/** Zeros after a rounded statistic would look like known digits. */
-export const statisticText = (result, value, digits = 2) => (result.forPublication ? knownText(value) : value.toFixed(digits));
+export const statisticText = (result, value) => (result.forPublication ? ownDigits(value, 3) : value.toFixed(2));
+
+export const ROUNDED_COUNTS = "Counts are rounded to multiples of 5, and need not add up.";

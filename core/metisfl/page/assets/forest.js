@@ -1,7 +1,7 @@
 // The forest plot of a regression.
 
 import { svgElement } from "./elements.js";
-import { columnTitle, intervalText, marked, noEstimateText, pText } from "./estimates.js";
+import { columnTitle, intervalText, marked, noEstimateText, pText, termTitle, valueTitle } from "./estimates.js";
 import { number } from "./format.js";
 import { bottomAxis, LINE_HEIGHT, plotLine, plotLines, plotSeries, plotText, textWidth, wrapped } from "./plot.js";
 import { ticks } from "./series.js";
@@ -40,7 +40,7 @@ export function drawForest(result, width) {
       ...plotLines(lines, row.indent, top + 16, { bold: !row.indent }),
       countsWidth && row.counts ? plotText(row.counts, labelWidth + countsWidth, top + 16, { anchor: "end" }) : undefined,
       plotText(row.text, textRight, top + 16, { anchor: "end" }),
-      plotText(pText(row.p), width, top + 16, { anchor: "end" }),
+      plotText(pText(result, row.p), width, top + 16, { anchor: "end" }),
       row.value === undefined ? undefined : forestMark(row, x, ownLine ? below + 5 : top + 11.5, left, right),
       ownLine ? plotLine(`M${x(neutral)} ${below - 3}v16`, { class: "neutral", opacity: 0.6 }) : undefined));
     top = below + (ownLine ? 16 : 0);
@@ -62,13 +62,13 @@ function forestRows(result) {
   };
   return effectsOf(result).flatMap((term, index, all) => {
     const [value, lower, upper] = result.ratioName ? [term.ratio, term.ratioLower, term.ratioUpper] : [term.estimate, term.lower, term.upper];
-    const own = { value, lower, upper, p: term.p, text: value === undefined ? noEstimateText(result, term) : intervalText(value, lower, upper) };
-    if (term.value === undefined) return [{ ...own, label: columnTitle(result, term.column ?? term.name), indent: 0 }];
+    const own = { value, lower, upper, p: term.p, text: value === undefined ? noEstimateText(result, term) : intervalText(result, value, lower, upper) };
+    if (term.value === undefined) return [{ ...own, label: termTitle(result, term), indent: 0 }];
     const heading = [
       { label: columnTitle(result, term.column), indent: 0, text: "" },
-      { label: term.reference, indent: LEVEL_INDENT, text: "reference", value: result.ratioName ? 1 : 0, isReference: true, counts: counts(term, term.referenceRows, term.referenceEvents) },
+      { label: valueTitle(result, term.column, term.reference), indent: LEVEL_INDENT, text: "reference", value: result.ratioName ? 1 : 0, isReference: true, counts: counts(term, term.referenceRows, term.referenceEvents) },
     ];
-    return [...(all[index - 1]?.column === term.column ? [] : heading), { ...own, label: term.value, indent: LEVEL_INDENT, counts: counts(term, term.rows, term.events) }];
+    return [...(all[index - 1]?.column === term.column ? [] : heading), { ...own, label: valueTitle(result, term.column, term.value), indent: LEVEL_INDENT, counts: counts(term, term.rows, term.events) }];
   });
 }
 

@@ -9,30 +9,31 @@ const HISTOGRAM_HEIGHT = 90;
 export class StatisticsSection {
   static fields = ["statistics"];
 
-  update({ statistics }) {
+  /** `meanText` prints a mean. A publication has rounded its means, which must not be rounded again. */
+  update({ statistics, meanText = number }) {
     show(find("#statistics"), Boolean(statistics));
     if (!statistics) return;
     const { rows, learners, minCount, columns, countError, unit } = statistics;
     const counts = countError ? `With noise: each count below is ± ${Math.round(countError)}.` : `Counts below ${minCount} are merged with others.`;
     setText(find("#statistics > p"),
       `${plural(rows, unit === "Person" ? "person" : "training row")} of ${plural(learners, "learner")}. ${[counts, ...excludedTexts(statistics)].join(" ")}`);
-    find("#statistics .cards").replaceChildren(...columns.map((column) => columnCard(column, statistics)));
+    find("#statistics .cards").replaceChildren(...columns.map((column) => columnCard(column, statistics, meanText)));
   }
 }
 
-function columnCard(column, statistics) {
+function columnCard(column, statistics, meanText) {
   const { name, histogram = [], categories = [] } = column;
   const drawing = categories.length ? categoryBars(categories) : histogram.length > 2 ? histogramBars(name, histogram) : undefined;
   return element("figure", { class: "card series-1" },
-    element("h3", {}, name), drawing, element("figcaption", {}, describeColumn(column, statistics)));
+    element("h3", {}, name), drawing, element("figcaption", {}, describeColumn(column, statistics, meanText)));
 }
 
-function describeColumn({ learners, missing, mean, meanError, deviation, tooFewRows, rounded, quantiles = {} }, { minCount, learners: all }) {
+function describeColumn({ learners, missing, mean, meanError, deviation, tooFewRows, rounded, quantiles = {} }, { minCount, learners: all }, meanText) {
   if (!learners) return "Too few learners have enough values.";
   return [
-    meanError && `mean ${number(mean)}, with an error of ${number(meanError, 2)}`,
+    meanError && `mean ${meanText(mean)}, with an error of ${number(meanError, 2)}`,
     meanError && (tooFewRows ? "too few rows for a deviation" : `deviation ${number(deviation, 3)}`),
-    !meanError && mean !== undefined && `mean ${number(mean)} ± ${number(deviation, 3)}${rounded ? " (rounded)" : ""}`,
+    !meanError && mean !== undefined && `mean ${meanText(mean)} ± ${number(deviation, 3)}${rounded ? " (rounded)" : ""}`,
     quantiles[50] !== undefined && `median ${number(quantiles[50], 3)}`,
     quantiles[25] !== undefined && quantiles[75] !== undefined && `quartiles ${number(quantiles[25], 3)} and ${number(quantiles[75], 3)}`,
     missing === undefined ? `fewer than ${minCount} missing` : `${missing || "none"} missing`,

@@ -1,7 +1,7 @@
 // Kaplan-Meier curves. They have no marks for censored rows, which would show the times of single persons.
 
 import { svgElement } from "./elements.js";
-import { columnTitle, countsText, knownText, marked, pText, statisticText } from "./estimates.js";
+import { columnTitle, countsText, knownText, marked, pText, rangeText, ROUNDED_COUNTS, statisticText, valueTitle } from "./estimates.js";
 import { number } from "./format.js";
 import { bottomAxis, LINE_HEIGHT, plotLines, plotSeries, plotText, seriesLine, shareAxis, textWidth, wrapped } from "./plot.js";
 import { ticks } from "./series.js";
@@ -11,13 +11,13 @@ const MAX_BANDS = 4;
 const WITHOUT_TIME = { NotReached: "not reached", Withheld: "withheld" };
 
 export function drawSurvival(result, width) {
-  const names = result.curves.map(({ name }) => name), nameWidth = Math.max(...names.map((name) => textWidth(name)));
+  const names = result.curves.map((curve) => curveName(result, curve)), nameWidth = Math.max(...names.map((name) => textWidth(name)));
   const hasNames = names.length > 1 && nameWidth < width / 6;
   const left = hasNames ? 56 + nameWidth : 52, right = width - 16, top = 8, bottom = top + Math.max(200, Math.min(320, 0.5 * width));
   const curves = result.curves.map(drawnPoints), times = result.times ?? [];
   const end = 1.03 * [...times, ...curves.map((points) => points.at(-1)?.time ?? 0)].reduce((a, b) => Math.max(a, b), 0) || 1;
   const x = (time) => left + (time / end) * (right - left), y = (share) => bottom - share * (bottom - top);
-  const title = wrapped(columnTitle(result, result.time), right - left);
+  const title = wrapped(timeTitle(result), right - left);
   const round = ticks(0, end, Math.min(8, (right - left) / 55)), last = times.at(-1) ?? 0;
   const marks = times.length > 2 ? [0, ...times, ...round.filter((time) => time > last + end / 15)] : round;
   const parts = [
@@ -55,25 +55,44 @@ export function drawSurvival(result, width) {
   return { height: line - LINE_HEIGHT + 4, parts };
 }
 
+export const curveName = (result, { name }) => valueTitle(result, result.by, name);
+
+/** A column that has a unit but no label is called by its role: `Time (days)`. */
+export function timeTitle(result) {
+  const { label, unit } = result.labels?.[result.time] ?? {};
+  return label === undefined && unit !== undefined ? `Time (${unit})` : columnTitle(result, result.time);
+}
+
+/** A median in the legend would contradict a curve from rounded counts, which crosses one half at another time. */
+export const isDrawnRounded = ({ curves }) => curves.some(({ roundedEvents }) => roundedEvents !== undefined);
+
 /** What a reader must know to read the figure. */
 export function survivalCaption(result) {
-  const { curves, minCount, timeStep, medianStep, times, forPublication } = result;
-  const hasMedians = curves.some(({ median, medianLower }) => (median ?? medianLower) !== undefined);
+  const { curves, minCount, timeStep, times, forPublication } = result;
   const hidesRisk = times?.length && curves.some(({ atTimes }) => !atTimes.length || atTimes.some((at) => riskText(result, at) === "–"));
-  const fromRoundedCounts = curves.some(({ roundedEvents }) => roundedEvents !== undefined);
+  const fromRoundedCounts = isDrawnRounded(result);
   const error = Math.max(...curves.map(({ roundingError = 0 }) => roundingError));
   return [
     curves.length <= MAX_BANDS && "Bands are 95 % intervals.",
-    fromRoundedCounts && `For privacy, curves and ${forPublication ? "numbers at risk" : "numbers with ≈"} come from counts that are rounded to multiples of 5, and a curve ends where few rows remain.`,
+    fromRoundedCounts && "For privacy, curves and bands are drawn from rounded counts, and end where few rows remain. Quote the estimates in the tables.",
+    forPublication && ROUNDED_COUNTS,
+    fromRoundedCounts && !forPublication && "Counts with ≈ are rounded to multiples of 5.",
     minCount > 1 && !fromRoundedCounts && `For privacy, at least ${minCount} events are merged into one step, so a curve is too high just before each step.`,
-    error > 0 && `Rounding moves the estimates by at most ${number(100 * error)} percentage points.`,
+    error > 0 && `Rounding moves the curves by at most ${number(100 * error)} percentage points.`,
     error > 0 && "Steps are delayed to round times, so a curve can be further off just before a step.",
     timeStep !== 1 && `Times are rounded up to multiples of ${timeStep}.`,
-    hasMedians && medianStep > 0 && `Medians are rounded up, and their intervals outwards, by at most ${medianStep}.`,
-    hasMedians && medianStep === undefined && minCount > 1 && "Medians are rounded up.",
+    !fromRoundedCounts && medianNote(result),
     times?.length && !countsBefore(result) && "Numbers at risk begin with all rows. Later ones leave out the rows that end exactly at that time, which R includes.",
     hidesRisk && `A dash stands for a number at risk that would reveal a count below ${minCount}.`,
   ].filter(Boolean).join(" ");
+}
+
+export function medianNote({ curves, medianStep, minCount, forPublication }) {
+  if (curves.every(({ median, medianLower }) => (median ?? medianLower) === undefined)) return "";
+  if (medianStep === undefined) return minCount > 1 ? "Medians are rounded up." : "";
+  if (medianStep === 0) return "";
+  if (forPublication) return `Each median is within its range, and its interval is rounded outwards by at most ${medianStep}.`;
+  return `Medians are rounded up, and their intervals outwards, by at most ${medianStep}.`;
 }
 
 /** The steps from rounded counts, which are finer than the exact ones. Otherwise, all known points in the order of time. */
@@ -109,20 +128,23 @@ export const riskTitle = (result) => (countsBefore(result) ? "Number at risk" : 
 export const riskText = (result, { atRisk, atRiskBefore, atRiskRounded }) =>
   (countsBefore(result) ? marked(result, atRiskRounded, knownText(atRiskBefore)) : knownText(atRisk));
 
-function medianText({ median, medianStatus, medianLower, medianUpper, medianUpperStatus }) {
+/** `200 (95 % CI 150 to not reached)`, or nothing for a result that says nothing about its median. */
+export function medianText({ forPublication, medianStep }, { median, medianStatus, medianLower, medianUpper, medianUpperStatus }) {
   if (median === undefined && medianStatus === undefined) return undefined;
+  const time = forPublication && medianStep && median ? rangeText(Math.max(median - medianStep, 0), median) : knownText(median);
   const interval = medianLower === undefined ? "" : ` (95 % CI ${knownText(medianLower)} to ${WITHOUT_TIME[medianUpperStatus] ?? knownText(medianUpper)})`;
-  return `median ${WITHOUT_TIME[medianStatus] ?? knownText(median)}${interval}`;
+  return `${WITHOUT_TIME[medianStatus] ?? time}${interval}`;
 }
 
-export function curveLabel(result, curve) {
+export function curveLabel(result, curve, withMedian = !isDrawnRounded(result)) {
   const events = curve.events ?? marked(result, curve.roundedEvents !== undefined, curve.roundedEvents);
-  const facts = [countsText({ row: curve.rows, event: events }), medianText(curve), !drawnPoints(curve).length && "no point can be shown"];
-  return `${result.by === undefined ? "" : `${columnTitle(result, result.by)} = `}${curve.name}: ${facts.filter(Boolean).join(", ")}`;
+  const median = withMedian && medianText(result, curve);
+  const facts = [countsText({ row: curve.rows, event: events }), median && `median ${median}`, !drawnPoints(curve).length && "no point can be shown"];
+  return `${result.by === undefined ? "" : `${columnTitle(result, result.by)} = `}${curveName(result, curve)}: ${facts.filter(Boolean).join(", ")}`;
 }
 
 export function logRankTexts(result) {
   const { logRank, stratifiedLogRank } = result;
   return [["Log-rank test", logRank], ["Stratified by site", stratifiedLogRank]].filter(([, test]) => test).map(([name, { chiSquare, degreesOfFreedom, p }]) =>
-    `${name}: χ² = ${statisticText(result, chiSquare)}, df = ${degreesOfFreedom}, p ${pText(p).replace(/^<?/, (less) => `${less || "="} `)}`);
+    `${name}: χ² = ${statisticText(result, chiSquare)}, df = ${degreesOfFreedom}, p ${pText(result, p).replace(/^<?/, (less) => `${less || "="} `)}`);
 }

@@ -7,7 +7,7 @@ from pathlib import Path
 from metisfl.api.warnings import WarningReason
 from metisfl.publication import Publication, publication_of
 from metisfl.result_files.publication import PAGE, publication_files
-from metisfl.result_files.tables import write_texts
+from metisfl.result_files.tables import ROUNDED_MARK, write_texts
 from metisfl_driver.local.results.record import RunRecord
 
 
@@ -24,7 +24,7 @@ def check_folder(publication: Publication, folder: Path) -> None:
     """Raises ValueError if the team's results would be overwritten, or other tables be passed on with the folder."""
     own = set()
     if (folder / PAGE).exists():
-        own = set(publication_files(publication))
+        own = {*publication_files(publication), *(file.name for file in _earlier_tables(publication, folder))}
     for file in sorted(folder.glob("*")):
         if file.suffix in (".json", ".csv", ".html") and file.name not in own:
             raise ValueError(f"{file} is not part of this publication; choose an empty or new folder with --output")
@@ -32,4 +32,13 @@ def check_folder(publication: Publication, folder: Path) -> None:
 
 def write_publication(publication: Publication, folder: Path) -> list[Path]:
     """Returns the files. Raises OSError, and ValueError for a name that no spec allows."""
-    return write_texts(publication_files(publication), folder)
+    files = publication_files(publication)
+    for file in _earlier_tables(publication, folder):
+        file.unlink()
+    return write_texts(files, folder)
+
+
+def _earlier_tables(publication: Publication, folder: Path) -> list[Path]:
+    """Return the published tables of the same analyses. An earlier release may have written some that are now empty."""
+    files = [file for file in folder.glob("*.csv") if file.stem.partition("_")[0] in publication.analyses.root]
+    return [file for file in files if f',"{ROUNDED_MARK}"'.encode() in file.read_bytes().partition(b"\n")[0]]

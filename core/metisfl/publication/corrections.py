@@ -1,0 +1,21 @@
+"""Corrects the results that release 0.5.0 stored. Those of later releases stay as they are."""
+
+from __future__ import annotations
+
+from metisfl.analyses.descriptive.ranges import with_ranges
+from metisfl.analyses.survival.rounded import with_survival_ranges
+from metisfl.api.analyses import AnalysisResult, ProblemReason, RegressionResult, SurvivalResult, TableResult
+
+
+def corrected(result: AnalysisResult) -> AnalysisResult:
+    """Replace statistics from rounded numbers with ranges, and remove the false warning of a model of death rates."""
+    match result:
+        case TableResult():
+            lines = [with_ranges(line, result.groups, result.min_count) for line in result.characteristics]
+            return result.model_copy(update={"characteristics": lines})
+        case SurvivalResult():
+            return result.model_copy(update={"curves": list(map(with_survival_ranges, result.curves))})
+        case RegressionResult() if result.event_value is not None:
+            problems = [each for each in result.problems if each.reason is not ProblemReason.OVERDISPERSION]
+            return result.model_copy(update={"problems": problems})
+    return result

@@ -1,0 +1,47 @@
+"""Rounds one true value to the digits that a journal prints. A half is rounded away from 0, as in spreadsheets."""
+
+from __future__ import annotations
+
+import math
+from decimal import ROUND_HALF_UP, Context, Decimal
+
+_LEVEL = 0.05
+_MOST_DIGITS = 12
+_LONG = 1e6
+"""From this size on, a number is printed with an exponent."""
+
+
+def estimate(value: float, unit: float = 0) -> float:
+    """Round to three significant digits, but keep all digits before the point.
+
+    If `unit` is given, the value keeps so many digits that its last place is not above `unit`.
+    """
+    magnitude = Decimal(value).adjusted()
+    digits = max(3, magnitude + 1) if abs(value) < _LONG else 3
+    if 0 < unit < math.inf:
+        digits = max(digits, magnitude + 1 - math.floor(math.log10(unit)))
+    return _significant(value, min(digits, _MOST_DIGITS))
+
+
+def p_value(p: float) -> float:
+    """Round to two significant digits. A value that would become 0.05 keeps the digits that tell it from 0.05."""
+    digits = 2
+    while _significant(p, digits) == _LEVEL and digits < _MOST_DIGITS:
+        digits += 1
+    return _significant(p, digits)
+
+
+def probability(value: float) -> float:
+    """Round to two decimals. A value that would become 0 or 1 keeps the decimals that tell it from these."""
+    places = 2
+    while decimals(value, places) in (0, 1) and places < _MOST_DIGITS:
+        places += 1
+    return decimals(value, places)
+
+
+def decimals(value: float, places: int) -> float:
+    return float(Decimal(value).scaleb(places).to_integral_value(ROUND_HALF_UP).scaleb(-places))
+
+
+def _significant(value: float, digits: int) -> float:
+    return float(Context(prec=digits, rounding=ROUND_HALF_UP).create_decimal(value))

@@ -1,0 +1,134 @@
+"""Estimates as papers print them. The web page prints the same (`page/assets/estimates.js`). Pure."""
+
+from __future__ import annotations
+
+import math
+from decimal import ROUND_HALF_UP, Context, Decimal, localcontext
+
+from metisfl.api.analyses import RegressionResult, SurvivalResult, TableResult, TreesResult
+from metisfl.display.formatting import number
+
+HIDDEN = "-"
+_MAX_DECIMALS = 8
+
+
+class Digits:
+    """Prints the exact numbers of the team's results."""
+
+    def estimate(self, value: float | None) -> str:
+        """Two decimals, or two significant digits for small values."""
+        if value is None:
+            return HIDDEN
+        if _needs_exponent(value):
+            return f"{value:.1e}"
+        if 0 < abs(value) < 0.1:
+            return f"{float(Context(prec=2, rounding=ROUND_HALF_UP).create_decimal(value)):#.2g}"
+        return fixed(value, 2 if abs(value) < 1000 else 0)
+
+    def interval(self, value: float | None, lower: float | None, upper: float | None) -> str:
+        if value is None or lower is None or upper is None or abs(value) < 0.1 or not 0 < upper - lower < 0.02:
+            return _interval(self.estimate(value), self.estimate(lower), self.estimate(upper))
+        # The ratio for a small unit would be 1.00 (1.00 to 1.00).
+        decimals = min(math.ceil(-math.log10((upper - lower) / 2)), _MAX_DECIMALS)
+        return _interval(*(fixed(each, decimals) for each in (value, lower, upper)))
+
+    def survival(self, value: float | None, lower: float | None, upper: float | None) -> str:
+        return self.interval(value, lower, upper)
+
+    def moments(self, mean: float, deviation: float | None, *, is_rounded: bool) -> str:
+        if is_rounded:
+            # Zeros after a rounded value would look like known digits.
+            return f"≈{known(mean)} ({known(deviation)})"
+        return f"{self.estimate(mean)} ({self.estimate(deviation)})"
+
+    def coefficient(self, value: float) -> str:
+        return number(value)
+
+    def statistic(self, value: float) -> str:
+        return fixed(value, 2)
+
+    def p(self, p: float | None) -> str:
+        """With three decimals below 0.1, so that 0.046 and 0.054 differ."""
+        if p is None:
+            return ""
+        return "<0.001" if p < 0.001 else fixed(p, 3 if p < 0.1 else 2)
+
+    def marked(self, text: str, is_rounded: bool | None) -> str:
+        """Marks a rounded number among exact ones."""
+        return f"≈{text}" if is_rounded else text
+
+
+class PublishedDigits(Digits):
+    """Prints the digits that a published number has. Rounding it again, or adding zeros, would make them wrong."""
+
+    def estimate(self, value: float | None) -> str:
+        return HIDDEN if value is None else _own_digits(value, 3)
+
+    def interval(self, value: float | None, lower: float | None, upper: float | None) -> str:
+        return _interval(self.estimate(value), self.estimate(lower), self.estimate(upper))
+
+    def survival(self, value: float | None, lower: float | None, upper: float | None) -> str:
+        return _interval(*map(_probability, (value, lower, upper)))
+
+    def moments(self, mean: float, deviation: float | None, *, is_rounded: bool) -> str:
+        return super().moments(mean, deviation, is_rounded=False)
+
+    def coefficient(self, value: float) -> str:
+        return self.estimate(value)
+
+    def statistic(self, value: float) -> str:
+        return self.estimate(value)
+
+    def p(self, p: float | None) -> str:
+        return super().p(p) if p is None or p < 0.001 else _own_digits(p, 2)
+
+    def marked(self, text: str, is_rounded: bool | None) -> str:
+        """All counts are rounded, and a footnote says so."""
+        return text
+
+
+def digits_of(result: RegressionResult | TableResult | SurvivalResult | TreesResult) -> Digits:
+    return PublishedDigits() if result.for_publication else Digits()
+
+
+def known(value: float | None) -> str:
+    """A value that was rounded before, with the digits that it has."""
+    return HIDDEN if value is None else f"{value:.12g}"
+
+
+def fixed(value: float, decimals: int) -> str:
+    """A half is rounded away from 0, as on the web page and in spreadsheets: 50 of 160 are 31.3 %."""
+    with localcontext(rounding=ROUND_HALF_UP):
+        return f"{Decimal(value):.{decimals}f}"
+
+
+def range_text(least: float, most: float | None, decimals: int | None = None) -> str:
+    """The ends of a range that were rounded before, with their own digits or with so many `decimals`."""
+    if decimals is None or most is None:
+        return f"{known(least)} to {known(most)}"
+    return f"{fixed(least, decimals)} to {fixed(most, decimals)}"
+
+
+def _interval(value: str, lower: str, upper: str) -> str:
+    return value if lower == upper == HIDDEN else f"{value} ({lower} to {upper})"
+
+
+def _needs_exponent(value: float) -> bool:
+    return abs(value) >= 1e6 or 0 < abs(value) < 1e-4
+
+
+def _own_digits(value: float, least: int) -> str:
+    """The value was rounded to at least so many significant digits, so zeros up to that number are true."""
+    if not value:
+        return "0"
+    shortest = Decimal(repr(value)).normalize()
+    digits = max(least, len(shortest.as_tuple().digits))
+    if _needs_exponent(value):
+        return f"{value:.{digits - 1}e}"
+    return fixed(value, max(digits - 1 - shortest.adjusted(), 0))
+
+
+def _probability(value: float | None) -> str:
+    if value is None:
+        return HIDDEN
+    return fixed(value, 2) if round(value, 2) == value else known(value)
