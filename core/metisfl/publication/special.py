@@ -61,7 +61,7 @@ def _terms(exact: RegressionResult, public: RegressionResult) -> list[Term]:
 
 def _intervals(exact: Term | Heterogeneity) -> dict[str, Any]:
     """A narrow interval keeps more digits, or the ratio for a small unit would be 1.00 (1.00 to 1.00)."""
-    fields = {}
+    fields: dict[str, Any] = {}
     for names in (("estimate", "lower", "upper"), ("ratio", "ratio_lower", "ratio_upper")):
         value, lower, upper = (getattr(exact, name) for name in names)
         if None not in (value, lower, upper):

@@ -102,9 +102,9 @@ def fixed(value: float, decimals: int) -> str:
         return f"{Decimal(value):.{decimals}f}"
 
 
-def range_text(least: float, most: float | None, decimals: int | None = None) -> str:
+def range_text(least: float | None, most: float | None, decimals: int | None = None) -> str:
     """The ends of a range that were rounded before, with their own digits or with so many `decimals`."""
-    if decimals is None or most is None:
+    if decimals is None or least is None or most is None:
         return f"{known(least)} to {known(most)}"
     return f"{fixed(least, decimals)} to {fixed(most, decimals)}"
 

@@ -13,8 +13,10 @@ from metisfl.api.statistics import StatisticsDocument
 from metisfl.publication import digits, publication_of
 from metisfl.publication.fields import kind_of, with_rounded_numbers
 from metisfl.result_files.publication import publication_files
+from metisfl.spec.table import TableSpec
 from metisfl_driver.display.analyses import analyses_lines
 from metisfl_driver.display.estimates import PublishedDigits
+from tests.support import analyses_in_memory
 from tests.support.analyses_in_memory import patients, run
 from tests.support.analysis_results import results, term
 from tests.support.table_statistics import NUMBER, statistics
@@ -137,6 +139,14 @@ def test_survival_is_one_only_without_deaths(value, shown):
 def test_a_narrow_interval_keeps_the_digits_that_tell_its_ends_apart():
     public = with_rounded_numbers(Term(**term("age", 0.00329, 0.00099)))
     assert (public.ratio, public.ratio_lower, public.ratio_upper) == (1.0033, 1.0014, 1.0052)
+
+
+def test_a_result_has_the_declared_labels_of_values(monkeypatch):
+    table = analyses_in_memory.table_of(patients()).model_dump(by_alias=True, exclude_none=True)
+    (arm,) = (column for column in table["columns"] if column["name"] == "arm")
+    arm["valueLabels"] = {"drug": "Aspirin"}
+    monkeypatch.setattr(analyses_in_memory, "table_of", lambda *_: TableSpec.model_validate(table))
+    assert "arm=Aspirin" in "".join(analyses_lines(published(it=run(patients(), **LINEAR))))
 
 
 def test_the_quality_of_trees_is_published_but_not_the_trees():

@@ -59,7 +59,7 @@ def _cell(line: Characteristic, cell: Cell, rows: int | None) -> Cell:
         return cell
     if line.kind == "Number":
         return _with_moments(cell, moments)
-    least, most = outwards(*(100 * moments.mean), 1)
+    least, most = outwards(100 * moments.mean[0], 100 * moments.mean[1], 1)
     return cell.model_copy(update={"percent": None, "percent_least": least, "percent_most": most})
 
 

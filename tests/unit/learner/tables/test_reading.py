@@ -237,6 +237,7 @@ def test_a_draft_reads_its_own_file(file: Any) -> None:
         ([{"name": "a"}, {"name": " A"}], "two columns are named 'a'"),
         ([{"name": "a", "min": "2", "max": "1e0"}], "min must be less than max"),
         ([{"name": "a", "type": "Category", "values": ["x", "x "]}], "has the value 'x' twice"),
+        ([{"name": "a", "type": "Category", "values": ["0"], "valueLabels": {"1": "Male"}}], "valueLabels has '1'"),
         ([{"name": f"c{n}"} for n in range(501)], "at most 500 items"),
         ([{"name": f"c{n}", "values": list(map(str, range(200)))} for n in range(26)], "at most 5000 are allowed"),
     ],
