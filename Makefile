@@ -199,7 +199,7 @@ lowest-versions: $(READY) ## Run federations with the lowest versions that pypro
 	PATH="$(abspath $(BIN)):$$PATH" hack/try-versions lowest 3.11
 
 images: ## Build the three images and load them into the cluster, or push them: PUSH=registry/prefix TAG=1.0
-	hack/images $(if $(PUSH),--push $(PUSH)) $(if $(TAG),--tag $(TAG))
+	$(PYTHON) hack/images $(if $(PUSH),--push $(PUSH)) $(if $(TAG),--tag $(TAG))
 
 docs: $(READY) ## Make a searchable site of the documentation in build/docs
 	$(BIN)/mkdocs build --strict

@@ -20,7 +20,7 @@ spec:
         limits: {memory: 8Gi, nvidia.com/gpu: 1}
       runtimeClassName: nvidia
       nodeSelector:
-        nvidia.com/gpu.product: A100-SXM4-40GB
+        nvidia.com/gpu.product: NVIDIA-A100-SXM4-40GB
       tolerations:
         - {key: nvidia.com/gpu, operator: Exists, effect: NoSchedule}
       topologySpreadConstraints:

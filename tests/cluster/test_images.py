@@ -47,7 +47,9 @@ print(json.dumps(look))
 import metisfl_learner.examples, sklearn, torch
 assert torch.version.cuda is None, torch.__version__
 from importlib.util import find_spec
-assert all(map(find_spec, ["opacus", "openpyxl", "pandas", "pyarrow"])), "the extras privacy and tables are missing"
+assert all(map(find_spec, ["opacus", "openpyxl", "pandas", "PIL", "pyarrow"])), "an extra is missing"
+from torch._native.common_utils import check_native_jit_disabled
+assert check_native_jit_disabled(), "on CUDA, a backward pass would need a C compiler"
 print(json.dumps(look))
 """,
     "operator": """

@@ -452,3 +452,35 @@ def test_kind_gets_an_archive_from_the_engine_that_it_uses(
     assert (build[:2], save[:3]) == ((chosen, "build"), (chosen, "save", "--output"))
     assert load == ("kind", "load", "image-archive", "--name", "metisfl", save[3])
     assert variables == {"KIND_EXPERIMENTAL_PROVIDER": chosen}
+
+
+@pytest.mark.parametrize(
+    ("context", "status", "loader"),
+    [
+        ("k3d-lab", 0, ("k3d", "image", "import", "--cluster", "lab")),
+        ("minikube", 0, ("minikube", "image", "load", "--profile", "minikube")),
+        ("docker-desktop", 0, None),
+        ("", 0, None),
+        ("production", 1, None),
+    ],
+)
+def test_images_are_loaded_into_the_current_cluster_or_the_command_fails(
+    context: str, status: int, loader: tuple[str, ...] | None, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
+    program, commands = script("images"), []
+    outputs = {"kubectl": context, "minikube": "Running" if context == "minikube" else ""}
+    monkeypatch.setenv("TMPDIR", str(tmp_path))
+    monkeypatch.setattr(program, "_output_of", lambda name, *_: outputs[name])
+    monkeypatch.setattr(program, "run_visibly", lambda *words, **_: commands.append(words))
+    assert program.main(["operator", "--engine", "docker"]) == status
+    if loader is None:
+        assert [words[1] for words in commands] == ["build"]
+    else:
+        assert commands[-1][:-1] == loader
+        assert commands[-1][-1].is_relative_to(tmp_path)
+
+
+def test_an_old_python_is_refused_with_advice(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(sys, "version_info", (3, 9, 0))
+    with pytest.raises(SystemExit, match="make images PYTHON="):
+        script("images")
