@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Mapping
+from collections.abc import Container, Mapping
 
 from prometheus_client import CollectorRegistry, Counter, Gauge, Histogram
 
@@ -191,6 +191,13 @@ class ControllerMetrics:
             return
         shown.add(name)
         self._model_metric.labels(self._federation, name, source).set(value)
+
+    def end_series_of_others(self, members: Container[str]) -> None:
+        """End the series of all learners but `members`, whose last values would otherwise be exported for ever."""
+        for learner, name in list(self._learner_series):
+            if learner not in members:
+                self._learner_series.remove((learner, name))
+                self._learner_metric.remove(self._federation, learner, name)
 
     def learner_metrics(self, learner: str, values: Mapping[str, float]) -> None:
         """Only the first MAX_LEARNER_SERIES pairs of learner and metric are exported."""

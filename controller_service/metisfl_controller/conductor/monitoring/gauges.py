@@ -21,6 +21,7 @@ def update_gauges(metrics: ControllerMetrics, machine: Machine, connections: Con
     awaited = Counter(learner.rpartition("-")[0] for learner in machine.awaited)
     metrics.awaited_sites({group: awaited[group] for group in machine.plan.external_groups})
     metrics.model_version.set(newest)
+    metrics.end_series_of_others(registry.learners)
     metrics.learners("desired", 0 if ended else registry.desired)
     metrics.learners("connected", connections.connected(evaluators=False))
     metrics.learners("ready", 0 if ended else len(machine.ready))
