@@ -38,6 +38,9 @@ federations:
   upgrade: OnRequest
   # Start federations only after Kueue has admitted them. Those that name no queue wait.
   requireQueue: false
+  # `ttlSecondsAfterFinished` of Federations that do not set it, also of those that have already ended. If `null`, their
+  # controllers keep running.
+  ttlSecondsAfterFinished: null
   # Labels that are copied from each Federation to all of its objects, such as `[cost-centre, example.org/*]`.
   inheritedLabels: []
   # Annotations that are copied in the same way.
@@ -77,17 +80,15 @@ rbac:
 
 networkPolicies:
   # Create NetworkPolicies for every federation and for the operator. Learners can connect to the controller's gRPC
-  # port, the operator and `httpFrom` can connect to its REST port, and nothing can connect to a learner.
+  # port, the operator and the peers below can connect to its REST port, and nothing can connect to a learner.
   enabled: true
-  # Additional peers that may connect to the REST port and metrics of controllers, and to the operator's metrics, as in
-  # a NetworkPolicy.
-  httpFrom:
-    - namespaceSelector: {}
-      podSelector:
-        matchLabels:
-          app.kubernetes.io/name: prometheus
-  # Let the API server connect to the same ports as `httpFrom`, for commands such as `metisfl model get`. Helm looks up
-  # its addresses. With `namespaces`, `rbac.create=false` or `helm template` it does not, so add them to `httpFrom`.
+  # Let pods with the label `app.kubernetes.io/name: prometheus` connect to the REST port and metrics of controllers,
+  # and to the operator's metrics.
+  allowPrometheus: true
+  # Additional peers that may connect to the same ports, as in a NetworkPolicy.
+  httpFrom: []
+  # Let the API server's proxy connect to the same ports, for users who may not forward ports. Helm looks up its
+  # addresses, except with `namespaces`, `rbac.create=false` or `helm template`.
   allowApiServer: true
   # Destinations that controllers may connect to in addition to DNS, as in a NetworkPolicy. If a Federation has an
   # `output`, its controller may also connect to port 443 of any destination.

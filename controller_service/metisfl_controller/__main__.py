@@ -18,7 +18,6 @@ import uvloop
 from metisfl.exits import ControllerExit
 from metisfl.host.allocator import keep_chunk_memory
 from metisfl.host.disks import disk_errors
-from metisfl.host.first_process import end_on_sigterm
 from metisfl.logs import configure, logger
 from metisfl.settings import SettingsError
 from metisfl_controller import kernel_cache
@@ -29,7 +28,6 @@ from metisfl_controller.settings import Settings
 
 
 def main() -> int:
-    end_on_sigterm()
     try:
         settings = Settings.parse(os.environ)
     except SettingsError as error:

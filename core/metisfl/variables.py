@@ -338,7 +338,7 @@ class LearnerVariable(Variable):
 
 
 class OperatorVariable(Variable):
-    """Read by `kopf run -m metisfl_operator.main`."""
+    """Read by `python -m metisfl_operator`."""
 
     CONTROLLER_IMAGE = (
         "METISFL_CONTROLLER_IMAGE",
@@ -374,6 +374,11 @@ class OperatorVariable(Variable):
         "`OnRequest`",
     )
     REQUIRE_QUEUE = "METISFL_REQUIRE_QUEUE", "`true`: federations only start in a queue of Kueue", "`false`"
+    TTL_SECONDS_AFTER_FINISHED = (
+        "METISFL_TTL_SECONDS_AFTER_FINISHED",
+        "`ttlSecondsAfterFinished` of Federations that do not set it",
+        "none: their controllers keep running",
+    )
     METADATA = (
         "METISFL_METADATA",
         "JSON object with `labels` and `annotations` for all objects, and with `inheritedLabels` and "

@@ -8,6 +8,10 @@ from metisfl_start.original import MIXED, original_is_installed
 def main() -> None:
     if original_is_installed():
         sys.exit(f"metisfl: {MIXED}")
+    from metisfl.host.first_process import end_on_sigterm
+
+    end_on_sigterm(143)
+
     from metisfl.cli.main import main as command
     from metisfl.host.windows import NEEDS_UNIX, UNIX_MODULES, on_windows
 

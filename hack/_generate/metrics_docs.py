@@ -36,6 +36,7 @@ def registries() -> dict[str, CollectorRegistry]:
     conditions = (("Queued", "True", "Pending"),)
     queued = WatchedFederation(generation=1, state="queued", queued="Pending", conditions=conditions)
     operator.follow(lambda: {("docs", "docs"): queued}, lambda: 0.0)
+    operator.follow_namespaces(["docs"], lambda _: False)
     return {"controller": controller.registry, "operator": operator.registry}
 
 

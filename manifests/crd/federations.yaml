@@ -1639,7 +1639,8 @@ spec:
                       maxProperties: 64
                       type: object
                       description: 'Resource requests and limits of the container, as in a pod. For example: {limits: {nvidia.com/gpu:
-                        1, memory: 16Gi}}.'
+                        1, memory: 16Gi}}. By default, a learner requests 50m of CPU and 512Mi of memory, and a controller
+                        50m and 128Mi.'
                       x-kubernetes-preserve-unknown-fields: true
                     env:
                       description: 'Additional environment variables for the container, such as {name: HTTPS_PROXY, value:
@@ -1956,7 +1957,8 @@ spec:
                     maxProperties: 64
                     type: object
                     description: 'Resource requests and limits of the container, as in a pod. For example: {limits: {nvidia.com/gpu:
-                      1, memory: 16Gi}}.'
+                      1, memory: 16Gi}}. By default, a learner requests 50m of CPU and 512Mi of memory, and a controller 50m
+                      and 128Mi.'
                     x-kubernetes-preserve-unknown-fields: true
                   env:
                     description: 'Additional environment variables for the container, such as {name: HTTPS_PROXY, value: "http://proxy:3128"}.'
@@ -2742,7 +2744,8 @@ spec:
                 minLength: 1
                 type: string
                 description: Set this to a new value, such as the current time, to continue a failed federation from its last
-                  version. `metisfl retry` does that. A federation that has not failed ignores it.
+                  version. `metisfl retry` does that. It also continues a federation whose state is lost. Other federations
+                  ignore it.
               managedBy:
                 default: metisfl.dev/operator
                 description: Name of the manager responsible for this object. With any value other than the default, such
@@ -2762,8 +2765,8 @@ spec:
                 minimum: 0
                 type: integer
                 description: Time after the end of the federation at which the controller's pod and Services are deleted.
-                  The Federation and its volume are kept. Remove or raise this value to start the controller again, for example
-                  to fetch the model.
+                  The Federation and its volume are kept, and commands such as `metisfl model get` start the controller again.
+                  The operator's chart can set a default.
             required:
             - learnerGroups
             type: object

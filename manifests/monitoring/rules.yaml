@@ -41,6 +41,16 @@ spec:
       for: 10m
       labels:
         severity: warning
+    - alert: MetisflNamespaceRefused
+      annotations:
+        description: Namespace {{ $labels.federation_namespace }} or the operator's Role in it is missing. Its federations
+          are not served.
+        runbook_url: docs/operations/alerts.md#metisflnamespacerefused
+        summary: The MetisFL operator has no access to a namespace
+      expr: max by (namespace, federation_namespace) (metisfl_operator_namespace_refused) == 1
+      for: 5m
+      labels:
+        severity: warning
   - name: metisfl-federations
     rules:
     - alert: MetisflControllerUnavailable
@@ -121,7 +131,7 @@ spec:
         summary: The controller rejects updates
       expr: sum by (namespace, federation) (increase(metisfl_uploads_total{outcome="rejected"}[30m])) > 10
       labels:
-        severity: info
+        severity: warning
     - alert: MetisflOutputFailing
       annotations:
         description: '{{ $labels.namespace }}/{{ $labels.federation }} cannot write to spec.output. Versions that wait: {{

@@ -42,10 +42,9 @@ spec:
         image: localhost/metisfl-operator:dev
         imagePullPolicy: IfNotPresent
         command:
-        - kopf
-        - run
-        - --module=metisfl_operator.main
-        - --standalone
+        - python
+        - -m
+        - metisfl_operator
         args:
         - --liveness=http://*:8081/healthz
         - --log-format=json

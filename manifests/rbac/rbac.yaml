@@ -355,6 +355,13 @@ rules:
 - apiGroups:
   - ''
   resources:
+  - pods/portforward
+  verbs:
+  - get
+  - create
+- apiGroups:
+  - ''
+  resources:
   - services/proxy
   - pods/log
   verbs:

@@ -1,37 +1,25 @@
 """The handlers that kopf calls. They pass the events of its watches to the cache, whose changes cause passes.
 
-kopf run -m metisfl_operator.main --standalone --all-namespaces --liveness=http://0.0.0.0:8080/healthz
+python -m metisfl_operator --all-namespaces --liveness=http://0.0.0.0:8080/healthz
 """
 
 from __future__ import annotations
 
+import itertools
 import logging
 import os
+from collections.abc import Iterator
+from functools import partial
 from typing import Any
 
 import kopf
 
-from metisfl.spec import API_GROUP, API_VERSION, KIND, PLURAL
+from metisfl.spec import PLURAL
+from metisfl_operator.api_server.kinds import WATCHED
 from metisfl_operator.api_server.kube import PAGE_SIZE
-from metisfl_operator.reconcile.kueue.workload import KUEUE, WORKLOAD
 from metisfl_operator.runtime import Runtime
 from metisfl_operator.settings import Settings
-from metisfl_operator.watching.object_cache import SELECTORS
-from metisfl_operator.watching.resync import STALE_SECONDS
-
-WATCHED = {
-    KIND: (API_GROUP, API_VERSION, PLURAL),
-    "StatefulSet": ("apps", "v1", "statefulsets"),
-    "Service": ("", "v1", "services"),
-    "ConfigMap": ("", "v1", "configmaps"),
-    "Secret": ("", "v1", "secrets"),
-    "PersistentVolumeClaim": ("", "v1", "persistentvolumeclaims"),
-    "Pod": ("", "v1", "pods"),
-    "NetworkPolicy": ("networking.k8s.io", "v1", "networkpolicies"),
-    "Ingress": ("networking.k8s.io", "v1", "ingresses"),
-    WORKLOAD: (KUEUE, "v1beta2", "workloads"),
-}
-"""The kinds whose API version depends on the cluster are listed instead (`resync`)."""
+from metisfl_operator.watching.resync import RETRY_SECONDS, STALE_SECONDS
 
 
 @kopf.on.login()
@@ -51,6 +39,19 @@ def _is_needed(record: logging.LogRecord) -> bool:
     return not message.startswith("Unresolved resources") or PLURAL in message
 
 
+def _is_not_reported_yet(runtime: Runtime, record: logging.LogRecord) -> bool:
+    """kopf logs each attempt of each watch in a namespace whose refusal the resync has already reported."""
+    message = record.getMessage()
+    return not any(f"/namespaces/{namespace}/" in message for namespace in runtime.resync.refused)
+
+
+class _EndlessBackoffs:
+    """The seconds between the attempts of a request. kopf iterates over them anew for each request."""
+
+    def __iter__(self) -> Iterator[float]:
+        return itertools.chain((1, 2, 4, 8), itertools.repeat(RETRY_SECONDS))
+
+
 @kopf.on.startup(errors=kopf.ErrorsMode.PERMANENT)
 async def start(settings: kopf.OperatorSettings, memo: kopf.Memo, **_: Any) -> None:
     for name in CHATTY_LOGGERS:
@@ -67,10 +68,14 @@ async def start(settings: kopf.OperatorSettings, memo: kopf.Memo, **_: Any) -> N
     settings.networking.request_timeout = 30
     settings.posting.enabled = False  # the reconciler tells what happened, once, in words of its own
     settings.scanning.disabled = bool(chosen.namespaces)  # only the whole cluster lets itself be looked over
-    for kind, resource in WATCHED.items():
-        if SELECTORS[kind]:
-            settings.watching.label_selectors[resource] = SELECTORS[kind]
+    if chosen.namespaces:
+        # Each namespace has its own watches. kopf would end the process if one of them gave up.
+        settings.networking.error_backoffs = _EndlessBackoffs()
+    for kind in WATCHED:
+        if kind.selector:
+            settings.watching.label_selectors[kind.group, kind.version, kind.plural] = kind.selector
     memo.runtime = Runtime.create(chosen)
+    logging.getLogger("kopf._cogs.clients.watching").addFilter(partial(_is_not_reported_yet, memo.runtime))
     memo.runtime.start()
 
 
@@ -91,8 +96,10 @@ def watch_lag(memo: kopf.Memo, **_: Any) -> float:
 
 @kopf.on.probe(id="leader")
 def leader(memo: kopf.Memo, **_: Any) -> bool:
-    """Fails the probes if this replica can never become the leader."""
+    """Fails the probes if this replica can never become the leader, or has lost a task that must not end."""
     runtime: Runtime = memo.runtime
+    if ended := runtime.ended_tasks():
+        raise kopf.PermanentError(f"these tasks of the operator have ended: {', '.join(ended)}")
     if runtime.leadership and runtime.leadership.refusal:
         raise kopf.PermanentError(runtime.leadership.refusal)
     return runtime.leads()
@@ -103,5 +110,5 @@ async def object_changed(event: kopf.RawEvent, memo: kopf.Memo, **_: Any) -> Non
     memo.runtime.receive(event)
 
 
-for _resource in WATCHED.values():
-    kopf.on.event(*_resource)(object_changed)
+for _kind in WATCHED:
+    kopf.on.event(_kind.group, _kind.version, _kind.plural)(object_changed)

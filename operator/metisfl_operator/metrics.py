@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass
 from functools import partial
@@ -53,6 +53,12 @@ class OperatorMetrics:
             "How long the watch has been behind the API server; 0 if it is up to date",
             registry=registry,
         )
+        self._namespace_refused = Gauge(
+            "metisfl_operator_namespace_refused",
+            "For each of the chart's `namespaces`: 1 if the operator may not list its federations, otherwise 0",
+            ("federation_namespace",),
+            registry=registry,
+        )
 
     def serve(self, port: int) -> HttpServer:
         """Answer Prometheus in a thread, until the server is shut down. Raises OSError."""
@@ -89,6 +95,10 @@ class OperatorMetrics:
         for state in STATES:
             self._federations.labels(state).set_function(partial(count, state))
         self.registry.register(_EachFederation(index))
+
+    def follow_namespaces(self, namespaces: Iterable[str], is_refused: Callable[[str], bool]) -> None:
+        for namespace in namespaces:
+            self._namespace_refused.labels(namespace).set_function(partial(is_refused, namespace))
 
 
 @dataclass(frozen=True)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import logging
 import os
 import socket
 from collections.abc import Callable, Mapping
@@ -25,8 +26,10 @@ from metisfl_operator.settings import Settings
 from metisfl_operator.watching.object_cache import ObjectCache
 from metisfl_operator.watching.object_store import name_of
 from metisfl_operator.watching.queue import Key, ReconcileQueue
-from metisfl_operator.watching.resync import Resync, WatchedFederation, watched
+from metisfl_operator.watching.resync import RETRY_SECONDS, Resync, WatchedFederation, watched
 from metisfl_operator.watching.triggers import affected
+
+log = logging.getLogger(__name__)
 
 
 @dataclass
@@ -57,6 +60,8 @@ class Runtime:
         reconciler = Reconciler(cache, HttpControllerApi.create(), settings, on_refused_status=metrics.status_refused)
 
         async def reconcile(key: Key) -> float | None:
+            if not resync.serves(key):
+                return RETRY_SECONDS
             try:
                 # The client is synchronous. Each of its calls has a time limit, so the thread always returns.
                 with metrics.reconciling():
@@ -70,11 +75,17 @@ class Runtime:
             for key in affected(cache, before, after):
                 loop.call_soon_threadsafe(queue.request, key)
 
+        def reported() -> dict[Key, WatchedFederation]:
+            # Only the leader reports federations, so that sums over all replicas count each of them once.
+            if not leads():
+                return {}
+            return {key: entry for key, entry in index.copy().items() if resync.serves(key)}
+
         queue = ReconcileQueue(reconcile, can_wait=lambda key: key not in index or index[key].is_at_rest)
         resync = Resync(index.copy, cache)
         cache.on_change = follow_change
-        # Only the leader reports federations, so that sums over all replicas count each of them once.
-        metrics.follow(lambda: index.copy() if leads() else {}, resync.lag_seconds)
+        metrics.follow(reported, resync.lag_seconds)
+        metrics.follow_namespaces(settings.namespaces, lambda namespace: namespace in resync.refused)
         metrics.leader.set_function(leads)
         leadership = Leadership(lease, queue, cache) if lease else None
         return cls(queue, cache, index, resync, metrics, settings.metrics_port, leads, leadership)
@@ -87,7 +98,17 @@ class Runtime:
     def start(self) -> None:
         if self.metrics_port:
             self._server = self.metrics.serve(self.metrics_port)
-        self._tasks = [asyncio.create_task(part.run()) for part in (self.resync, self.leadership) if part]
+        endless = {"resync": self.resync.run(), "check of namespaces": self.resync.check_namespaces()}
+        if self.leadership:
+            endless["election"] = self.leadership.run()
+        for name, coroutine in endless.items():
+            task = asyncio.create_task(coroutine, name=name)
+            task.add_done_callback(_log_failure)
+            self._tasks.append(task)
+
+    def ended_tasks(self) -> list[str]:
+        """The names of the tasks that should run as long as the process, and have ended."""
+        return [task.get_name() for task in self._tasks if task.done()]
 
     async def stop(self) -> None:
         for task in self._tasks:
@@ -98,6 +119,11 @@ class Runtime:
         await self.queue.close()
         if self.leadership:
             await self.leadership.resign()
+
+
+def _log_failure(task: asyncio.Task[None]) -> None:
+    if not task.cancelled():
+        log.error("the %s has ended, so the liveness probe fails", task.get_name(), exc_info=task.exception())
 
 
 def _lease(client: KubeClient, settings: Settings) -> Lease | None:

@@ -16,6 +16,12 @@ from metisfl.variables import OperatorVariable as Variable
 
 USER = 10001
 PULL_POLICIES = ("Always", "IfNotPresent", "Never")
+TEMPLATE_VERSION = 2
+"""The version of the pod templates for a federation that starts now. Releases up to 0.5.0 have version 1.
+
+In version 2, the controller is probed more often and can be reached before it is ready, learners request more memory,
+and the files of a plain ConfigMap are in the learners' working directory.
+"""
 _OWN_NAMESPACE = Path("/var/run/secrets/kubernetes.io/serviceaccount/namespace")
 
 
@@ -84,6 +90,9 @@ class Settings:
     upgrade_at_once: bool = False
     """Whether federations that have started get new images and pod settings without a request."""
     require_queue: bool = False
+    ttl_seconds_after_finished: int | None = None
+    """The value for federations that do not set this field; None keeps their controllers."""
+    template_version: int = TEMPLATE_VERSION
     metadata: MetadataSettings = field(default_factory=MetadataSettings)
     lease: tuple[str, str] | None = None
     """Namespace and name of the Lease with which replicas elect their leader; None for no election."""
@@ -106,6 +115,7 @@ class Settings:
             pull_secrets=reader.path(Variable.PULL_SECRETS_DIR),
             upgrade_at_once=reader.one_of(Variable.UPGRADE, "OnRequest", "OnRequest", "Immediate") == "Immediate",
             require_queue=reader.flag(Variable.REQUIRE_QUEUE),
+            ttl_seconds_after_finished=reader.integer(Variable.TTL_SECONDS_AFTER_FINISHED, 0, 31_536_000),
             metadata=reader.parsed(
                 Variable.METADATA,
                 MetadataSettings(),

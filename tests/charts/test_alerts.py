@@ -68,6 +68,7 @@ HEALTHY = {
     f"metisfl_operator_leader{{{OPERATOR}}}": "1x200",
     'metisfl_operator_leader{namespace="metisfl-system", pod="standby"}': "0x200",
     f"metisfl_operator_watch_lag_seconds{{{OPERATOR}}}": "0x200",
+    f'metisfl_operator_namespace_refused{{{OPERATOR}, federation_namespace="team-a"}}': "0x200",
     f'metisfl_operator_reconciles_total{{{OPERATOR}, result="error"}}': "3x200",
     f'metisfl_learners{{{FEDERATION}, state="participating"}}': "4x200",
     f'metisfl_awaited_sites{{{FEDERATION}, group="west"}}': "0x200",
@@ -97,6 +98,12 @@ FAULTS: dict[str, tuple[dict[str, str], str, dict[str, str], str]] = {
         "30m",
         OF_OPERATOR,
         "operator-1 cannot create or update the objects of federations.",
+    ),
+    "MetisflNamespaceRefused": (
+        {f'metisfl_operator_namespace_refused{{{OPERATOR}, federation_namespace="team-b"}}': "0 1x60"},
+        "7m",
+        {"namespace": "metisfl-system", "federation_namespace": "team-b"},
+        "Namespace team-b or the operator's Role in it is missing. Its federations are not served.",
     ),
     "MetisflControllerUnavailable": (
         conditions((200, without_controller("Unschedulable"))),

@@ -297,6 +297,23 @@ def test_the_operator_understands_its_settings(render: Render) -> None:
     assert found.network is None
 
 
+def test_further_peers_do_not_replace_prometheus(render: Render) -> None:
+    def peers(**values: Any) -> list[str]:
+        network = OperatorSettings.from_environment(environment(render(networkPolicies=values))).network
+        assert network is not None
+        return [next(iter(peer)) for peer in network.http_from]
+
+    address = [{"ipBlock": {"cidr": "10.0.0.10/32"}}]
+    assert peers(httpFrom=address) == ["namespaceSelector", "ipBlock"]
+    assert peers(httpFrom=address, allowPrometheus=False) == ["ipBlock"]
+
+
+@pytest.mark.parametrize("seconds", [None, 0, 31_536_000])
+def test_the_default_time_to_live_reaches_the_operator(render: Render, seconds: int | None) -> None:
+    variables = environment(render(federations={"ttlSecondsAfterFinished": seconds}))
+    assert OperatorSettings.from_environment(variables).ttl_seconds_after_finished == seconds
+
+
 def test_the_operators_own_policy_lets_probes_and_prometheus_in(render: Render) -> None:
     objects = render()
     policy = one(objects, "NetworkPolicy")["spec"]

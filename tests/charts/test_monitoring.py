@@ -82,7 +82,7 @@ def test_every_alert_says_what_it_means(render: Render) -> None:
     assert len({alert["alert"] for alert in alerts}) == len(alerts) >= 6
     for alert in alerts:
         assert alert["annotations"].keys() == {"summary", "description", "runbook_url"}
-        assert alert["labels"]["severity"] in ("info", "warning")
+        assert alert["labels"]["severity"] == "warning", "kube-prometheus-stack mutes info"
 
 
 @pytest.mark.parametrize(

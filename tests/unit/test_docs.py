@@ -50,8 +50,8 @@ def test_files_that_are_shown_are_the_files(page: Path, name: str, text: str) ->
     assert text == (ROOT / name.rstrip(";")).read_text()
 
 
-def test_the_readme_and_the_tutorial_show_files() -> None:
-    assert {page.name for page, _, _ in SHOWN} >= {"README.md", "tutorial.md"}
+def test_the_tutorial_shows_files() -> None:
+    assert "tutorial.md" in {page.name for page, _, _ in SHOWN}
 
 
 def code_blocks(page: Path, language: str) -> list[str]:

@@ -21,6 +21,13 @@ groups:
         annotations:
           summary: The MetisFL operator keeps failing
           description: "{{ $labels.pod }} cannot create or update the objects of federations."
+      - alert: MetisflNamespaceRefused
+        expr: max by (namespace, federation_namespace) (metisfl_operator_namespace_refused) == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: The MetisFL operator has no access to a namespace
+          description: "Namespace {{ $labels.federation_namespace }} or the operator's Role in it is missing. Its federations are not served."
   # Alerts that read the conditions from the operator also fire without a controller. Several alerts count minutes
   # instead of using `for`, which would start again whenever a crashing pod is briefly up or the operator is replaced.
   - name: metisfl-federations
@@ -96,7 +103,7 @@ groups:
       - alert: MetisflUploadsRejected
         expr: >-
           sum by (namespace, federation) (increase(metisfl_uploads_total{outcome="rejected"}[30m])) > 10
-        labels: {severity: info}
+        labels: {severity: warning}
         annotations:
           summary: The controller rejects updates
           description: "{{ $labels.namespace }}/{{ $labels.federation }} has rejected {{ $value | humanize }} uploads within half an hour."

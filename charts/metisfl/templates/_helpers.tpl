@@ -17,9 +17,14 @@
 {{- if and .Values.rbac.create (not .Values.namespaces) }}true{{ end -}}
 {{- end -}}
 
-{{/* Peers that may reach controllers' REST port and the operator's metrics, as JSON: httpFrom, and the API server's proxy. */}}
+{{/* Peers that may reach controllers' REST port and the operator's metrics, as JSON: Prometheus, httpFrom, and the API server's proxy. */}}
 {{- define "metisfl.httpFrom" -}}
 {{- $peers := .Values.networkPolicies.httpFrom | default list -}}
+{{- /* After `--reuse-values`, allowPrometheus is missing, and httpFrom has the same peer as its earlier default. */ -}}
+{{- if dig "allowPrometheus" true .Values.networkPolicies -}}
+{{- $prometheus := dict "matchLabels" (dict "app.kubernetes.io/name" "prometheus") -}}
+{{- $peers = prepend $peers (dict "namespaceSelector" dict "podSelector" $prometheus) | uniq -}}
+{{- end -}}
 {{- if and .Values.networkPolicies.allowApiServer (include "metisfl.mayLookUp" .) (.Capabilities.APIVersions.Has "discovery.k8s.io/v1") -}}
 {{- range (lookup "discovery.k8s.io/v1" "EndpointSlice" "default" "kubernetes").endpoints -}}
 {{- range .addresses -}}

@@ -23,6 +23,10 @@ rules:
 - apiGroups: [""]
   resources: [secrets]
   verbs: [get]
+# Commands reach a controller through a forwarded port, or else through the API server's proxy.
+- apiGroups: [""]
+  resources: [pods/portforward]
+  verbs: [get, create]
 - apiGroups: [""]
   resources: [services/proxy, pods/log]
   verbs: [get]

@@ -46,7 +46,7 @@ spec:
         - name: operator
           image: {{ include "metisfl.image" (list . "operator") | quote }}
           imagePullPolicy: {{ .Values.images.pullPolicy }}
-          command: [kopf, run, --module=metisfl_operator.main, --standalone]
+          command: [python, -m, metisfl_operator]
           args:
             {{- /* glibc resolves * to all addresses, of IPv4 and of IPv6. kopf would bind :: for IPv6 only. */}}
             - --liveness=http://*:8081/healthz
@@ -80,6 +80,10 @@ spec:
               value: {{ $federations.upgrade | default "OnRequest" | quote }}
             - name: METISFL_REQUIRE_QUEUE
               value: {{ $federations.requireQueue | default false | quote }}
+            {{- if not (kindIs "invalid" $federations.ttlSecondsAfterFinished) }}
+            - name: METISFL_TTL_SECONDS_AFTER_FINISHED
+              value: {{ $federations.ttlSecondsAfterFinished | int64 | quote }}
+            {{- end }}
             {{- $common := dict "labels" (.Values.commonLabels | default dict) "annotations" (.Values.commonAnnotations | default dict) }}
             - name: METISFL_METADATA
               value: {{ merge $common (pick $federations "inheritedLabels" "inheritedAnnotations") | toJson | quote }}
@@ -106,7 +110,7 @@ spec:
             - name: health
               containerPort: 8081
               protocol: TCP
-          # Also fails when the watch is too far behind the API server.
+          # Also fails when the watch is too far behind the API server, or the election or the resync has ended.
           livenessProbe:
             httpGet:
               path: /healthz

@@ -96,7 +96,8 @@ def restore(
     """Create a PersistentVolumeClaim from ARCHIVE, a file saved by `metisfl export`.
 
     A new Federation continues from it if you set spec.controller.storage.existingClaim. To continue on this machine
-    instead, use `metisfl run FILE --from ARCHIVE`.
+    instead, use `metisfl run FILE --from ARCHIVE`. If the archive's Federation exists and has lost its volume, the
+    command creates the claim of that Federation, which then continues.
 
     The archive is unpacked in a temporary pod, which the API server must reach on port 8080. In a namespace that denies
     all incoming traffic, add a NetworkPolicy for pods with the label app.kubernetes.io/name=metisfl-restore.
@@ -111,6 +112,7 @@ def restore(
       metisfl restore digits.tar -n hospital --claim digits-2 --size 20Gi
     """
     from metisfl.archive import ArchiveError, verify
+    from metisfl.spec.fields import quantity_bytes
 
     try:
         manifest, sha256 = verify(archive)
@@ -120,19 +122,27 @@ def restore(
         raise click.ClickException(f"{archive} cannot be read: {error.strerror or error}") from error
     length = archive.stat().st_size
     with connected_cluster(kube_context, namespace) as cluster:
+        from metisfl_driver.cluster.federations import retry
         from metisfl_driver.cluster.install import default_image
-        from metisfl_driver.cluster.restoring import Archive, Claim, restore
+        from metisfl_driver.cluster.restoring import Archive, Claim, lost_claim, restore
 
-        wanted = Claim(
-            claim or f"{manifest.federation}-restored", size or f"{math.ceil(3 * length / 2**30)}Gi", storage_class
-        )
+        needed = f"{math.ceil(3 * length / 2**30)}Gi"
+        lost = lost_claim(cluster, manifest.federation)
+        if lost is not None and claim in (None, lost.name):
+            enough = max(needed, lost.size, key=quantity_bytes)
+            wanted = Claim(lost.name, size or enough, storage_class or lost.storage_class)
+        else:
+            wanted = Claim(claim or f"{manifest.federation}-restored", size or needed, storage_class)
         made = Archive(archive, length, sha256, manifest)
         try:
             left = restore(cluster, made, wanted, image or default_image("controller"), timeout)
         except OSError as error:
             raise click.ClickException(f"{archive} cannot be read: {error.strerror or error}") from error
-        location = cluster.location
-    if left:
-        click.echo(left, err=True)
-    click.echo(f"{wanted.name} in {location}: {manifest.content} of {manifest.federation}")
-    click.echo(f"to continue from it, set spec.controller.storage.existingClaim: {wanted.name}")
+        if left:
+            click.echo(left, err=True)
+        click.echo(f"{wanted.name} in {cluster.location}: {manifest.content} of {manifest.federation}")
+        if lost is not None and wanted.name == lost.name:
+            retry(cluster, manifest.federation)
+            click.echo(f"{manifest.federation}: continues from it")
+        else:
+            click.echo(f"to continue from it, set spec.controller.storage.existingClaim: {wanted.name}")

@@ -66,7 +66,8 @@ def get(
     """Save the model of the run in FOLDER, or of Federation NAME, as a safetensors file.
 
     The download goes through the Kubernetes API server, so you need no other access to the cluster. You need permission
-    to get Federations, Secrets and services/proxy.
+    to get Federations and Secrets, and to use pods/portforward or services/proxy. A controller that was removed after
+    ttlSecondsAfterFinished is started again, for which you need permission to patch the Federation.
 
     \b
     Examples:

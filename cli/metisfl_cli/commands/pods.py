@@ -110,7 +110,7 @@ def resume(name: str, namespace: str | None, kube_context: str | None, overrides
 @target_argument
 @cluster_options
 def retry(name: str, namespace: str | None, kube_context: str | None) -> None:
-    """Continue Federation NAME from its last version, after it has failed.
+    """Continue Federation NAME from its last version, after it has failed or has lost its volume.
 
     Fix the cause first, for example by editing the Federation or by submitting corrected code. All pods start again.
     To continue a complete federation, raise its termination.maxRounds instead. For the run in FOLDER, this is the same
@@ -126,9 +126,13 @@ def retry(name: str, namespace: str | None, kube_context: str | None) -> None:
         click.get_current_context().exit(resume_run(run))
     with connected_cluster(kube_context, namespace) as cluster:
         from metisfl_driver.cluster.federations import retry as request_retry
+        from metisfl_driver.cluster.formatting import state_loss
 
-        request_retry(cluster, name)
-    click.echo(f"{name}: continues from its last version")
+        before = request_retry(cluster, name)
+    if state_loss(before):
+        click.echo(f"{name}: continues with what its volume claim holds, or else from the beginning")
+    else:
+        click.echo(f"{name}: continues from its last version")
 
 
 def _set(name: str, namespace: str | None, kube_context: str | None, *, suspended: bool) -> None:

@@ -114,9 +114,9 @@ def _of_federation(name: str, namespace: str | None, kube_context: str | None, *
 
     with connected_cluster(kube_context, namespace) as cluster:
         from metisfl_driver.cluster.controller import analyses, statistics
-        from metisfl_driver.cluster.federations import federation
+        from metisfl_driver.cluster.waking import with_controller
 
-        expected = [entry["name"] for entry in federation(cluster, name)["spec"].get("analyses", ())]
+        expected = [entry["name"] for entry in with_controller(cluster, name)["spec"].get("analyses", ())]
         if expected:
             return _Found(analyses(cluster, name), expected)
         return _Found(AnalysesDocument({}), [], statistics(cluster, name) if with_statistics else None)

@@ -78,10 +78,10 @@ def _of_run(run: LocalRun, as_json: bool, sites: bool) -> list[str]:
 def _sites(cluster: Cluster, name: str, as_json: bool) -> list[str]:
     from metisfl.api.changes import evaluated_version
     from metisfl_driver.cluster.controller import evaluations, progress
-    from metisfl_driver.cluster.federations import federation
     from metisfl_driver.cluster.sites import site_results, site_states
+    from metisfl_driver.cluster.waking import with_controller
 
-    federation(cluster, name)  # says so when there is none of this name
+    with_controller(cluster, name)
     document = progress(cluster, name)
     found = evaluations(cluster, name, evaluated_version(document), 1)
     if as_json:

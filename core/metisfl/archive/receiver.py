@@ -17,6 +17,7 @@ from typing import Any
 from metisfl.archive.manifest import ArchiveError
 from metisfl.archive.reading import Source, unpack
 from metisfl.archive.writing import PIECE_BYTES
+from metisfl.host.first_process import end_on_sigterm
 from metisfl.host.listening import ALL_ADDRESSES, HttpServer
 
 SILENCE_SECONDS = 300
@@ -107,4 +108,5 @@ def main(arguments: list[str]) -> int:
 
 
 if __name__ == "__main__":
+    end_on_sigterm(143)
     sys.exit(main(sys.argv[1:]))

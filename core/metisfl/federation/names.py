@@ -65,6 +65,6 @@ def create_key_secret_command(secret: str, namespace: str, file: str = "model.ke
 
 
 def keep_controller_command(federation: str, namespace: str) -> str:
-    """The command that starts a controller again after ttlSecondsAfterFinished. Its run does not continue."""
+    """The command with which operators before 0.6.0 start a controller again after ttlSecondsAfterFinished."""
     patch = '{"spec":{"ttlSecondsAfterFinished":null}}'
     return f"kubectl patch mfed {federation} -n {namespace} --type merge -p '{patch}'"

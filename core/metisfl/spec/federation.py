@@ -102,7 +102,7 @@ class FederationSpec(SpecModel):
 
     retry_requested_at: Annotated[str, StringConstraints(min_length=1, max_length=64)] | None = None
     """Set this to a new value, such as the current time, to continue a failed federation from its last version.
-    `metisfl retry` does that. A federation that has not failed ignores it."""
+    `metisfl retry` does that. It also continues a federation whose state is lost. Other federations ignore it."""
 
     managed_by: Annotated[str, StringConstraints(pattern=MANAGER_PATTERN, max_length=63)] = MANAGER
     """Name of the manager responsible for this object. With any value other than the default, such as
@@ -115,7 +115,8 @@ class FederationSpec(SpecModel):
 
     ttl_seconds_after_finished: Annotated[int, Field(ge=0, le=31_536_000)] | None = None
     """Time after the end of the federation at which the controller's pod and Services are deleted. The Federation and
-    its volume are kept. Remove or raise this value to start the controller again, for example to fetch the model."""
+    its volume are kept, and commands such as `metisfl model get` start the controller again. The operator's chart can
+    set a default."""
 
     @model_validator(mode="after")
     def _analyses_have_their_learner(self) -> Self:

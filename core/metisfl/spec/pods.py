@@ -49,7 +49,7 @@ class PodOptions(SpecModel):
 
     resources: PodPart | None = None
     """Resource requests and limits of the container, as in a pod. For example: {limits: {nvidia.com/gpu: 1, memory:
-    16Gi}}."""
+    16Gi}}. By default, a learner requests 50m of CPU and 512Mi of memory, and a controller 50m and 128Mi."""
 
     env: Annotated[
         list[EnvVar],

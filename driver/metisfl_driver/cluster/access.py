@@ -1,11 +1,11 @@
-"""A connection to the cluster of a kubeconfig context or of this pod. Only this module imports kubernetes."""
+"""A connection to the cluster of a kubeconfig context or of this pod."""
 
 from __future__ import annotations
 
 import json
 import os
-from collections.abc import Iterator, Mapping
-from dataclasses import dataclass
+from collections.abc import Callable, Iterator, Mapping
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, BinaryIO
 from urllib.parse import urlencode
@@ -17,6 +17,7 @@ from urllib3 import Timeout
 from urllib3.exceptions import HTTPError
 
 from metisfl.spec.reading.documents import yaml_text
+from metisfl_driver.cluster.forwarding import ForwardedPort, ForwardingError
 
 _CHUNK_BYTES = 1 << 20
 _CONNECT_SECONDS, _READ_SECONDS = 10, 60
@@ -52,6 +53,8 @@ class Cluster:
     api: client.ApiClient
     context: str
     namespace: str
+    _forbidden: list[ForwardingError] = field(default_factory=list, init=False, repr=False, compare=False)
+    """The refusal to forward ports, if there was one. It is not provoked again for each request."""
 
     @property
     def location(self) -> str:
@@ -91,6 +94,27 @@ class Cluster:
         """The response body in pieces. Raises as `get`."""
         return Stream(self._call("GET", path, headers or {}, query or {}), self)
 
+    def stream_from_pod(
+        self, pod: str, port: int, path: str, query: Mapping[str, str], headers: Mapping[str, str]
+    ) -> Stream:
+        """The response of a server in a pod, through a forwarded port. Raises ForwardingError if the server is not
+        reached, and RefusedError if it responds with an error."""
+        if self._forbidden:
+            raise ForwardingError(str(self._forbidden[0]), forbidden=True)
+        pod_path = f"/api/v1/namespaces/{self.namespace}/pods/{pod}"
+        try:
+            forwarded = ForwardedPort(self.api.configuration, self._credentials(), pod_path, port)
+        except ForwardingError as error:
+            if error.forbidden:
+                self._forbidden.append(error)
+            raise
+        response = forwarded.get(_target(path, query), headers, _READ_SECONDS)
+        stream = Stream(response, self, forwarded.close)
+        if response.status >= 400:
+            with stream:
+                raise _refused(response.status, str(response.reason), b"".join(stream.chunks()))
+        return stream
+
     def unreachable(self, error: HTTPError) -> ClusterError:
         return ClusterError(f"the cluster of context '{self.context}' cannot be reached: {error}")
 
@@ -109,17 +133,11 @@ class Cluster:
     ) -> Any:
         """Uses the connections and credentials of the Kubernetes client, but not its methods, which differ between
         releases."""
-        configuration = self.api.configuration
-        authentication = {
-            setting["key"]: setting["value"]
-            for setting in configuration.auth_settings().values()
-            if setting["in"] == "header" and setting["value"]
-        }
         try:
             response = self.api.rest_client.pool_manager.request(
                 method,
-                f"{configuration.host}{path}{'?' if query else ''}{urlencode(query)}",
-                headers={"Accept": "application/json, */*", **authentication, **headers},
+                self.api.configuration.host + _target(path, query),
+                headers={"Accept": "application/json, */*", **self._credentials(), **headers},
                 body=json.dumps(body).encode() if isinstance(body, dict) else body,
                 timeout=_timeout(method, query),
                 preload_content=False,
@@ -131,6 +149,10 @@ class Cluster:
             raise self.unreachable(error) from error
         return response
 
+    def _credentials(self) -> dict[str, str]:
+        settings = self.api.configuration.auth_settings().values()
+        return {each["key"]: each["value"] for each in settings if each["in"] == "header" and each["value"]}
+
 
 @dataclass(frozen=True)
 class Stream:
@@ -138,6 +160,7 @@ class Stream:
 
     response: Any
     cluster: Cluster
+    on_close: Callable[[], None] = lambda: None
 
     def __enter__(self) -> Stream:
         return self
@@ -146,6 +169,7 @@ class Stream:
         # Otherwise the rest of an answer would come before the next one.
         self.response.close()
         self.response.release_conn()
+        self.on_close()
 
     @property
     def headers(self) -> Mapping[str, str]:
@@ -206,6 +230,10 @@ def _of_this_pod(namespace: str | None) -> Cluster:
             "set automountServiceAccountToken: true in the pod, or set KUBECONFIG"
         ) from error
     return Cluster(client.ApiClient(settings), "in-cluster", namespace)
+
+
+def _target(path: str, query: Mapping[str, str]) -> str:
+    return f"{path}?{urlencode(query)}" if query else path
 
 
 def _timeout(method: str, query: Mapping[str, str]) -> Timeout:

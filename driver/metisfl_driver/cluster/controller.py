@@ -1,4 +1,4 @@
-"""Requests to a federation's controller through the API server's proxy."""
+"""Requests to a federation's controller through a forwarded port, or else through the API server's proxy."""
 
 from __future__ import annotations
 
@@ -18,15 +18,18 @@ from metisfl.api.transport import Request
 from metisfl.archive import Manifest, verify
 from metisfl.encryption.downloads import decrypting
 from metisfl.encryption.keys import ModelKey
-from metisfl.federation.names import controller_name, keep_controller_command, token_secret
+from metisfl.federation.names import controller_name, token_secret
 from metisfl.host.downloads import SHA256_HEADER, VERSION_HEADER, save
 from metisfl.host.durability import sync
 from metisfl_driver.cluster.access import Cluster, ClusterError, Json, RefusedError, Stream
 from metisfl_driver.cluster.federations import federation
 from metisfl_driver.cluster.formatting import holds, main_condition
+from metisfl_driver.cluster.forwarding import ForwardingError
+from metisfl_driver.cluster.waking import with_controller
 
 T = TypeVar("T")
 
+_PORT = 8080
 _NOT_REACHED = "error trying to reach service"
 """How the API server reports that it cannot connect to a pod that is ready."""
 
@@ -50,7 +53,7 @@ def fetch_model(
 
 def open_model(cluster: Cluster, name: str, version: Version | None) -> Stream:
     """The same model, to be read from the controller. Raises ClusterError as `fetch_model`."""
-    found = federation(cluster, name)
+    found = with_controller(cluster, name)
     try:
         return _client(cluster, name).open_model(version)
     except RefusedError as error:
@@ -63,7 +66,7 @@ def fetch_archive(cluster: Cluster, name: str, target: Path) -> tuple[Manifest, 
     Raises ClusterError if there is no such federation or its controller does not provide an archive, ArchiveError if it
     arrives damaged, and OSError if `target` cannot be written.
     """
-    found = federation(cluster, name)
+    found = with_controller(cluster, name)
     try:
         stream = _client(cluster, name).open_archive()
     except RefusedError as error:
@@ -126,7 +129,7 @@ def statistics(cluster: Cluster, name: str) -> StatisticsDocument | None:
 
 def fetch_statistics(cluster: Cluster, name: str) -> StatisticsDocument:
     """The statistics of spec.table. Raises ClusterError if there are none, or the controller does not respond."""
-    federation(cluster, name)
+    with_controller(cluster, name)
     try:
         return _client(cluster, name).statistics()
     except RefusedError as error:
@@ -161,11 +164,25 @@ def _read(cluster: Cluster, name: str, read: Callable[[ControllerClient[Stream]]
 
 def _client(cluster: Cluster, name: str) -> ControllerClient[Stream]:
     """A client for reading. It raises RefusedError and ClusterError."""
+    pod = f"{controller_name(name)}-0"
     proxy = f"/api/v1/namespaces/{cluster.namespace}/services/http:{controller_name(name)}:http/proxy"
 
     def transport(request: Request) -> Stream:
         assert request.method == "GET"
-        return cluster.stream(proxy + request.path, request.query, request.headers)
+        try:
+            return cluster.stream_from_pod(pod, _PORT, request.path, request.query, request.headers)
+        except ForwardingError as error:
+            # Roles of earlier releases only allow the proxy, and some gateways and sandboxes cannot forward ports.
+            return through_proxy(request, error)
+
+    def through_proxy(request: Request, not_forwarded: ForwardingError) -> Stream:
+        try:
+            return cluster.stream(proxy + request.path, request.query, request.headers)
+        except RefusedError as error:
+            if not error.by_api_server or (error.code != 403 and _NOT_REACHED not in str(error)):
+                raise
+            both = f"port-forwarding failed ({not_forwarded}), and so did the API server's proxy ({error})"
+            raise RefusedError(error.code, both, by_api_server=True) from error
 
     return ControllerClient(transport, lambda: _token(cluster, name))
 
@@ -201,10 +218,10 @@ def _is_blocked(error: RefusedError, cluster: Cluster, name: str) -> bool:
 def _why_no_answer(error: RefusedError, cluster: Cluster, name: str) -> str:
     if _is_blocked(error, cluster, name):
         return (
-            f"the controller of '{name}' is running, but the API server cannot reach it: {error}. Unless it has just "
-            "restarted, a NetworkPolicy blocks port 8080: add the API server's addresses to the value "
-            "networkPolicies.httpFrom of the operator's chart, as {ipBlock: {cidr: ADDRESS/32}}. This lists them: "
-            "kubectl get endpointslice kubernetes -n default"
+            f"the controller of '{name}' is running, but cannot be reached: {error}. Unless it has just restarted, a "
+            "NetworkPolicy blocks the proxy. Ask for permission to get and create pods/portforward, which no policy "
+            "blocks. If this cluster cannot forward ports, add the address from which the proxy connects to the value "
+            "networkPolicies.httpFrom of the operator's chart, beside any entries that it has"
         )
     if error.code == 401 and not error.by_api_server:
         return f"the controller of '{name}' requires a token: you need permission to get Secret {token_secret(name)}"
@@ -232,10 +249,4 @@ def _why_no_model(error: RefusedError, found: Mapping[str, Any], cluster: Cluste
     if not error.by_api_server and error.code in (404, 422):
         return f"the controller of '{name}' has no such model: {error}"
     state = main_condition(found)
-    if error.code == 404 and state.startswith(("Complete", "Failed")):
-        return (
-            f"the controller of '{name}' was removed after ttlSecondsAfterFinished ({state}); its models are on the "
-            f"claim {controller_name(name)} in namespace '{cluster.namespace}'. Start it again, without training, and "
-            f"then repeat this command: {keep_controller_command(name, cluster.namespace)}"
-        )
     return f"the controller of '{name}' is not ready ({state}): {error}; try again once ControllerAvailable is True"

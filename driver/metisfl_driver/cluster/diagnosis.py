@@ -10,7 +10,7 @@ from typing import Any
 from metisfl.api import FederationDocument, LearnerDocument
 from metisfl.exits import POLICY_REFUSAL
 from metisfl.text import shortened
-from metisfl_driver.cluster.formatting import condition, details, holds, other_manager, since
+from metisfl_driver.cluster.formatting import condition, details, holds, other_manager, since, state_loss
 
 Json = Mapping[str, Any]
 
@@ -47,12 +47,13 @@ ADVICE: Mapping[str, str] = {
     "ImagePullFailed": "check the image name and imagePullSecrets, and that nodes can reach the registry",
     "ContainerConfigInvalid": "correct the environment variable, volume or user that the message names",
     "InitContainerFailed": "read its log: metisfl logs NAME -n NS --learner LEARNER",
-    "InitialModelUnavailable": "start the earlier federation's controller as the message says",
+    "InitialModelUnavailable": "wait for the earlier federation's controller, or do what the message says",
     "GroupFailed": "describe the Federation that the message names",
     "OutOfMemory": "raise the memory limit in resources, or lower spec.controller.memoryBudget or the batch size",
     "Crashed": "read the end of its log: metisfl logs NAME -n NS --previous",
     "SettingsInvalid": "read the end of its log: metisfl logs NAME -n NS --previous",
     "StateUnusable": "the message says what is wrong with the controller's volume",
+    "StateLost": "restore an archive, or retry, as the message says; see docs/operations/backups.md",
     "EntrypointInvalid": "correct spec.learner.entrypoint, the learner image, or the ConfigMap of learner.sourceRef",
     "LearnerCodeFailed": "the learner's own code failed; read its log: metisfl logs NAME -n NS --learner LEARNER",
     "RefusedByPolicy": "the message names the field of the site's policy: change the federation, or ask the site",
@@ -125,6 +126,8 @@ def _name(found: Findings) -> str:
 def _conditions_with_problems(found: Findings) -> list[Json]:
     """Conditions that tell of trouble, the most telling first."""
     federation = found.federation
+    if state_loss(federation):
+        return [condition(federation, "ControllerAvailable")]
     if holds(federation, "Complete") or holds(federation, "Suspended"):
         kinds = ["ModelDelivered"]
     elif holds(federation, "Failed"):
@@ -155,6 +158,8 @@ def _advice(found: Findings) -> list[str]:
             "kubectl get pods -A -l app.kubernetes.io/name=metisfl-operator",
             "metisfl install | kubectl apply -f -",
         ]
+    if state_loss(found.federation):
+        return [ADVICE["StateLost"]]
     if holds(found.federation, "Suspended"):
         return [f"it is suspended: metisfl resume {meta['name']} -n {meta['namespace']}"]
     reasons = dict.fromkeys(reason for each in _conditions_with_problems(found) for reason in _causes(each))

@@ -7,7 +7,7 @@ from datetime import UTC, datetime
 from metisfl.federation.names import LABEL_FEDERATION, RESTORED_ANNOTATION, controller_name
 from metisfl.spec import API_GROUP, API_VERSION, PLURAL, SpecError, parse_federation
 from metisfl_driver.cluster.access import Cluster, ClusterError, Json, RefusedError
-from metisfl_driver.cluster.formatting import condition, holds
+from metisfl_driver.cluster.formatting import condition, holds, state_loss
 
 _GROUP = f"/apis/{API_GROUP}/{API_VERSION}"
 
@@ -61,13 +61,23 @@ def suspend(cluster: Cluster, name: str, suspended: bool) -> bool:
     if parent and not suspended and holds(federation(cluster, parent), "Queued"):
         # Its pods would run outside of the quota until the operator suspends it again.
         raise ClusterError(f"'{name}' is a group, which waits with its parent: metisfl status {parent}")
-    _edit(cluster, name, {"suspend": suspended})
+    _edit(cluster, name, {"spec": {"suspend": suspended}})
     return True
 
 
-def retry(cluster: Cluster, name: str) -> None:
-    """Continue a failed federation from its last version. Raises ClusterError, also if it has not failed."""
+def retry(cluster: Cluster, name: str) -> Json:
+    """Continue a federation that has failed or has lost its state. Returns the Federation as it was before. Raises
+    ClusterError, also if there is nothing to retry."""
     found = federation(cluster, name)
+    if not state_loss(found):
+        _require_failure(found, name)
+    edited = _edit(cluster, name, {"spec": {"retryRequestedAt": datetime.now(UTC).isoformat(timespec="milliseconds")}})
+    if "retryRequestedAt" not in edited["spec"]:
+        raise ClusterError("the operator in this cluster cannot continue failed federations: upgrade it")
+    return found
+
+
+def _require_failure(found: Json, name: str) -> None:
     if parent := found["spec"].get("parent"):
         raise ClusterError(
             f"'{name}' is a group, which continues with its parent: metisfl retry {parent['federation']}"
@@ -75,9 +85,11 @@ def retry(cluster: Cluster, name: str) -> None:
     if not holds(found, "Failed"):
         told = condition(found, "Progressing").get("message", "it has no status yet")
         raise ClusterError(f"Federation '{name}' has not failed, so there is nothing to retry: {told}")
-    edited = _edit(cluster, name, {"retryRequestedAt": datetime.now(UTC).isoformat(timespec="milliseconds")})
-    if "retryRequestedAt" not in edited["spec"]:
-        raise ClusterError("the operator in this cluster cannot continue failed federations: upgrade it")
+
+
+def annotate(cluster: Cluster, name: str, annotations: dict[str, str]) -> None:
+    """Raises ClusterError."""
+    _edit(cluster, name, {"metadata": {"annotations": annotations}})
 
 
 def apply(cluster: Cluster, manifest: Json, *, dry_run: bool = False) -> Json:
@@ -101,9 +113,9 @@ def delete(cluster: Cluster, name: str, uid: str) -> None:
             raise ClusterError(f"Federation '{name}' in {cluster.location} cannot be deleted: {error}") from error
 
 
-def _edit(cluster: Cluster, name: str, spec: Json) -> Json:
+def _edit(cluster: Cluster, name: str, patch: Json) -> Json:
     try:
-        edited: Json = cluster.merge(_path(cluster, name), {"spec": spec})
+        edited: Json = cluster.merge(_path(cluster, name), patch)
     except RefusedError as error:
         raise ClusterError(f"Federation '{name}' in {cluster.location} cannot be changed: {error}") from error
     return edited

@@ -14,6 +14,7 @@ from metisfl_driver.display.columns import in_columns
 
 Json = Mapping[str, Any]
 
+STATE_LOST = "StateLost"
 _COLUMNS = ("NAME", "STATE", "ROUND", "LEARNERS", "METRIC", "AGE")
 
 
@@ -26,15 +27,32 @@ def holds(federation: Json, kind: str) -> bool:
     return bool(condition(federation, kind).get("status") == "True")
 
 
+def is_current(federation: Json) -> bool:
+    """Whether the operator has seen its last edit."""
+    generation = federation.get("metadata", {}).get("generation", 0)
+    return bool(condition(federation, "Progressing").get("observedGeneration", generation) >= generation)
+
+
 def has_ended(federation: Json) -> bool:
     """Whether it is complete or has failed, and the operator has seen its last edit, which may continue it."""
-    generation = federation.get("metadata", {}).get("generation", 0)
-    seen = condition(federation, "Progressing").get("observedGeneration", generation) >= generation
-    return seen and (holds(federation, "Complete") or holds(federation, "Failed"))
+    return is_current(federation) and (holds(federation, "Complete") or holds(federation, "Failed"))
+
+
+def is_expired(federation: Json) -> bool:
+    """Whether its controller was removed after ttlSecondsAfterFinished."""
+    return bool(condition(federation, "ControllerAvailable").get("reason") == "Expired")
+
+
+def state_loss(federation: Json) -> str:
+    """The operator's message if the controller's state is lost; otherwise empty."""
+    available = condition(federation, "ControllerAvailable")
+    return str(available["message"]) if available.get("reason") == STATE_LOST else ""
 
 
 def main_condition(federation: Json) -> str:
     """The most informative condition, as `Type: reason: message`."""
+    if loss := state_loss(federation):
+        return f"{STATE_LOST}: {loss}"
     for kind, wanted in (
         ("Failed", "True"),
         ("Complete", "True"),
@@ -62,6 +80,8 @@ def other_manager(federation: Json) -> str:
 def state(federation: Json) -> str:
     """One word: Complete, Failed, Suspended, the reason of Progressing, or Pending if the operator has not set a status
     yet."""
+    if state_loss(federation):
+        return STATE_LOST
     for kind in ("Failed", "Complete", "Suspended"):
         if holds(federation, kind):
             return kind

@@ -14,6 +14,7 @@ from metisfl_driver.cluster.access import Cluster, ClusterError, Json
 from metisfl_driver.cluster.controller import event_lines
 from metisfl_driver.cluster.federations import federation, suspend
 from metisfl_driver.cluster.formatting import holds, main_condition
+from metisfl_driver.cluster.waking import request_controller
 
 POLL_SECONDS = 2.0
 
@@ -60,6 +61,7 @@ class LiveView:
         """The state according to the Federation object. `absent` is empty if there is a controller."""
         try:
             found = federation(self._cluster, self._name)
+            request_controller(self._cluster, self._name, found)
         except ClusterError as error:
             return ChangesDocument(absent=str(error), actions=[])
         ended = holds(found, "Complete") or holds(found, "Failed")

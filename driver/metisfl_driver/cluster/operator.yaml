@@ -355,6 +355,13 @@ rules:
 - apiGroups:
   - ''
   resources:
+  - pods/portforward
+  verbs:
+  - get
+  - create
+- apiGroups:
+  - ''
+  resources:
   - services/proxy
   - pods/log
   verbs:
@@ -417,10 +424,9 @@ spec:
         image: localhost/metisfl-operator:dev
         imagePullPolicy: IfNotPresent
         command:
-        - kopf
-        - run
-        - --module=metisfl_operator.main
-        - --standalone
+        - python
+        - -m
+        - metisfl_operator
         args:
         - --liveness=http://*:8081/healthz
         - --log-format=json

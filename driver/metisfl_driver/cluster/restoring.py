@@ -10,8 +10,10 @@ from pathlib import Path
 from uuid import uuid4
 
 from metisfl.archive import Manifest
-from metisfl.federation.names import PLAN_ANNOTATION
+from metisfl.federation.names import PLAN_ANNOTATION, controller_name
 from metisfl_driver.cluster.access import Cluster, ClusterError, Json, RefusedError
+from metisfl_driver.cluster.federations import federation
+from metisfl_driver.cluster.formatting import state_loss
 
 _PORT = 8080
 _USER = 10001
@@ -49,6 +51,20 @@ class Claim:
     name: str
     size: str
     storage_class: str | None = None
+
+
+def lost_claim(cluster: Cluster, name: str) -> Claim | None:
+    """The claim that Federation `name` needs again because it has lost its state; None if there is no such
+    federation."""
+    try:
+        found = federation(cluster, name)
+    except ClusterError:
+        return None
+    if not state_loss(found):
+        return None
+    storage = found["spec"].get("controller", {}).get("storage", {})
+    claim = storage.get("existingClaim") or controller_name(name)
+    return Claim(claim, storage.get("size", "1Gi"), storage.get("storageClassName"))
 
 
 def restore(cluster: Cluster, archive: Archive, claim: Claim, image: str, seconds: float) -> str | None:
@@ -183,7 +199,7 @@ def _create(cluster: Cluster, kind: str, manifest: Json) -> str:
     try:
         return str(cluster.create(_path(cluster, kind), manifest)["metadata"]["uid"])
     except RefusedError as error:
-        hint = "; choose another name with --claim" if error.code == 409 else ""
+        hint = "; choose another name with --claim, or delete it if its data is lost" if error.code == 409 else ""
         name = manifest["metadata"]["name"]
         raise ClusterError(
             f"{manifest['kind']} '{name}' cannot be created in {cluster.location}: {error}{hint}"

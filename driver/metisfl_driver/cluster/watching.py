@@ -14,7 +14,15 @@ from metisfl.display.warnings import NewWarnings
 from metisfl.spec import parse_federation
 from metisfl_driver.cluster import controller, federations
 from metisfl_driver.cluster.access import Cluster, ClusterError, Json
-from metisfl_driver.cluster.formatting import condition, has_ended, holds, main_condition, warnings
+from metisfl_driver.cluster.formatting import (
+    condition,
+    has_ended,
+    holds,
+    is_current,
+    main_condition,
+    state_loss,
+    warnings,
+)
 from metisfl_driver.display.interface import Display, Snapshot
 
 POLL_SECONDS = 1.0
@@ -68,6 +76,8 @@ class Watch:
         self.display.open(parse_federation(found), "")
         began = heard = self.monotonic()
         while True:
+            if (loss := state_loss(found)) and is_current(found):
+                raise ClusterError(loss)
             self._show(found)
             if has_ended(found):
                 return found

@@ -25,6 +25,7 @@ from metisfl.spec.reading.documents import yaml_text
 from metisfl_driver.cluster import controller, federations, formatting
 from metisfl_driver.cluster.access import Cluster, ClusterError, Json
 from metisfl_driver.cluster.logs import read_log, readable
+from metisfl_driver.cluster.waking import with_controller
 from metisfl_driver.cluster.watching import ClusterSource, Watch
 from metisfl_driver.display.choice import display_for
 from metisfl_driver.local.definition import RUNS
@@ -163,6 +164,7 @@ class SubmittedFederation:
         # An existing federation.yaml may be the user's own, so it is not replaced.
         folder = RunFolder(root, given=own if (own := root / "federation.yaml").exists() else None)
         federation = parse_federation({**found, "metadata": {"name": name, "namespace": self.namespace}})
+        with_controller(cluster, name)
         document = controller.progress(cluster, name)
         if document.global_model:
             controller.fetch_model(cluster, name, None, folder.model, key)

@@ -15,8 +15,8 @@ from kubernetes import client, config
 from kubernetes.client.exceptions import ApiException
 from kubernetes.dynamic import DynamicClient
 
-from metisfl.spec import API_GROUP, API_VERSION, KIND, PLURAL
 from metisfl_operator.api_server.api_versions import MOVED, NEWER_FIELDS, ApiVersions, plurals, without_newer_fields
+from metisfl_operator.api_server.kinds import KINDS
 from metisfl_operator.names import FIELD_MANAGER
 from metisfl_operator.resources.metadata import Manifest
 
@@ -25,28 +25,6 @@ _TIMEOUT = (CONNECT_SECONDS, READ_SECONDS)
 _LOG_BYTES = 1 << 20
 PAGE_SIZE = 500
 """Objects in one response to a list. It limits the memory that the response needs."""
-
-# Defined here, because discovery takes time at startup and needs a cache that can become outdated.
-_COLLECTIONS = {
-    KIND: (f"apis/{API_GROUP}/{API_VERSION}", PLURAL),
-    "StatefulSet": ("apis/apps/v1", "statefulsets"),
-    "PersistentVolumeClaim": ("api/v1", "persistentvolumeclaims"),
-    "ConfigMap": ("api/v1", "configmaps"),
-    "Service": ("api/v1", "services"),
-    "Secret": ("api/v1", "secrets"),
-    "Pod": ("api/v1", "pods"),
-    "Event": ("api/v1", "events"),
-    "NetworkPolicy": ("apis/networking.k8s.io/v1", "networkpolicies"),
-    "PodDisruptionBudget": ("apis/policy/v1", "poddisruptionbudgets"),
-    "Ingress": ("apis/networking.k8s.io/v1", "ingresses"),
-    "Certificate": ("apis/cert-manager.io/v1", "certificates"),
-    "TLSRoute": ("apis/gateway.networking.k8s.io/v1", "tlsroutes"),
-    "PriorityClass": ("apis/scheduling.k8s.io/v1", "priorityclasses"),
-    "Lease": ("apis/coordination.k8s.io/v1", "leases"),
-    "Workload": ("apis/kueue.x-k8s.io/v1beta2", "workloads"),
-    "ResourceFlavor": ("apis/kueue.x-k8s.io/v1beta2", "resourceflavors"),
-    "WorkloadPriorityClass": ("apis/kueue.x-k8s.io/v1beta2", "workloadpriorityclasses"),
-}
 
 
 class KubeError(Exception):
@@ -124,8 +102,7 @@ class KubeClient:
         return cls(DynamicClient(api_client, discoverer=lambda *_: None))
 
     def serves(self, kind: str) -> bool:
-        prefix, plural = _COLLECTIONS[kind]
-        return plural in self._resources(prefix.removeprefix("apis/"))
+        return KINDS[kind].plural in self._resources(KINDS[kind].api_version)
 
     def get(self, kind: str, namespace: str, name: str) -> Manifest | None:
         if not self._serves(kind):
@@ -234,16 +211,15 @@ class KubeClient:
             return set()
 
     def _serves(self, kind: str) -> bool:
-        _, plural = _COLLECTIONS[kind]
+        plural = KINDS[kind].plural
         return plural not in MOVED or self._versions.of(plural) is not None
 
     def _version(self, kind: str) -> str:
         """The group/version of a kind that moved. Raises KubeError if the server does not have it."""
-        version = self._versions.of(_COLLECTIONS[kind][1])
+        row = KINDS[kind]
+        version = self._versions.of(row.plural)
         if version is None:
-            raise KubeError(
-                400, f"this cluster does not support {kind}: install what provides it ({_COLLECTIONS[kind][0]})"
-            )
+            raise KubeError(400, f"this cluster does not support {kind}: install what provides it ({row.api_version})")
         return version
 
     def _served(self, manifest: Manifest) -> Manifest:
@@ -251,14 +227,14 @@ class KubeClient:
         kind = manifest["kind"]
         if kind in NEWER_FIELDS:
             manifest = without_newer_fields(manifest, self._minor_version)
-        return {**manifest, "apiVersion": self._version(kind)} if _COLLECTIONS[kind][1] in MOVED else manifest
+        return {**manifest, "apiVersion": self._version(kind)} if KINDS[kind].plural in MOVED else manifest
 
     def _path(self, kind: str, namespace: str, *rest: str) -> str:
-        prefix, plural = _COLLECTIONS[kind]
-        if plural in MOVED:
-            prefix = f"apis/{self._version(kind)}"
+        row = KINDS[kind]
+        version = self._version(kind) if row.plural in MOVED else row.api_version
+        root = "apis" if row.group else "api"
         scope = ("namespaces", namespace) if namespace else ()
-        return "/" + "/".join((prefix, *scope, plural, *rest))
+        return "/" + "/".join((root, version, *scope, row.plural, *rest))
 
     def _call(self, method: str, path: str, **parameters: Any) -> Manifest:
         if method != "get" and not self.may_write():
@@ -276,7 +252,7 @@ def _translated_errors() -> Iterator[None]:
         yield
     except ApiException as error:
         raise _kube_error(error) from error
-    except urllib3.exceptions.HTTPError as error:
+    except (urllib3.exceptions.HTTPError, OSError) as error:
         raise KubeError(0, f"the API server does not answer: {error}") from error
 
 

@@ -65,5 +65,6 @@ The operator has no state of its own. This is where it keeps what it needs, and 
   mounts it in the learners' pods.
 - Whether the federation uses a queue, and the nodes that Kueue has assigned: the annotation `metisfl.dev/placement` of
   the controller's ConfigMap (`metisfl_operator.reconcile.kueue`).
-- `.status`: the Federation. Each pass rebuilds it from what it observes. `start_deadline.py` and `upgrades.py` read it.
+- `.status`: the Federation. Each pass rebuilds it from what it observes. `start_deadline.py`, `upgrades.py` and
+  `lost_state.py` read it.
 """

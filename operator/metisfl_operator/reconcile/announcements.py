@@ -11,14 +11,15 @@ from metisfl_operator import names
 from metisfl_operator.controller_api import ControllerApi
 from metisfl_operator.reconcile import pods
 from metisfl_operator.reconcile.observe import Observed
+from metisfl_operator.resources.groups import instance_of
 from metisfl_operator.resources.metadata import Manifest, Owner
 
 
 def instances(owner: Owner, observed: Observed) -> dict[str, str]:
-    """UID by learner, for pods that belong to a StatefulSet of this federation. An aggregator has the UID of its
-    group's Federation."""
+    """UID by learner, for pods that belong to a StatefulSet of this federation. An aggregator has the instance of
+    its group's Federation."""
     groups = {
-        name.removeprefix(f"{owner.name}-"): child["metadata"]["uid"]
+        name.removeprefix(f"{owner.name}-"): instance_of(child)
         for (kind, name), child in observed.children.items()
         if kind == KIND
     }

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Any
 
-from metisfl.spec import KIND
+from metisfl_operator.api_server.kinds import KINDS
 from metisfl_operator.api_server.kube import Kube, KubeError
 from metisfl_operator.names import logs_secret
 from metisfl_operator.reconcile.normalized import NormalizedObjects
@@ -15,12 +15,6 @@ from metisfl_operator.reconcile.problem import Problem
 from metisfl_operator.reconcile.reasons import Reason
 from metisfl_operator.resources.metadata import Manifest, Owner
 from metisfl_operator.resources.volume import fit_claim, gains_templates, mounted_claims, mounted_secrets
-
-# The volume is never deleted here, because it contains the trained model.
-_PRUNED_KINDS = frozenset(
-    {KIND, "StatefulSet", "Service", "ConfigMap", "Secret", "Certificate"}
-    | {"NetworkPolicy", "PodDisruptionBudget", "Ingress", "TLSRoute"}
-)
 
 
 def apply(
@@ -120,5 +114,5 @@ def _prune(kube: Kube, owner: Owner, observed: Observed, wanted: Iterable[Manife
     keep = {(manifest["kind"], manifest["metadata"]["name"]) for manifest in wanted}
     keep.add(("Secret", logs_secret(owner.name)))
     for key, child in observed.children.items():
-        if key not in keep and child["kind"] in _PRUNED_KINDS and "deletionTimestamp" not in child["metadata"]:
+        if key not in keep and KINDS[child["kind"]].pruned and "deletionTimestamp" not in child["metadata"]:
             kube.delete(child)

@@ -26,6 +26,11 @@ _SHOWN_WARNINGS = 20
 _NO_PROBLEM = (Reason.STARTING, Reason.ALL_CONNECTED, Reason.WAITING_FOR_SITES, Reason.SITES_AWAY)
 _OWN_WARNINGS = (f"{Reason.EVICTED} ", f"{Reason.QUEUE_IGNORED}:", f"{Reason.LABEL_IGNORED}:")
 _BEFORE_TRAINING = (FederationState.WAITING_FOR_LEARNERS, FederationState.INITIALISING)
+_WHY_SCALED_DOWN = {
+    Lifecycle.SUSPENDED: "while suspended",
+    Lifecycle.QUEUED: "while queued",
+    Lifecycle.STATE_LOST: "while the controller's state is lost",
+}
 
 
 def conditions(situation: Situation) -> list[Condition]:
@@ -82,6 +87,8 @@ def find(among: Iterable[Condition], kind: ConditionType) -> Condition | None:
 
 def _controller_available(situation: Situation) -> Judgement:
     observed, owner = situation.observed, situation.owner
+    if situation.loss is not None:
+        return situation.loss
     if situation.stage is Lifecycle.SUSPENDED:
         return Judgement(False, Reason.SUSPENDED, "Suspended: the controller is scaled to zero and its volume is kept")
     if situation.stage is Lifecycle.QUEUED:
@@ -90,7 +97,8 @@ def _controller_available(situation: Situation) -> Judgement:
         return Judgement(False, Reason.FAILED, "The controller is scaled to zero, because the federation did not start")
     if situation.stage is Lifecycle.EXPIRED:
         ttl = situation.federation.spec.ttl_seconds_after_finished
-        return Judgement(False, Reason.EXPIRED, f"Removed {ttl} seconds after the end; the volume is kept")
+        message = f"Removed {ttl} seconds after the end; the volume is kept, and commands start the controller again"
+        return Judgement(False, Reason.EXPIRED, message)
     if situation.document is not None:
         where = names.endpoint(owner.name, owner.namespace)
         return Judgement(True, Reason.SERVING, f"Serving at {where}")
@@ -110,9 +118,7 @@ def _in_queue(situation: Situation) -> str:
 
 def _learners_ready(situation: Situation) -> Judgement:
     if not situation.stage.learners_run:
-        why = {Lifecycle.SUSPENDED: "while suspended", Lifecycle.QUEUED: "while queued"}.get(
-            situation.stage, "after the end"
-        )
+        why = _WHY_SCALED_DOWN.get(situation.stage, "after the end")
         return Judgement(False, Reason.SCALED_DOWN, f"Learners are scaled to zero {why}")
     count = f"{situation.connected} of {situation.learners} learners are connected"
     problems = component_problems(situation, names.LEARNER)
@@ -150,6 +156,8 @@ def _absent_sites(situation: Situation, count: str) -> Judgement:
 
 def _progressing(situation: Situation, controller: Judgement, learners: Judgement) -> Judgement:
     document = situation.document
+    if situation.loss is not None:
+        return situation.loss
     if situation.refused:
         worst = situation.refused[0]
         return Judgement(False, worst.reason, "; ".join(problem.message for problem in situation.refused))

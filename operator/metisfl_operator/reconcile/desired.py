@@ -45,10 +45,26 @@ def plan_for(federation: Federation, observed: Observed, owner: Owner) -> Partit
     """The stored partition plan, extended if the spec has grown, or a new plan for a new federation. Raises
     PlanError."""
     claim = observed.child("PersistentVolumeClaim", claim_name(owner.name, federation))
-    if claim is None or _adopted_without_plan(claim, federation, owner):
+    if claim is None:
+        return earlier_plan(federation, observed, owner)
+    if _adopted_without_plan(claim, federation, owner):
         return PartitionPlan.of(federation.spec)
     stored = claim["metadata"].get("annotations", {}).get(PLAN_ANNOTATION, "")
     return stored_plan(stored).extended(federation.spec.training_groups)
+
+
+def earlier_plan(federation: Federation, observed: Observed, owner: Owner) -> PartitionPlan:
+    """The plan for a federation whose claim has none: the copy that its controller was given, or else a new one."""
+    name = names.controller_name(owner.name)
+    configuration = observed.child("ConfigMap", name)
+    if configuration is None or observed.child("StatefulSet", name) is None:
+        return PartitionPlan.of(federation.spec)
+    groups = federation.spec.training_groups
+    try:
+        copy = PartitionPlan.of_controller(configuration["data"][names.PLAN_FILE])
+    except (KeyError, ValueError):
+        return PartitionPlan.of(federation.spec)
+    return copy.used_by({group.name: group.size for group in groups}).extended(groups)
 
 
 def desired(
@@ -72,12 +88,14 @@ def desired(
     manifests = [configuration]
     if edition.source is not None and edition.source.copy is not None:
         manifests.insert(0, edition.source.copy)
-    if controller.storage.existing_claim is None:
+    if controller.storage.existing_claim is None and stage is not Lifecycle.STATE_LOST:
         manifests.insert(0, volume_claim(owner, federation, plan))
     if settings.network is not None:
         manifests += network_policies(owner, federation, settings.network)
     if stage is not Lifecycle.EXPIRED:
-        manifests += [controller_service(owner, tls=federation.spec.security.tls.enabled), *exposure(owner, federation)]
+        is_early = settings.template_version >= 2
+        manifests.append(controller_service(owner, tls=federation.spec.security.tls.enabled, before_ready=is_early))
+        manifests += exposure(owner, federation)
     if controller.protect_from_eviction and stage is Lifecycle.RUNNING:
         manifests.append(disruption_budget(owner))
     of_controller = settings if stage.learners_run else settings_at_start(settings, owner, observed)

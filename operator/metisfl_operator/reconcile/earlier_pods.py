@@ -26,6 +26,8 @@ def settings_in_use(kube: Kube, owner: Owner, spec: FederationSpec, current: Pod
                 variables = {each["name"]: each.get("value") for each in container["env"]}
                 found["log_format"] = variables.get(ControllerVariable.LOG_FORMAT, current.log_format)
                 found["image_pull_policy"] = container["imagePullPolicy"]
+                if container["startupProbe"]["periodSeconds"] > 1:
+                    found["template_version"] = 1
                 found |= {} if options.get("image") else {"controller_image": container["image"]}
             elif container["name"] in (names.LEARNER, names.AGGREGATOR) and not learner_image:
                 found["learner_image"] = container["image"]

@@ -14,11 +14,11 @@ because old and new learners could then train in the same round.
 from __future__ import annotations
 
 from collections.abc import Iterable
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 from datetime import datetime
 
 from metisfl.federation.continuation import continues
-from metisfl.spec import API_GROUP, Federation
+from metisfl.spec import API_GROUP, Federation, FederationSpec
 from metisfl.spec.status import FederationStatus
 from metisfl_operator import names
 from metisfl_operator.api_server.kube import Kube
@@ -52,7 +52,7 @@ class Rollout:
     def current(self, observed: Observed, previous: FederationStatus) -> tuple[Observed, FederationStatus]:
         """Both without what refers to an earlier edition."""
         if self.held or self.continuing:
-            observed = replace(observed, document=None, address=None, no_answer="")
+            observed = observed.without_controller()
         return observed, without_ending(previous) if self.continuing else previous
 
 
@@ -64,7 +64,7 @@ def rollout(
     stored = _annotations(configuration)
     before = (accepted_federation(configuration) or federation).spec.termination
     edited = _EDITED in stored or before != spec.termination
-    retried = configuration is not None and spec.retry_requested_at not in (None, stored.get(_RETRY))
+    retried = is_retried(spec, configuration)
     continued = int(stored[CONTINUE_ANNOTATION]) if stored.get(CONTINUE_ANNOTATION, "").isdecimal() else None
     ending = Ending.of(observed.document, previous)
     if ending is not None and ending.is_before(continued):
@@ -100,6 +100,11 @@ def rollout(
         held=not_continued or _any_differs([*observed.pods, *observed.pods_below], edition, SOURCE_ANNOTATION, now),
         continuing=goes_on or (not_continued and continued is not None and ending is None),
     )
+
+
+def is_retried(spec: FederationSpec, configuration: Manifest | None) -> bool:
+    """Whether `retryRequestedAt` has changed since the controller's ConfigMap was written."""
+    return configuration is not None and spec.retry_requested_at not in (None, _annotations(configuration).get(_RETRY))
 
 
 def _source(

@@ -12,7 +12,7 @@ from metisfl.spec.status import ConditionStatus, ConditionType, FederationStatus
 
 class Lifecycle(Enum):
     """RUNNING: controller and learners. FINISHED: only the controller. All others: no pods, and the volume is
-    kept. NOT_STARTED: spec.startDeadlineSeconds has passed."""
+    kept. NOT_STARTED: spec.startDeadlineSeconds has passed. STATE_LOST: see `lost_state`."""
 
     RUNNING = "running"
     SUSPENDED = "suspended"
@@ -20,6 +20,7 @@ class Lifecycle(Enum):
     NOT_STARTED = "not started"
     FINISHED = "finished"
     EXPIRED = "expired"
+    STATE_LOST = "state lost"
 
     @property
     def controller_replicas(self) -> int:
@@ -28,7 +29,7 @@ class Lifecycle(Enum):
     @property
     def suspends_groups(self) -> bool:
         """Whether the federations behind aggregators must stop, although neither the spec nor an end tells them to."""
-        return self in (Lifecycle.QUEUED, Lifecycle.NOT_STARTED)
+        return self in (Lifecycle.QUEUED, Lifecycle.NOT_STARTED, Lifecycle.STATE_LOST)
 
     @property
     def learners_run(self) -> bool:
@@ -52,6 +53,14 @@ def lifecycle(
         # The spec has changed since then, so only the controller knows whether there is more to do.
         return Lifecycle.FINISHED
     return Lifecycle.EXPIRED if _expired(federation, previous.completion_time, now) else Lifecycle.FINISHED
+
+
+def with_default_ttl(federation: Federation, seconds: int | None) -> Federation:
+    """The federation with this `ttlSecondsAfterFinished`, unless it has its own."""
+    if seconds is None or federation.spec.ttl_seconds_after_finished is not None:
+        return federation
+    spec = federation.spec.model_copy(update={"ttl_seconds_after_finished": seconds})
+    return federation.model_copy(update={"spec": spec})
 
 
 def _finished_generation(previous: FederationStatus) -> int | None:

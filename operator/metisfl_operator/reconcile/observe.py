@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
 from pydantic import ValidationError
 
@@ -13,26 +13,13 @@ from metisfl.spec import KIND, FederationSpec
 from metisfl.spec.security import TlsMode
 from metisfl.spec.status import FederationStatus
 from metisfl_operator import names
+from metisfl_operator.api_server.kinds import OWNED_KINDS
 from metisfl_operator.api_server.kube import Kube
 from metisfl_operator.controller_api import ControllerApi
 from metisfl_operator.reconcile import pods
 from metisfl_operator.resources.claim import held_by
 from metisfl_operator.resources.metadata import Manifest, Owner
 from metisfl_operator.resources.secrets import token_of
-
-OWNED_KINDS = (
-    KIND,
-    "PersistentVolumeClaim",
-    "ConfigMap",
-    "Secret",
-    "Service",
-    "StatefulSet",
-    "NetworkPolicy",
-    "PodDisruptionBudget",
-    "Ingress",
-    "TLSRoute",
-    "Certificate",
-)
 
 
 @dataclass(frozen=True)
@@ -58,6 +45,10 @@ class Observed:
 
     def child(self, kind: str, name: str) -> Manifest | None:
         return self.children.get((kind, name))
+
+    def without_controller(self) -> Observed:
+        """The same without what the controller has reported, because that no longer applies."""
+        return replace(self, document=None, address=None, no_answer="")
 
     def pods_of(self, component: str) -> list[Manifest]:
         return [pod for pod in self.pods if pod["metadata"].get("labels", {}).get(names.LABEL_COMPONENT) == component]

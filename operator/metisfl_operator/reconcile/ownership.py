@@ -9,8 +9,9 @@ from metisfl.federation.names import RESTORED_ANNOTATION
 from metisfl.spec import KIND, Federation
 from metisfl.spec.constraints import immutable_changes
 from metisfl_operator import names
+from metisfl_operator.api_server.kinds import OWNED_KINDS
 from metisfl_operator.api_server.kube import Kube
-from metisfl_operator.reconcile.observe import OWNED_KINDS, owned_by
+from metisfl_operator.reconcile.observe import owned_by
 from metisfl_operator.reconcile.problem import Problem
 from metisfl_operator.reconcile.reasons import Reason
 from metisfl_operator.resources.claim import HOLDER_ANNOTATION, holder

@@ -106,6 +106,9 @@ class Reason(StrEnum):
     """The controller's pod is ready, but the controller does not respond to the operator."""
     EXPIRED = "Expired"
     """The controller was deleted ttlSecondsAfterFinished after the end."""
+    STATE_LOST = "StateLost"
+    """The controller's volume no longer holds the model or results in the status. No pods run until `metisfl restore`
+    or `metisfl retry`."""
 
     # Security.
     MUTUAL_TLS = "MutualTls"

@@ -17,7 +17,6 @@ from metisfl.spec.status import ConditionStatus, ConditionType, FederationStatus
 from metisfl_operator import names
 from metisfl_operator.api_server.kube import Kube, KubeError
 from metisfl_operator.controller_api import ControllerApi
-from metisfl_operator.reconcile import start_deadline
 from metisfl_operator.reconcile.adoption import adopt
 from metisfl_operator.reconcile.announcements import Announcements
 from metisfl_operator.reconcile.apply import apply, stop_pods
@@ -30,31 +29,30 @@ from metisfl_operator.reconcile.certificates import (
 )
 from metisfl_operator.reconcile.conditions import blocked, find
 from metisfl_operator.reconcile.desired import Desired, desired, plan_for
-from metisfl_operator.reconcile.earlier_model import earlier_model_problem
-from metisfl_operator.reconcile.editions import rollout
 from metisfl_operator.reconcile.ending import Ending
 from metisfl_operator.reconcile.events import NORMAL, Notice, notices, record
-from metisfl_operator.reconcile.family import following_parent
 from metisfl_operator.reconcile.kept_logs import keep_logs
 from metisfl_operator.reconcile.kueue import stopping
 from metisfl_operator.reconcile.kueue.admission import Admission, Gate
 from metisfl_operator.reconcile.kueue.blocked import while_blocked
 from metisfl_operator.reconcile.kueue.pod_sets import pod_sets
-from metisfl_operator.reconcile.lifecycle import Lifecycle, lifecycle
-from metisfl_operator.reconcile.model_key import model_key_problem
+from metisfl_operator.reconcile.lifecycle import Lifecycle, with_default_ttl
+from metisfl_operator.reconcile.lost_state import is_loss_accepted, start_over
 from metisfl_operator.reconcile.normalized import NormalizedObjects
 from metisfl_operator.reconcile.observe import Observed, observe, read_status
 from metisfl_operator.reconcile.ownership import take_over, with_identity
 from metisfl_operator.reconcile.problem import Judgement, Problem
 from metisfl_operator.reconcile.reasons import Reason
 from metisfl_operator.reconcile.reporting import write_status
-from metisfl_operator.reconcile.schedule import ACTIVE_SECONDS, next_pass_seconds
+from metisfl_operator.reconcile.schedule import ACTIVE_SECONDS, STARTING_SECONDS, next_pass_seconds
 from metisfl_operator.reconcile.situation import Situation
+from metisfl_operator.reconcile.stage import Decision, Facts, Subject, decide_stage
 from metisfl_operator.reconcile.status import due, status_of
-from metisfl_operator.reconcile.upgrades import upgrade_of
+from metisfl_operator.reconcile.upgrades import Upgrade, upgrade_of
 from metisfl_operator.registry_credentials import read_credentials
 from metisfl_operator.resources.configmap import accepted_federation
 from metisfl_operator.resources.event import event
+from metisfl_operator.resources.groups import instance_of
 from metisfl_operator.resources.inheritance import with_chosen_metadata
 from metisfl_operator.resources.metadata import Manifest, Owner
 from metisfl_operator.resources.pull_secret import pull_secrets
@@ -77,6 +75,11 @@ class InvalidFederationError(Exception):
 def is_ours(manifest: Manifest) -> bool:
     """Whether `spec.managedBy` assigns the object to this operator. Otherwise, its spec may not even be readable."""
     return bool(manifest.get("spec", {}).get("managedBy", MANAGER) == MANAGER)
+
+
+def _is_starting(status: FederationStatus) -> bool:
+    available = find(status.conditions, ConditionType.CONTROLLER_AVAILABLE)
+    return available is not None and available.reason == Reason.STARTING
 
 
 def _now() -> datetime:
@@ -123,7 +126,8 @@ class Reconciler:
             return None
         if not is_ours(manifest):
             return None
-        owner = Owner(name, namespace, manifest["metadata"]["uid"], manifest["metadata"]["creationTimestamp"])
+        meta = manifest["metadata"]
+        owner = Owner(name, namespace, meta["uid"], meta["creationTimestamp"], instance=instance_of(manifest))
         try:
             federation = parse_federation(manifest)
             if problems := cluster_problems(federation):
@@ -147,75 +151,107 @@ class Reconciler:
             self._report_blocked(owner, manifest, Reason.INVALID_SPEC, fixed)
             raise InvalidFederationError("; ".join(fixed))
         previous = read_status(manifest)
-        situation = self._reconcile(owner, manifest, federation, observed, previous)
+        if is_loss_accepted(owner, federation, observed, previous):
+            self._report(owner, previous, start_over(self.kube, owner, federation, observed, previous))
+            return 0.0
+        subject = Subject(owner, manifest, with_default_ttl(federation, self.settings.ttl_seconds_after_finished))
+        situation = self._reconcile(subject, Facts(observed, previous))
         is_kept = self._keeps_status(owner, situation.observed, situation.previous)
         status = situation.previous if is_kept else status_of(situation)
         self._report(owner, previous, status)
+        if is_kept and _is_starting(previous):
+            return STARTING_SECONDS
         # A new status is an input of the next pass, and may not have been written yet.
         return next_pass_seconds(situation) if status == previous else ACTIVE_SECONDS
 
-    def _reconcile(
-        self, owner: Owner, manifest: Manifest, federation: Federation, observed: Observed, previous: FederationStatus
-    ) -> Situation:
-        upgrade = upgrade_of(self.kube, owner, manifest, federation, observed, previous, self.settings)
+    def _reconcile(self, subject: Subject, facts: Facts) -> Situation:
+        owner = subject.owner
+        federation = subject.federation
+        upgrade = upgrade_of(self.kube, owner, subject.manifest, federation, *facts, self.settings)
         settings = upgrade.pods.applied_to(self.settings)
-        # A controller that is only busy may have begun its first round while the operator was away.
-        if not self._keeps_status(owner, observed, previous):
-            previous = start_deadline.checked(federation, observed.document, previous, self.now())
-        if start_deadline.has_passed(previous):
-            observed = replace(observed, document=None, address=None, no_answer="")
-        pods = rollout(self.kube, owner, federation, observed, previous, self.now())
-        observed, previous = pods.current(observed, previous)
-        observed, previous = following_parent(federation, observed, previous, pods.edition.continue_before)
-        stage = lifecycle(federation, observed.document, previous, self.now())
-        if start_deadline.has_passed(previous) and stage is not Lifecycle.SUSPENDED:
-            stage = Lifecycle.NOT_STARTED
-        wanted, refused, admission = Desired([], 0, {}), [], Admission()
-        ignored_labels: list[str] = []
-        if stage.learners_run and (waiting := earlier_model_problem(self.kube, owner, federation, observed, previous)):
-            pods, refused = replace(pods, held=True), [waiting]
-        if stage.learners_run and (missing := model_key_problem(self.kube, owner, federation)):
-            # Learners that run have read their key, and are left alone.
-            pods, refused = replace(pods, held=pods.held or not observed.pods), [*refused, missing]
+        is_busy = self._keeps_status(owner, *facts)
+        decision = decide_stage(self.kube, subject, facts, self.now(), controller_is_busy=is_busy)
+        observed = decision.facts.observed
         try:
             plan = plan_for(federation, observed, owner)
         except PlanError as error:
-            refused.append(Problem(Reason.PLAN_UNREADABLE, f"PersistentVolumeClaim of {owner.name}", str(error)))
-            queued = while_blocked(self.kube, owner, manifest, refused[-1].reason, refused[-1].message, self.now())
-            admission = Admission(queued)
-        else:
-            needs = partial(pod_sets, owner, federation, settings, plan, pods.edition)
-            ending = Ending.of(observed.document, previous)
-            gate = Gate(self.kube, owner, manifest, observed, needs, self.now(), settings.require_queue)
-            obstacles, complete = refused if pods.held else [], bool(ending and ending.complete)
-            admission = gate.admission(stage, obstacles, complete=complete, continuing=pods.continuing)
-            ignored_labels = gate.ignored_labels()
-            stage = Lifecycle.QUEUED if admission.waits else stage
-            if not stage.learners_run:
-                keep_logs(self.kube, owner, observed)
-            wanted = desired(federation, owner, settings, plan, stage, observed, pods, admission.placement, upgrade)
-            if problem := self._adopt(owner, federation, observed, plan):
-                refused.append(problem)
-            else:
-                refused += [*self._apply(owner, federation, observed, wanted.manifests), *wanted.class_conflicts]
-            if refused and admission.placement and not stage.learners_run:
-                # The StatefulSets may not have been applied, and others wait for the quota.
-                stopping.stop(self.kube, owner, only_learners=stage is Lifecycle.FINISHED)
-        return Situation(
-            owner,
-            federation,
-            stage,
-            observed,
-            wanted.learners,
-            previous,
-            self.now(),
-            refused,
-            wanted.short_of_partitions,
-            admission.queued,
-            ignored_labels,
-            upgrade.available,
-            admission.is_settled,
+            return self._without_plan(subject, decision, upgrade, error)
+        admission = self._admit(subject, decision, settings, plan)
+        stage = Lifecycle.QUEUED if admission.waits else decision.stage
+        wanted = desired(
+            federation, owner, settings, plan, stage, observed, decision.rollout, admission.placement, upgrade
         )
+        problems = self._carry_out(subject, decision, stage, admission, plan, wanted)
+        return Situation(
+            owner=owner,
+            federation=federation,
+            stage=stage,
+            observed=observed,
+            awaited=wanted.learners,
+            previous=decision.facts.previous,
+            now=self.now(),
+            refused=problems,
+            short_of_partitions=wanted.short_of_partitions,
+            queued=admission.queued,
+            ignored_labels=admission.ignored_labels,
+            upgrade=upgrade.available,
+            workload_is_settled=admission.is_settled,
+            loss=decision.loss,
+        )
+
+    def _without_plan(self, subject: Subject, decision: Decision, upgrade: Upgrade, error: PlanError) -> Situation:
+        """Nothing is applied, because a new plan could assign the data to other learners."""
+        owner = subject.owner
+        problem = Problem(Reason.PLAN_UNREADABLE, f"PersistentVolumeClaim of {owner.name}", str(error))
+        return Situation(
+            owner=owner,
+            federation=subject.federation,
+            stage=decision.stage,
+            observed=decision.facts.observed,
+            awaited=0,
+            previous=decision.facts.previous,
+            now=self.now(),
+            refused=[*decision.obstacles, problem],
+            queued=while_blocked(self.kube, owner, subject.manifest, problem.reason, problem.message, self.now()),
+            upgrade=upgrade.available,
+            loss=decision.loss,
+        )
+
+    def _admit(self, subject: Subject, decision: Decision, settings: Settings, plan: PartitionPlan) -> Admission:
+        observed, previous = decision.facts
+        pods = decision.rollout
+        needs = partial(pod_sets, subject.owner, subject.federation, settings, plan, pods.edition)
+        gate = Gate(self.kube, subject.owner, subject.manifest, observed, needs, self.now(), settings.require_queue)
+        obstacles = decision.obstacles if pods.held else ()
+        ending = Ending.of(observed.document, previous)
+        is_complete = ending is not None and ending.complete
+        admission = gate.admission(decision.stage, obstacles, complete=is_complete, continuing=pods.continuing)
+        return replace(admission, ignored_labels=gate.ignored_labels())
+
+    def _carry_out(
+        self,
+        subject: Subject,
+        decision: Decision,
+        stage: Lifecycle,
+        admission: Admission,
+        plan: PartitionPlan,
+        wanted: Desired,
+    ) -> list[Problem]:
+        """Make the cluster match `wanted`. Returns everything that keeps the federation from running as specified."""
+        owner = subject.owner
+        observed = decision.facts.observed
+        problems = list(decision.obstacles)
+        if not stage.learners_run:
+            keep_logs(self.kube, owner, observed)
+        if decision.loss is None and (unusable := self._adopt(owner, subject.federation, observed, plan)):
+            problems.append(unusable)
+        else:
+            problems += self._apply(owner, subject.federation, observed, wanted.manifests)
+            problems += wanted.class_conflicts
+        if problems and admission.placement and not stage.learners_run:
+            # The StatefulSets may not have been applied, and others wait for the quota.
+            stopping.stop(self.kube, owner, only_learners=stage is Lifecycle.FINISHED)
+        return problems
 
     def _apply(
         self, owner: Owner, federation: Federation, observed: Observed, manifests: list[Manifest]

@@ -4,10 +4,13 @@ from __future__ import annotations
 
 import random
 
+from metisfl_operator.reconcile.earlier_model import needs_earlier_model
 from metisfl_operator.reconcile.lifecycle import Lifecycle
 from metisfl_operator.reconcile.reasons import Reason
 from metisfl_operator.reconcile.situation import Situation
 
+STARTING_SECONDS = 0.2
+"""While a new controller is ready and its Service does not reach it yet. Learners cannot enrol until it does."""
 ACTIVE_SECONDS = 5.0
 """While pods run or stop, because progress inside of a controller causes no event."""
 QUIET_SECONDS = 60.0
@@ -26,6 +29,9 @@ def next_pass_seconds(situation: Situation) -> float:
     if observed.pods or observed.pods_below:
         return ACTIVE_SECONDS
     if situation.refused or queued == Reason.QUEUE_UNUSABLE:
+        return QUIET_SECONDS
+    if situation.stage is Lifecycle.QUEUED and needs_earlier_model(situation.federation, situation.previous):
+        # The passes renew the request for the earlier controller. Without it, the federation would leave the queue.
         return QUIET_SECONDS
     # A certificate is renewed in the last third of its lifetime, in which there are then at least two passes.
     tls = situation.federation.spec.security.tls

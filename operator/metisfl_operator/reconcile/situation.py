@@ -40,6 +40,8 @@ class Situation:
     """The condition UpgradeAvailable, if there is one."""
     workload_is_settled: bool = True
     """False if a write to the Workload has to be repeated."""
+    loss: Judgement | None = None
+    """The condition that reports a lost state, if it is lost."""
 
     @property
     def document(self) -> FederationDocument | None:

@@ -21,6 +21,8 @@ EARLIER_TOKEN = "earlier-token"
 """File with the API token of the federation that provides the initial model."""
 
 _TOKEN = f"{pod.ACCESS_DIRECTORY}/{TOKEN_FILE}"
+_START_SECONDS = 300
+"""Kernels are compiled before the first response, which takes time on a busy node."""
 
 CONFIG_ANNOTATION = f"{API_GROUP}/config"
 
@@ -77,6 +79,7 @@ def controller_set(
 
 def _container(owner: Owner, federation: Federation, settings: Settings, edition: Edition) -> Manifest:
     spec = federation.spec.controller
+    start_period = 1 if settings.template_version >= 2 else 5
     return pod.container(
         names.CONTROLLER,
         spec.image or settings.controller_image,
@@ -102,8 +105,7 @@ def _container(owner: Owner, federation: Federation, settings: Settings, edition
             *_learner_code(federation, edition).mounts,
             *spec.volume_mounts,
         ],
-        # Kernels are compiled before the first response, which takes time on a busy node.
-        startupProbe=_probe("/healthz", period=5, failures=60),
+        startupProbe=_probe("/healthz", period=start_period, failures=_START_SECONDS // start_period),
         livenessProbe=_probe("/healthz", period=20, failures=6),
         readinessProbe=_probe("/readyz", period=5, failures=3),
     )

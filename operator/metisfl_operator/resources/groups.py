@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from metisfl.federation.groups import ENTRYPOINT, groups_of
 from metisfl.federation.partitions import PartitionPlan
-from metisfl.spec import Federation
+from metisfl.spec import API_GROUP, Federation
 from metisfl.spec.aggregators import ParentSpec
 from metisfl.variables import LearnerVariable
 from metisfl_operator import names
@@ -16,6 +16,14 @@ from metisfl_operator.settings import Settings
 PARENT_VOLUME = "metisfl-parent"
 PARENT_DIRECTORY = "/etc/metisfl-parent"
 ENDPOINT_FILE = f"{pod.STATE_DIRECTORY}/endpoints.json"
+INSTANCE_ANNOTATION = f"{API_GROUP}/instance"
+"""On the Federation of a group that has lost its volume: the ID with which its aggregator enrols again."""
+
+
+def instance_of(group: Manifest) -> str:
+    """The ID with which the aggregator of this Federation may enrol once at its parent."""
+    meta = group["metadata"]
+    return str(meta.get("annotations", {}).get(INSTANCE_ANNOTATION, meta["uid"]))
 
 
 def group_federations(
@@ -61,8 +69,8 @@ def aggregator(owner: Owner, federation: Federation, parent: ParentSpec, setting
                 LearnerVariable.ENTRYPOINT: ENTRYPOINT,
                 LearnerVariable.GROUP: parent.group,
                 LearnerVariable.ORDINAL: str(parent.ordinal),
-                # Its key is on the group's volume, which exists as long as this Federation.
-                LearnerVariable.INSTANCE: owner.uid,
+                # Its key is on the group's volume, and so outlasts the pod.
+                LearnerVariable.INSTANCE: owner.instance or owner.uid,
                 LearnerVariable.STATE_DIR: f"{pod.STATE_DIRECTORY}/aggregator",
                 LearnerVariable.TLS_DIR: PARENT_DIRECTORY if tls else None,
                 LearnerVariable.ENDPOINT_FILE: ENDPOINT_FILE,

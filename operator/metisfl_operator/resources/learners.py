@@ -14,7 +14,7 @@ from metisfl_operator import names
 from metisfl_operator.resources import pod
 from metisfl_operator.resources.edition import FIRST_EDITION, Edition
 from metisfl_operator.resources.metadata import Manifest, Owner, metadata
-from metisfl_operator.resources.source import Code, Source, mounted_code, project_code
+from metisfl_operator.resources.source import Code, Source, code_in_workspace, mounted_code, project_code
 from metisfl_operator.resources.volume import claim_of, claim_spec, class_annotation
 from metisfl_operator.settings import Settings
 
@@ -109,7 +109,13 @@ def _code(federation: Federation, group: LearnerGroup, settings: Settings, sourc
         return Code() if reference is None else mounted_code(reference.name)
     if ARCHIVE in source.keys:
         return project_code(source, group, group.image or settings.learner_image, settings.image_pull_policy)
-    return mounted_code(source.name)
+    return code_in_workspace(source, group) if settings.template_version >= 2 else mounted_code(source.name)
+
+
+def _resources(group: LearnerGroup, settings: Settings) -> Manifest:
+    if group.resources is None and settings.template_version >= 2:
+        return pod.LEARNER_RESOURCES
+    return pod.resources(group.resources)
 
 
 def _container(owner: Owner, federation: Federation, group: LearnerGroup, settings: Settings, code: Code) -> Manifest:
@@ -132,7 +138,7 @@ def _container(owner: Owner, federation: Federation, group: LearnerGroup, settin
         **({"workingDir": code.working_directory} if code.working_directory else {}),
         env=pod.merged_env(_environment(owner, federation, group, settings, code), group),
         **pod.env_from(group),
-        resources=pod.resources(group.resources),
+        resources=_resources(group, settings),
         volumeMounts=[*mounts, *code.mounts],
         terminationMessagePath=_TERMINATION_LOG,
     )

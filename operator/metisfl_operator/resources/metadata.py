@@ -29,6 +29,8 @@ class Owner:
     labels: Mapping[str, str] = field(default_factory=dict)
     """The labels that were chosen for all of its objects."""
     annotations: Mapping[str, str] = field(default_factory=dict)
+    instance: str = ""
+    """For a group: the ID with which its aggregator enrols. By default, that is the UID."""
 
     @property
     def identity(self) -> str:

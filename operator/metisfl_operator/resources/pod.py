@@ -28,6 +28,8 @@ MODEL_KEY_VOLUME = "metisfl-model-key"
 SECRET_MODE = 0o440
 
 DEFAULT_RESOURCES: Manifest = {"requests": {"cpu": "50m", "memory": "128Mi"}}
+LEARNER_RESOURCES: Manifest = {"requests": {"cpu": "50m", "memory": "512Mi"}}
+"""Enough for PyTorch with a small model. A node that runs out of memory first evicts pods that exceed their request."""
 
 RESTRICTED: Manifest = {
     "allowPrivilegeEscalation": False,

@@ -1,7 +1,7 @@
 """What a federation's pods get from the operator's installation, and not from the spec. Pure.
 
 A federation keeps these settings through an upgrade, and its pod templates must then stay the same. So if a release
-changes the templates of an unchanged spec, the change needs a field here whose default gives the earlier templates.
+changes the templates of an unchanged spec, the change needs a new `settings.TEMPLATE_VERSION`.
 tests/integration/operator/test_upgrade.py checks this with the last release.
 """
 
@@ -15,7 +15,14 @@ from metisfl_operator import names
 from metisfl_operator.resources.metadata import Manifest, Owner, decorated
 from metisfl_operator.settings import Settings
 
-_FROM_SETTINGS = ("controller_image", "learner_image", "image_pull_policy", "log_format", "run_as_user")
+_FROM_SETTINGS = (
+    "controller_image",
+    "learner_image",
+    "image_pull_policy",
+    "log_format",
+    "run_as_user",
+    "template_version",
+)
 
 
 class PodSettings(BaseModel):
@@ -26,6 +33,7 @@ class PodSettings(BaseModel):
     image_pull_policy: str
     log_format: str
     run_as_user: int | None
+    template_version: int = 1
     pull_secret: bool = False
     labels: dict[str, str] = {}
     annotations: dict[str, str] = {}

@@ -13,7 +13,9 @@ def grpc_port(*, tls: bool, **fields: int) -> Manifest:
     return port | fields
 
 
-def controller_service(owner: Owner, *, tls: bool) -> Manifest:
+def controller_service(owner: Owner, *, tls: bool, before_ready: bool = True) -> Manifest:
+    """`before_ready`: the Service leads to the pod as soon as that has an address. There is no other pod to choose, and
+    learners then wait neither for a probe nor for the nodes to learn of its result."""
     return {
         "apiVersion": "v1",
         "kind": "Service",
@@ -21,6 +23,7 @@ def controller_service(owner: Owner, *, tls: bool) -> Manifest:
         "spec": {
             "type": "ClusterIP",
             "selector": names.selector_labels(owner.name, names.CONTROLLER),
+            **({"publishNotReadyAddresses": True} if before_ready else {}),
             "ports": [
                 grpc_port(tls=tls),
                 {"name": "http", "port": names.HTTP_PORT, "targetPort": "http", "protocol": "TCP"},

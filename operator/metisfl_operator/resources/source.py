@@ -79,6 +79,28 @@ def mounted_code(config_map: str) -> Code:
     )
 
 
+def code_in_workspace(source: Source, group: LearnerGroup) -> Code:
+    """The keys of the ConfigMap are files in a writable working directory, as those of a submitted project are.
+
+    Each file has its own mount, because an init container that copies them would delay the start.
+    """
+    mounted = mounted_code(source.name)
+    taken = {str(mount.get("mountPath", "")).rstrip("/") for mount in group.volume_mounts}
+    if workspace.DIRECTORY in taken:
+        return mounted
+    mounts = [*mounted.mounts, pod.mount(_FILES_VOLUME, workspace.DIRECTORY)]
+    for key in sorted(source.keys):
+        path = f"{workspace.DIRECTORY}/{key}"
+        if path not in taken:
+            mounts.append({**pod.mount(pod.SOURCE_VOLUME, path, read_only=True), "subPath": key})
+    return Code(
+        volumes=[*mounted.volumes, {"name": _FILES_VOLUME, "emptyDir": {}}],
+        mounts=mounts,
+        import_path=workspace.DIRECTORY,
+        working_directory=workspace.DIRECTORY,
+    )
+
+
 def project_code(source: Source, group: LearnerGroup, image: str, pull_policy: str) -> Code:
     """A project of `metisfl submit`. The init container has the group's variables and volumes, which may configure pip,
     and its resources, which a quota may require."""

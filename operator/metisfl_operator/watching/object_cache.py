@@ -1,31 +1,24 @@
 """Keeps the objects of all federations in memory, so that reconciling needs few requests to the API server.
 
 The cache is updated by the events of kopf's watches, by responses to the operator's own writes, and by lists
-(`resync`). Lists find changes that a watch has missed, and cover kinds without a watch.
+(`resync`). Lists find changes that a watch has missed, and cover kinds without a watch. If the operator serves
+several namespaces, each is listed on its own, so that one that is slow or refused does not affect the others.
 """
 
 from __future__ import annotations
 
+import itertools
 import time
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from threading import Lock, RLock
-from typing import Any
+from typing import Any, NamedTuple
 
-from metisfl.spec import KIND
+from metisfl_operator.api_server.kinds import SELECTORS
 from metisfl_operator.api_server.kube import Kube
-from metisfl_operator.names import FIELD_MANAGER, LABEL_FEDERATION, LABEL_MANAGED_BY
 from metisfl_operator.reconcile.kueue.workload import WORKLOAD
-from metisfl_operator.reconcile.observe import OWNED_KINDS
 from metisfl_operator.resources.metadata import Manifest
-from metisfl_operator.watching.object_store import ObjectStore, name_of
-
-SELECTORS = {
-    **dict.fromkeys((*OWNED_KINDS, "Pod"), f"{LABEL_MANAGED_BY}={FIELD_MANAGER}"),
-    KIND: "",
-    WORKLOAD: LABEL_FEDERATION,
-}
-"""By kind: the label that the objects in the cache have."""
+from metisfl_operator.watching.object_store import ObjectStore, name_of, version_of
 
 FOREIGN_SECONDS = 60.0
 """Other objects, such as the user's Secrets, are not watched. After this time, they are requested again."""
@@ -33,7 +26,15 @@ FOREIGN_SECONDS = 60.0
 EVENT_SECONDS = 15.0
 """Events are not watched. After this time, those of a namespace are listed again."""
 
+DELETED_SECONDS = 600.0
+"""How long a deletion is remembered. No request takes that long."""
+
 _SCHEDULING = ("nodeName", "schedulerName", "schedulingGates")
+
+
+class _Deletion(NamedTuple):
+    time: float
+    version: int
 
 
 @dataclass
@@ -48,32 +49,40 @@ class ObjectCache:
     """Called in any thread, with an object before and after a change; None if it did or does not exist."""
     watched: set[str] = field(default_factory=set, init=False)
     """Kinds whose watch has reported an event."""
+    has_gone_back: bool = field(default=False, init=False)
+    """Whether a list has returned an older version of a known object, which means that etcd was restored."""
     _stores: dict[str, ObjectStore] = field(
         default_factory=lambda: {kind: ObjectStore() for kind in SELECTORS}, init=False
     )
     _foreign: dict[tuple[str, str, str], tuple[float, Manifest]] = field(default_factory=dict, init=False)
-    _deleted: set[str] = field(default_factory=set, init=False)
-    """UIDs of the objects that were deleted since the last list began, which may still contain them."""
-    _complete: set[str] = field(default_factory=set, init=False)
-    """Kinds that have been listed."""
+    _deleted: dict[str, _Deletion] = field(default_factory=dict, init=False)
+    """The deleted objects by UID. Responses to requests that began earlier may still contain them."""
+    _complete: set[tuple[str, str]] = field(default_factory=set, init=False)
+    """The kinds and scopes that have been listed."""
     _events: dict[tuple[str, str], tuple[float, Sequence[Manifest]]] = field(default_factory=dict, init=False)
     _lock: RLock = field(default_factory=RLock, init=False)
-    _listing: Lock = field(default_factory=Lock, init=False)
-    _listing_events: Lock = field(default_factory=Lock, init=False)
+    _listing: dict[tuple[str, str], Lock] = field(default_factory=dict, init=False)
+
+    @property
+    def scopes(self) -> tuple[str, ...]:
+        """The namespaces that are listed one by one. An empty name stands for the whole cluster."""
+        return self.namespaces or ("",)
 
     # ---- what keeps it up to date
 
-    def refresh(self, kinds: Iterable[str] = SELECTORS) -> None:
-        """List the objects again. Raises KubeError."""
+    def refresh(self, kinds: Iterable[str] = SELECTORS, scopes: Iterable[str] = ()) -> None:
+        """List the objects again, by default in all scopes. Raises KubeError."""
+        now = self.monotonic()
         with self._lock:
-            self._foreign = {key: each for key, each in self._foreign.items() if self.monotonic() < each[0]}
-        for kind in kinds:
-            with self._listing:
-                self._list_again(kind)
+            self._foreign = {key: each for key, each in self._foreign.items() if now < each[0]}
+            self._deleted = {uid: each for uid, each in self._deleted.items() if now - each.time < DELETED_SECONDS}
+        for scope, kind in itertools.product(scopes or self.scopes, kinds):
+            with self._lock_for_listing(kind, scope):
+                self._list_again(kind, scope)
 
-    def invalidate(self) -> None:
-        """List each kind again before `list` next answers for it."""
-        self._complete = set()
+    def invalidate(self, scope: str = "") -> None:
+        """List each kind again before `list` next answers for it, by default in all scopes."""
+        self._complete = {each for each in self._complete.copy() if scope not in ("", each[1])}
 
     def receive(self, event: Mapping[str, Any]) -> None:
         """Handle an event of a watch: its type and object."""
@@ -98,12 +107,13 @@ class ObjectCache:
 
     def list(self, kind: str, namespace: str, labels: str = "", fields: str = "") -> list[Manifest]:
         if kind not in SELECTORS:
-            with self._listing_events:  # federations that are reconciled together share one request
+            with self._lock_for_listing(kind, namespace):  # federations that are reconciled together share one request
                 return [*self._recent_events(kind, namespace, labels, fields)]
-        if kind not in self._complete:
-            with self._listing:  # only the first of many threads has to ask
-                if kind not in self._complete:
-                    self._list_again(kind)
+        scope = namespace if self.namespaces else ""
+        if (kind, scope) not in self._complete:
+            with self._lock_for_listing(kind, scope):  # only the first of many threads has to ask
+                if (kind, scope) not in self._complete:
+                    self._list_again(kind, scope)
         return [*self.known(kind, namespace, dict(label.split("=", 1) for label in labels.split(",") if label))]
 
     def known(self, kind: str, namespace: str, labels: dict[str, str]) -> Sequence[Manifest]:
@@ -152,36 +162,62 @@ class ObjectCache:
         with self._lock:
             if not _is_selected(kind, found):
                 self._foreign[kind, *name_of(found)] = self.monotonic() + FOREIGN_SECONDS, found
-            elif self._stores[kind].is_newer(found):
-                kept = _without_unused_fields(kind, found)
-                self.on_change(self._stores[kind].put(kept), kept)
+            elif self._stores[kind].is_newer(found) and not self._precedes_deletion(found):
+                self._put(kind, found)
         return found
 
+    def _precedes_deletion(self, found: Manifest) -> bool:
+        """A later version can follow a deletion, if the object has finalizers, or has only lost its label."""
+        deletion = self._deleted.get(found["metadata"]["uid"])
+        return deletion is not None and version_of(found) <= deletion.version
+
+    def _put(self, kind: str, found: Manifest) -> None:
+        kept = _without_unused_fields(kind, found)
+        self.on_change(self._stores[kind].put(kept), kept)
+
     def _forget(self, found: Manifest) -> None:
-        store, uid = self._stores[found["kind"]], found["metadata"]["uid"]
+        store = self._stores[found["kind"]]
+        uid = found["metadata"]["uid"]
         with self._lock:
-            self._deleted.add(uid)
+            self._deleted[uid] = _Deletion(self.monotonic(), version_of(found))
             known = store.get(name_of(found))
             if known is not None and known["metadata"]["uid"] == uid:
                 self.on_change(store.pop(name_of(found)), None)
 
-    def _list_again(self, kind: str) -> None:
+    def _lock_for_listing(self, kind: str, scope: str) -> Lock:
+        with self._lock:
+            return self._listing.setdefault((kind, scope), Lock())
+
+    def _list_again(self, kind: str, scope: str) -> None:
+        """Replace the objects of a scope with those of a list, except for what has changed since the list began."""
+        store = self._stores[kind]
         # A list that began before `invalidate` must not count afterwards.
-        store, complete = self._stores[kind], self._complete
+        complete = self._complete
+        began = self.monotonic()
         with self._lock:
-            unlisted = store.versions()
-            self._deleted.clear()
-        for namespace in self.namespaces or ("",):
-            for found in self.server.scan(kind, namespace, SELECTORS[kind]):
-                unlisted.pop(name_of(found), None)
-                with self._lock:
-                    if found["metadata"]["uid"] not in self._deleted:
-                        self._keep(kind, found)
+            unlisted = store.versions(scope)
+        for found in self.server.scan(kind, scope, SELECTORS[kind]):
+            with self._lock:
+                self._keep_listed(kind, found, unlisted.pop(name_of(found), None), began)
         with self._lock:
-            # An object that has changed since the list began is newer than the list.
-            for name, _ in unlisted.items() & store.versions().items():
-                self.on_change(store.pop(name), None)
-        complete.add(kind)
+            for name, _ in unlisted.items() & store.versions(scope).items():
+                if gone := store.get(name):
+                    self._forget(gone)
+        complete.add((kind, scope))
+
+    def _keep_listed(self, kind: str, found: Manifest, version_before: int | None, began: float) -> None:
+        """`version_before`: the version that was known when the list began, at the time `began`."""
+        uid = found["metadata"]["uid"]
+        if uid in self._deleted and self._deleted[uid].time >= began:
+            return
+        self._deleted.pop(uid, None)
+        if version_before is None or version_of(found) >= version_before:
+            self._keep(kind, found)
+            return
+        if not self.has_gone_back:
+            self.has_gone_back = True
+            self.invalidate()
+        self._put(kind, found)
 
     def _recent_events(self, kind: str, namespace: str, labels: str, fields: str) -> Sequence[Manifest]:
         asked, found = self._events.get((namespace, fields), (float("-inf"), ()))

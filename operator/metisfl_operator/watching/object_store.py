@@ -25,6 +25,10 @@ def name_of(found: Manifest) -> Name:
     return found["metadata"]["namespace"], found["metadata"]["name"]
 
 
+def version_of(found: Manifest) -> int:
+    return int(found["metadata"]["resourceVersion"])
+
+
 @dataclass
 class ObjectStore:
     """Finds objects by their name, and by the federation in their label. Not thread-safe."""
@@ -47,20 +51,21 @@ class ObjectStore:
         found = (json.loads(self._entries[name].text) for name in sorted(names) if namespace in ("", name[0]))
         return [each for each in found if labels.items() <= each["metadata"].get("labels", {}).items()]
 
-    def versions(self) -> dict[Name, int]:
-        return {name: entry.version for name, entry in self._entries.items()}
+    def versions(self, namespace: str) -> dict[Name, int]:
+        """An empty namespace means all namespaces."""
+        return {name: entry.version for name, entry in self._entries.items() if namespace in ("", name[0])}
 
     def is_newer(self, found: Manifest) -> bool:
         """Responses and events can arrive in any order."""
         known = self._entries.get(name_of(found))
-        return known is None or known.version < int(found["metadata"]["resourceVersion"])
+        return known is None or known.version < version_of(found)
 
     def put(self, found: Manifest) -> Manifest | None:
         """Returns the object that was replaced."""
         meta, name = found["metadata"], name_of(found)
         before = self.pop(name)
         federation = meta["namespace"], meta.get("labels", {}).get(LABEL_FEDERATION, "")
-        self._entries[name] = _Entry(int(meta["resourceVersion"]), federation, json.dumps(found, separators=(",", ":")))
+        self._entries[name] = _Entry(version_of(found), federation, json.dumps(found, separators=(",", ":")))
         self._by_federation.setdefault(federation, set()).add(name)
         return before
 

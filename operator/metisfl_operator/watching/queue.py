@@ -28,7 +28,7 @@ class ReconcileQueue:
         reconcile: Callable[[Key], Awaitable[float | None]],
         *,
         can_wait: Callable[[Key], bool] = lambda _: False,
-        settle_seconds: float = 0.3,
+        settle_seconds: float = 0.1,
         retry_seconds: float = 5.0,
         at_once: int = 4,
     ) -> None:

@@ -1,4 +1,7 @@
-"""Compares the watches with the API server, because a watch can miss a deletion, or stop without an error."""
+"""Compares the watches with the API server, because a watch can miss a deletion, or stop without an error.
+
+It also finds the namespaces in which the operator has lost its permissions, and notices when it has them again.
+"""
 
 from __future__ import annotations
 
@@ -13,12 +16,13 @@ from typing import Any
 from metisfl import text
 from metisfl.spec import KIND
 from metisfl.spec.status import Condition, ConditionStatus, ConditionType
+from metisfl_operator.api_server.kinds import SELECTORS, WATCHED
 from metisfl_operator.api_server.kube import KubeError
-from metisfl_operator.reconcile.kueue.workload import WORKLOAD
 from metisfl_operator.reconcile.observe import read_status
 from metisfl_operator.reconcile.reconciler import is_ours
 from metisfl_operator.resources.metadata import Manifest
-from metisfl_operator.watching.object_cache import SELECTORS, ObjectCache
+from metisfl_operator.watching.object_cache import ObjectCache
+from metisfl_operator.watching.object_store import name_of
 from metisfl_operator.watching.queue import Key
 
 log = logging.getLogger(__name__)
@@ -26,18 +30,11 @@ log = logging.getLogger(__name__)
 AUDIT_SECONDS = 60.0
 STALE_SECONDS = 180.0
 """How long the watch may lag behind the API server before the liveness probe fails."""
+RETRY_SECONDS = 15.0
+"""The time between two attempts to use a namespace that is refused."""
 
 _ALWAYS_LISTED = (KIND, "Pod")
-_LISTED_IN_TURN = (
-    "Secret",
-    "StatefulSet",
-    WORKLOAD,
-    "Service",
-    "ConfigMap",
-    "PersistentVolumeClaim",
-    "NetworkPolicy",
-    "Ingress",
-)
+_LISTED_IN_TURN = tuple(kind.name for kind in WATCHED if kind.name not in _ALWAYS_LISTED)
 """One of these kinds is listed in each audit, so that no audit costs much. A kind without a working watch always is."""
 
 
@@ -94,35 +91,77 @@ class Resync:
     index: Callable[[], Mapping[Key, WatchedFederation]]
     cache: ObjectCache
     monotonic: Callable[[], float] = time.monotonic
+    refused: frozenset[str] = field(default=frozenset(), init=False)
+    """The namespaces in which the operator may not list federations, because they or its Role were deleted."""
     _behind_since: float | None = field(default=None, init=False)
+
+    def serves(self, key: Key) -> bool:
+        """Whether the operator has access to the namespace of this federation."""
+        return key[0] not in self.refused
 
     async def run(self) -> None:
         """Until cancelled."""
         for turn in itertools.cycle(_LISTED_IN_TURN):
             await asyncio.sleep(AUDIT_SECONDS)
             kinds = [kind for kind in SELECTORS if kind in (*_ALWAYS_LISTED, turn) or kind not in self.cache.watched]
-            try:
-                await asyncio.to_thread(self.cache.refresh, kinds)
-            except KubeError as error:
-                log.warning("the cluster's objects cannot be listed: %s", error)
-            else:
-                self.audit(self.cache.known(KIND, "", {}))
+            for scope in self.cache.scopes:
+                if await self._list_federations(scope):
+                    await self._list(scope, [kind for kind in kinds if kind != KIND])
+            self.audit(self.cache.known(KIND, "", {}))
+
+    async def check_namespaces(self) -> None:
+        """Try each namespace at the start, and then those that are refused, until cancelled."""
+        namespaces: Iterable[str] = self.cache.namespaces
+        while True:
+            for namespace in namespaces:
+                await self._list_federations(namespace)
+            await asyncio.sleep(RETRY_SECONDS)
+            namespaces = self.refused
 
     def audit(self, listed: Iterable[Manifest]) -> None:
         """Determine since when the watch has been missing changes that the API server has."""
         index = self.index()
-        behind = [
-            key
-            for manifest in listed
-            if (key := (manifest["metadata"]["namespace"], manifest["metadata"]["name"])) not in index
-            or index[key].generation < manifest["metadata"].get("generation", 0)
-        ]
-        if not behind:
+        behind = [name_of(each) for each in listed if self.serves(name_of(each)) and _is_missed(each, index)]
+        if not behind and not self.cache.has_gone_back:
             self._behind_since = None
         elif self._behind_since is None:
             self._behind_since = self.monotonic()
-            log.warning("the watch is behind the API server for %s", text.listed(map("/".join, behind), 5))
+            # The watches then wait for versions that no longer exist, and only a restart replaces them.
+            what = "all objects" if self.cache.has_gone_back else text.listed(map("/".join, behind), 5)
+            log.warning("the watch is behind the API server for %s", what)
 
     def lag_seconds(self) -> float:
         """How long the watch has been behind; 0 if it is up to date."""
         return 0.0 if self._behind_since is None else self.monotonic() - self._behind_since
+
+    async def _list_federations(self, scope: str) -> bool:
+        """Returns whether they were listed."""
+        try:
+            await asyncio.to_thread(self.cache.refresh, [KIND], [scope])
+        except KubeError as error:
+            if error.code != 403 or not scope:
+                _log_failed_list(scope, error)
+            elif scope not in self.refused:
+                log.error("namespace %s is not served until the operator has access again: %s", scope, error)
+                self.refused |= {scope}
+            return False
+        if scope in self.refused:
+            log.info("namespace %s is served again", scope)
+            self.cache.invalidate(scope)
+            self.refused -= {scope}
+        return True
+
+    async def _list(self, scope: str, kinds: list[str]) -> None:
+        try:
+            await asyncio.to_thread(self.cache.refresh, kinds, [scope])
+        except KubeError as error:
+            _log_failed_list(scope, error)
+
+
+def _is_missed(listed: Manifest, index: Mapping[Key, WatchedFederation]) -> bool:
+    seen = index.get(name_of(listed))
+    return seen is None or seen.generation < listed["metadata"].get("generation", 0)
+
+
+def _log_failed_list(scope: str, error: KubeError) -> None:
+    log.warning("the objects of %s cannot be listed: %s", f"namespace {scope}" if scope else "the cluster", error)

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import shlex
 import time
 from collections.abc import Mapping
 from pathlib import Path
@@ -64,19 +63,19 @@ def test_a_failed_init_container_is_named_and_the_run_is_retried(tiny: Any, imag
     assert lab.metisfl("watch", "f").splitlines()[-1].startswith("Complete: MaxRoundsReached")
 
 
-def test_after_the_ttl_the_messages_lead_to_the_model(tiny: Any, tmp_path: Path) -> None:
+def test_after_the_ttl_the_controller_starts_again_for_those_who_need_it(tiny: Any, tmp_path: Path) -> None:
     lab, file = tiny.lab, tmp_path / "model.safetensors"
     for name in ("first", "second"):
         tiny.code(name)
     tiny.start("first", {}, ttlSecondsAfterFinished=1)
     lab.until("it expires", lambda: lab.condition("first", "ControllerAvailable")[1] == "Expired", 240)
-    command = lab.metisfl("model", "get", "first", "-o", str(file)).strip().rpartition(": kubectl ")[2]
-    tiny.start("second", {}, initialModel={"from": "Federation", "federation": "first"})
-    lab.until("the same advice", lambda: command in lab.condition("second", "Progressing")[2])
-    lab.kubectl(*shlex.split(command))
-    assert tiny.until_ended("second", 2) == 4
-    lab.metisfl("model", "get", "first", "-o", str(file))
+    lab.until("its pods are gone", lambda: not lab.pods("first"))
+    assert "waiting for the controller" in lab.metisfl("model", "get", "first", "-o", str(file))
     assert load_file(file)["w"].tolist() == [2]
+    lab.kubectl("annotate", "mfed", "first", "metisfl.dev/controller-requested-at-", "-n", lab.namespace)
+    lab.until("it expires again", lambda: not lab.pods("first"))
+    tiny.start("second", {}, initialModel={"from": "Federation", "federation": "first"})
+    assert tiny.until_ended("second", 2) == 4
 
 
 def test_time_in_suspension_ends_a_run_with_a_warning_unless_only_active_time_counts(tiny: Any) -> None:

@@ -1,4 +1,4 @@
-"""`metisfl ui` with a real API server, whose proxy has to pass on events as they come."""
+"""`metisfl ui` with a real API server, which has to pass on events as they come."""
 
 from __future__ import annotations
 

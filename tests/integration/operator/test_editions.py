@@ -125,7 +125,7 @@ def test_the_final_condition_keeps_what_stopped_the_pods(world: World) -> None:
     )
 
 
-def test_a_federation_waits_for_the_expired_one_that_has_its_initial_model(world: World) -> None:
+def test_a_federation_starts_the_expired_one_that_has_its_initial_model(world: World) -> None:
     world.start(ttlSecondsAfterFinished=1)
     end(world, FederationState.COMPLETE, "MaxRoundsReached")
     second = world.space.get("federations", "demo")
@@ -134,11 +134,9 @@ def test_a_federation_waits_for_the_expired_one_that_has_its_initial_model(world
     world.reconciler.reconcile(world.space.name, "next")
     conditions = {each["type"]: each for each in world.space.get("federations", "next")["status"]["conditions"]}
     assert conditions["Progressing"]["reason"] == "InitialModelUnavailable"
-    assert '{"spec":{"ttlSecondsAfterFinished":null}}' in conditions["Progressing"]["message"]
     assert world.replicas()["next-controller"] == 0
 
     world.space.pods()
-    world.edit(ttlSecondsAfterFinished=None)
     look(world)
     world.space.pods("demo-controller-0")
     world.space.pod_runs("demo-controller-0")

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from typing import Any
 
 import pytest
@@ -145,6 +146,30 @@ def test_after_its_time_to_live_only_volume_and_figures_stay(world: World) -> No
     assert world.condition("Complete")[0] == "True"
     assert world.status()["currentRound"] == 5
     assert "endpoint" not in world.status()
+
+
+def test_the_default_time_to_live_applies_and_a_request_starts_the_controller_for_a_while(world: World) -> None:
+    world.reconciler.settings = replace(world.reconciler.settings, ttl_seconds_after_finished=0)
+    world.start()
+    world.controller.says(FederationState.COMPLETE, current_round=5, completion_time=world.clock[0])
+    world.reconcile()
+    world.space.pods()
+    request = {"metisfl.dev/controller-requested-at": world.clock[0].isoformat()}
+    world.space.patch("federations", "demo", {"metadata": {"annotations": request}})
+    for minutes, controllers in ((0, 1), (29, 1), (1, 0)):
+        world.later(60 * minutes)
+        world.reconcile()
+        assert world.replicas() == {"demo-a": 0, "demo-b": 0, "demo-controller": controllers}
+
+
+def test_a_new_controller_that_is_not_reached_yet_is_asked_again_at_once(world: World) -> None:
+    world.federate()
+    world.reconcile()
+    world.space.pods(*PODS)
+    world.space.pod_runs("demo-controller-0")
+    assert world.next_pass_seconds() < 1
+    world.later(60)
+    assert world.next_pass_seconds() == 5
 
 
 def test_a_finished_federation_goes_on_when_its_spec_asks_for_more(world: World) -> None:

@@ -109,18 +109,21 @@ SPECS = {
 }
 
 
-@pytest.mark.parametrize("reuse_values", [True, pytest.param(False, marks=pytest.mark.slow)])
-def test_an_upgrade_from_the_last_release_changes_no_pod(helm, namespace, tmp_path, release_of, reuse_values):  # noqa: F811
+@pytest.mark.parametrize(
+    ("version", "reuse_values"),
+    [("0.5.0", True), ("0.4.0", True), pytest.param("0.4.0", False, marks=pytest.mark.slow)],
+)
+def test_an_upgrade_from_a_release_changes_no_pod(helm, namespace, tmp_path, release_of, version, reuse_values):  # noqa: F811
     server, space = namespace.server, namespace
     chart = shutil.copytree(CHART, tmp_path / "metisfl")
     (chart / "Chart.yaml").write_text(re.sub(r"ersion: \d.*", "ersion: 9.0.0", (CHART / "Chart.yaml").read_text()))
-    named = {role: f"example.test/team/metisfl-{role}:0.4.0" for role in ROLES}
+    named = {role: f"example.test/team/metisfl-{role}:{version}" for role in ROLES}
     values = own_values(space.name) | {"images": {**named, "pullSecrets": [{"name": "registry"}]}}
-    helm.install(release_of("0.4.0").folder / "charts" / "metisfl", "metisfl", values, namespace=space.name)
+    helm.install(release_of(version).folder / "charts" / "metisfl", "metisfl", values, namespace=space.name)
     space.create("configmaps", {"metadata": {"name": "code"}, "data": {"mod.py": "class Class: ..."}})
     for name, spec in SPECS.items():
         space.create("federations", FEDERATION | {"metadata": {"name": name}, "spec": FEDERATION["spec"] | spec})
-    with replica(server, space.name, tmp_path, release_of("0.4.0").environment):
+    with replica(server, space.name, tmp_path, release_of(version).environment):
         eventually(lambda: len(space.names("pods")) == 14, "all pods", 60, state=lambda: str(space.names("pods")))
     for name in SPECS:
         space.patch("federations", name, {"status": {"startTime": "2024-05-01T10:00:00Z", "currentRound": 3}}, "status")

@@ -4,10 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 from click.testing import Result
 
+from metisfl_driver.cluster import waking
 from tests.support.scripted_api_server import Answer, ApiServer, federation, status
 from tests.unit.cli.model_files import MODEL, OBJECT, PROXY, model
 
@@ -59,6 +61,7 @@ BLOCKED = status(503, "error trying to reach service: dial tcp 192.0.2.7:8080: i
 SERVING = federation(ControllerAvailable=("True", "Serving", ""))
 STARTING = federation(ControllerAvailable=("False", "PodNotReady", "the image cannot be pulled"))
 COMPLETE = federation(Complete=("True", "MaxRoundsReached", ""), ControllerAvailable=("False", "Removed", ""))
+LOST = federation(Complete=("True", "MaxRoundsReached", ""), ControllerAvailable=("False", "StateLost", "it is lost"))
 
 
 @pytest.mark.parametrize(
@@ -75,17 +78,18 @@ COMPLETE = federation(Complete=("True", "MaxRoundsReached", ""), ControllerAvail
             "the controller of 'digits' is not ready (ControllerAvailable is False: PodNotReady: the image cannot be "
             "pulled): no endpoints available",
         ),
-        ({"object": SERVING, "proxy": BLOCKED}, "addresses to the value networkPolicies.httpFrom"),
+        ({"object": SERVING, "proxy": BLOCKED}, "Ask for permission to get and create pods/portforward"),
+        ({"object": LOST, "proxy": model()}, "it is lost"),
         ({"object": STARTING, "proxy": BLOCKED}, "the controller of 'digits' is not ready"),
         ({"object": federation(), "proxy": NO_SERVICE}, "not ready (no status yet: is the operator running?)"),
-        ({"object": COMPLETE, "proxy": NO_SERVICE}, "its models are on the claim digits-controller in namespace 'lab'"),
+        ({"object": COMPLETE, "proxy": NO_SERVICE}, "the controller of 'digits' is not ready (Complete"),
         (
             {"object": COMPLETE, "proxy": (404, {}, b'{"detail": "version 7 is not stored; stored versions: 8, 9"}')},
             "has no such model: version 7 is not stored; stored versions: 8, 9",
         ),
         (
             {"object": COMPLETE, "proxy": status(403, "services/proxy is forbidden")},
-            "you have no permission to reach the controller of 'digits': services/proxy is forbidden",
+            "and so did the API server's proxy (services/proxy is forbidden)",
         ),
     ],
 )
@@ -97,6 +101,35 @@ def test_what_is_wrong_is_told_in_one_sentence(
     result = get()
     assert result.exit_code == 1
     assert expected in result.output
+
+
+EXPIRED = federation(Complete=("True", "MaxRoundsReached", ""), ControllerAvailable=("False", "Expired", ""))
+
+
+def test_an_expired_controller_is_started_again(
+    server: ApiServer, get: Callable[..., Result], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def start(_: float) -> None:
+        assert b"metisfl.dev/controller-requested-at" in server.patched[0][1]
+        server.answers = {OBJECT.format("lab"): SERVING, PROXY.format("lab", "latest"): model()}
+
+    server.answers = {OBJECT.format("lab"): EXPIRED}
+    monkeypatch.setattr(waking, "time", SimpleNamespace(sleep=start, monotonic=lambda: 0))
+    result = get()
+    assert result.exit_code == 0, result.output
+    assert "waiting for the controller of 'digits' to start again" in result.output
+
+
+@pytest.mark.parametrize(
+    ("may_patch", "expected"), [(True, "older than 0.6.0. With an older one, run"), (False, "cannot be started again")]
+)
+def test_an_expired_controller_that_does_not_start_is_explained(
+    server: ApiServer, get: Callable[..., Result], monkeypatch: pytest.MonkeyPatch, may_patch: bool, expected: str
+) -> None:
+    server.answers = {OBJECT.format("lab"): EXPIRED}
+    server.refused = {} if may_patch else {OBJECT.format("lab"): status(403, "forbidden")}
+    monkeypatch.setattr(waking, "OPERATOR_SECONDS", 0)
+    assert expected in get().output
 
 
 def test_an_unknown_context_is_told_with_those_there_are(get: Callable[..., Result]) -> None:

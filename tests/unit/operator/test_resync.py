@@ -8,6 +8,7 @@ import kopf
 import pytest
 
 from metisfl_operator.main import watch_lag
+from metisfl_operator.watching.object_cache import ObjectCache
 from metisfl_operator.watching.queue import Key
 from metisfl_operator.watching.resync import STALE_SECONDS, Resync, WatchedFederation, watched
 
@@ -20,7 +21,7 @@ class World:
         self.index: dict[Key, WatchedFederation] = {}
         self.resync = Resync(
             lambda: self.index,
-            cache=None,  # type: ignore[arg-type]
+            cache=ObjectCache(server=None),  # type: ignore[arg-type]
             monotonic=lambda: self.now,
         )
 

@@ -40,6 +40,8 @@ class Admission:
     placement: Placement | None = None
     is_settled: bool = True
     """False if a write to the Workload has to be repeated."""
+    ignored_labels: list[str] = field(default_factory=list)
+    """The warnings about labels of Kueue that have no effect."""
 
     @property
     def waits(self) -> bool:

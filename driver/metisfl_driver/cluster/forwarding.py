@@ -1,0 +1,107 @@
+"""Sends one HTTP request to a port of a pod, as `kubectl port-forward` would.
+
+The connection is opened inside the pod's own network, so no NetworkPolicy applies to it. The API server's proxy instead
+connects from an address that depends on the cluster's network plugin, which a policy cannot know.
+"""
+
+from __future__ import annotations
+
+import http.client
+import socket
+from collections.abc import Mapping
+from concurrent.futures import Future
+from contextlib import suppress
+from threading import Thread
+from typing import Any
+
+from kubernetes.client import Configuration
+from kubernetes.client.exceptions import ApiException
+from kubernetes.stream import ws_client
+from urllib3 import HTTPResponse
+
+_OPEN_SECONDS = 20
+_CLOSE_SECONDS = 2
+_PROTOCOL = "v4.channel.k8s.io"
+
+
+class ForwardingError(Exception):
+    """The pod was not reached. `forbidden`: the user has no permission to forward ports."""
+
+    def __init__(self, message: str, *, forbidden: bool = False) -> None:
+        super().__init__(message)
+        self.forbidden = forbidden
+
+
+class ForwardedPort:
+    """A connection to a port of a pod, for one request. Close it after the response has been read.
+
+    `pod` is the pod's path at the API server, and `credentials` are the headers that authenticate there. Raises
+    ForwardingError.
+    """
+
+    def __init__(self, configuration: Configuration, credentials: Mapping[str, str], pod: str, port: int) -> None:
+        self._port = port
+        self._forward = _open(configuration, credentials, pod, port)
+        self._socket = self._forward.socket(port)
+
+    def get(self, target: str, headers: Mapping[str, str], seconds: float) -> HTTPResponse:
+        """The response, whose body has not been read. `seconds` limits each read. Raises ForwardingError."""
+        connection = http.client.HTTPConnection("localhost", self._port)
+        # With a duplicate, the connection stays open until `close`, whenever http.client closes its socket.
+        connection.sock = self._socket.dup()
+        connection.sock.settimeout(seconds)
+        try:
+            with connection.sock:
+                connection.request("GET", target, headers=dict(headers))
+                response = connection.getresponse()
+        except (OSError, http.client.HTTPException) as error:
+            self.close()
+            raise ForwardingError(self._forward.error(self._port) or str(error)) from error
+        return HTTPResponse(
+            body=response,
+            headers=dict(response.getheaders()),
+            status=response.status,
+            reason=response.reason,
+            preload_content=False,
+            original_response=response,
+        )
+
+    def close(self) -> None:
+        """Reads what is still on its way, because the library's thread crashes if the socket is closed before that."""
+        with suppress(OSError):
+            self._socket.settimeout(_CLOSE_SECONDS)
+            self._socket.shutdown(socket.SHUT_WR)
+            while self._socket.recv(1 << 16):
+                pass
+        self._socket.close()
+
+
+def _open(configuration: Configuration, credentials: Mapping[str, str], pod: str, port: int) -> Any:
+    """Connects in a thread, because the library sets no time limit. Returns its PortForward."""
+    headers = {name.lower(): value for name, value in credentials.items()}
+    headers["sec-websocket-protocol"] = _PROTOCOL
+    url = f"{configuration.host}{pod}/portforward"
+    opened: Future[Any] = Future()
+
+    def connect() -> None:
+        query = [("ports", str(port))]
+        try:
+            opened.set_result(
+                ws_client.portforward_call(configuration, "GET", url, query_params=query, headers=headers)
+            )
+        except ApiException as error:
+            opened.set_exception(_translated(error))
+
+    Thread(target=connect, name="port-forward", daemon=True).start()
+    try:
+        return opened.result(_OPEN_SECONDS)
+    except TimeoutError:
+        raise ForwardingError(f"no answer within {_OPEN_SECONDS} s") from None
+
+
+def _translated(error: ApiException) -> ForwardingError:
+    """The library passes on only the text of the WebSocket's error, which also quotes the whole response."""
+    summary = str(error.reason).partition(" -+-+- ")[0]
+    if "status 403" in summary:
+        return ForwardingError("you have no permission to get and create pods/portforward", forbidden=True)
+    return ForwardingError(summary)

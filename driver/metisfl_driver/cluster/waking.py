@@ -1,0 +1,85 @@
+"""Starts the controller of a federation again after `ttlSecondsAfterFinished` has removed it."""
+
+from __future__ import annotations
+
+import sys
+import time
+from datetime import UTC, datetime
+from email.utils import parsedate_to_datetime
+
+from metisfl.federation.controller_requests import new_request
+from metisfl.federation.names import keep_controller_command
+from metisfl_driver.cluster.access import Cluster, ClusterError, Json, RefusedError
+from metisfl_driver.cluster.federations import annotate, federation
+from metisfl_driver.cluster.formatting import condition, holds, is_expired, state_loss
+
+POLL_SECONDS = 0.5
+OPERATOR_SECONDS = 60.0
+"""How long the operator may take to react to a request."""
+START_SECONDS = 600.0
+"""How long the controller may take to start. Its node may have to pull the image and attach the volume."""
+
+
+def with_controller(cluster: Cluster, name: str) -> Json:
+    """The Federation `name`. If it has ended, its controller is kept or started again, and this waits until it runs.
+
+    Raises ClusterError if there is no such federation, if its state is lost, or if the controller does not start.
+    """
+    found = federation(cluster, name)
+    request_controller(cluster, name, found)
+    if _is_awaited(found):
+        print(f"waiting for the controller of '{name}' to start again", file=sys.stderr)
+        found = _wait(cluster, name)
+    if loss := state_loss(found):
+        raise ClusterError(loss)
+    return found
+
+
+def request_controller(cluster: Cluster, name: str, found: Json) -> None:
+    """Ask the operator to run the controller of this Federation for a while, if it has ended. A controller that still
+    runs is requested too, so that it is not removed during a download. Raises ClusterError."""
+    if not _has_ended(found) or not (request := new_request(found, _server_time(cluster))):
+        return
+    try:
+        annotate(cluster, name, request)
+    except ClusterError as error:
+        if is_expired(found):
+            words = "its controller was removed after ttlSecondsAfterFinished, and cannot be started again"
+            raise ClusterError(f"{words}: {error}") from error
+
+
+def _has_ended(found: Json) -> bool:
+    return holds(found, "Complete") or holds(found, "Failed")
+
+
+def _is_awaited(found: Json) -> bool:
+    """Whether the federation has ended, and its controller has been removed or is starting."""
+    reason = condition(found, "ControllerAvailable").get("reason")
+    return _has_ended(found) and reason in ("Expired", "Starting")
+
+
+def _wait(cluster: Cluster, name: str) -> Json:
+    began = time.monotonic()
+    while True:
+        time.sleep(POLL_SECONDS)
+        found = federation(cluster, name)
+        if holds(found, "ControllerAvailable") or holds(found, "Suspended") or state_loss(found):
+            return found
+        waited = time.monotonic() - began
+        if is_expired(found) and waited > OPERATOR_SECONDS:
+            raise ClusterError(
+                f"the operator has not started the controller of '{name}' again: it is not running, or is older than "
+                f"0.6.0. With an older one, run this first: {keep_controller_command(name, cluster.namespace)}"
+            )
+        if waited > START_SECONDS:
+            why = condition(found, "ControllerAvailable").get("message")
+            raise ClusterError(f"the controller of '{name}' has not started within {START_SECONDS:.0f} s: {why}")
+
+
+def _server_time(cluster: Cluster) -> datetime:
+    """The operator compares the request with the cluster's clock, from which that of a laptop can differ."""
+    try:
+        with cluster.stream("/version") as response:
+            return parsedate_to_datetime(response.headers["Date"])
+    except (RefusedError, KeyError, ValueError):
+        return datetime.now(UTC)

@@ -1,0 +1,66 @@
+"""One row for each kind of object that the operator uses. A new kind also needs permissions in the chart.
+
+The API versions are listed here, because discovery takes time at startup and needs a cache that can become outdated.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from metisfl.spec import API_GROUP, API_VERSION, KIND, PLURAL
+from metisfl_operator.names import FIELD_MANAGER, LABEL_FEDERATION, LABEL_MANAGED_BY
+
+_MANAGED = f"{LABEL_MANAGED_BY}={FIELD_MANAGER}"
+_KUEUE = "kueue.x-k8s.io"
+
+
+@dataclass(frozen=True)
+class Kind:
+    """Where the API server has the objects of a kind, and what the operator does with them."""
+
+    name: str
+    group: str
+    version: str
+    plural: str
+    selector: str | None = None
+    """The label of the objects that the cache holds. It is empty if the cache holds all, and None if it holds none."""
+    watched: bool = False
+    """Whether a watch reports its changes. Kinds whose API version depends on the cluster are only listed."""
+    owned: bool = False
+    """Whether the operator creates such objects from the spec of a federation."""
+    pruned: bool = False
+    """Whether the operator deletes such an object when the spec no longer needs it."""
+
+    @property
+    def api_version(self) -> str:
+        return f"{self.group}/{self.version}" if self.group else self.version
+
+
+_ROWS = (
+    Kind(KIND, API_GROUP, API_VERSION, PLURAL, "", watched=True, owned=True, pruned=True),
+    Kind("Pod", "", "v1", "pods", _MANAGED, watched=True),
+    # Claims are never pruned, because their volumes contain trained models.
+    Kind("PersistentVolumeClaim", "", "v1", "persistentvolumeclaims", _MANAGED, watched=True, owned=True),
+    Kind("ConfigMap", "", "v1", "configmaps", _MANAGED, watched=True, owned=True, pruned=True),
+    Kind("Secret", "", "v1", "secrets", _MANAGED, watched=True, owned=True, pruned=True),
+    Kind("Service", "", "v1", "services", _MANAGED, watched=True, owned=True, pruned=True),
+    Kind("StatefulSet", "apps", "v1", "statefulsets", _MANAGED, watched=True, owned=True, pruned=True),
+    Kind(
+        "NetworkPolicy", "networking.k8s.io", "v1", "networkpolicies", _MANAGED, watched=True, owned=True, pruned=True
+    ),
+    Kind("Ingress", "networking.k8s.io", "v1", "ingresses", _MANAGED, watched=True, owned=True, pruned=True),
+    Kind("PodDisruptionBudget", "policy", "v1", "poddisruptionbudgets", _MANAGED, owned=True, pruned=True),
+    Kind("TLSRoute", "gateway.networking.k8s.io", "v1", "tlsroutes", _MANAGED, owned=True, pruned=True),
+    Kind("Certificate", "cert-manager.io", "v1", "certificates", _MANAGED, owned=True, pruned=True),
+    Kind("Workload", _KUEUE, "v1beta2", "workloads", LABEL_FEDERATION, watched=True),
+    Kind("ResourceFlavor", _KUEUE, "v1beta2", "resourceflavors"),
+    Kind("WorkloadPriorityClass", _KUEUE, "v1beta2", "workloadpriorityclasses"),
+    Kind("PriorityClass", "scheduling.k8s.io", "v1", "priorityclasses"),
+    Kind("Event", "", "v1", "events"),
+    Kind("Lease", "coordination.k8s.io", "v1", "leases"),
+)
+
+KINDS = {kind.name: kind for kind in _ROWS}
+WATCHED = tuple(kind for kind in _ROWS if kind.watched)
+OWNED_KINDS = tuple(kind.name for kind in _ROWS if kind.owned)
+SELECTORS = {kind.name: kind.selector for kind in _ROWS if kind.selector is not None}

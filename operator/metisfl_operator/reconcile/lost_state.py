@@ -1,0 +1,122 @@
+"""Notices that the controller's volume no longer holds what the status reports, so that a federation never trains again
+and reports another model as its result without being asked to.
+
+The loss is recorded in the condition ControllerAvailable. It holds until `spec.retryRequestedAt` changes, which
+`metisfl retry` and `metisfl restore` do. The federation then continues with whatever its claim holds.
+"""
+
+from __future__ import annotations
+
+from uuid import uuid4
+
+from metisfl.api import FederationDocument
+from metisfl.spec import KIND, Federation
+from metisfl.spec.status import ConditionType, FederationStatus
+from metisfl_operator import names
+from metisfl_operator.api_server.kube import Kube
+from metisfl_operator.reconcile.conditions import find
+from metisfl_operator.reconcile.desired import earlier_plan
+from metisfl_operator.reconcile.editions import is_retried
+from metisfl_operator.reconcile.ending import Ending, without_ending
+from metisfl_operator.reconcile.observe import Observed
+from metisfl_operator.reconcile.problem import Judgement
+from metisfl_operator.reconcile.reasons import Reason
+from metisfl_operator.resources.claim import HOLDER_ANNOTATION, PLAN_ANNOTATION, claim_name, volume_claim
+from metisfl_operator.resources.groups import INSTANCE_ANNOTATION
+from metisfl_operator.resources.metadata import Owner
+
+_CLAIM = "PersistentVolumeClaim"
+
+
+def state_loss(
+    kube: Kube, owner: Owner, federation: Federation, observed: Observed, previous: FederationStatus
+) -> Judgement | None:
+    """The condition that reports the loss; None if the state exists, or there was none to lose. Raises KubeError."""
+    if recorded := _recorded_loss(previous):
+        return recorded
+    if not _has_results(federation, previous):
+        return None
+    name = claim_name(owner.name, federation)
+    # The server is asked as well, because the cache only holds claims that have the operator's label.
+    if observed.child(_CLAIM, name) is None and kube.get(_CLAIM, owner.namespace, name) is None:
+        return _loss(owner, federation, previous, "was deleted")
+    if observed.document is not None and _is_another_run(observed.document, previous):
+        return _loss(owner, federation, previous, "has an empty or a different volume")
+    return None
+
+
+def is_loss_accepted(owner: Owner, federation: Federation, observed: Observed, previous: FederationStatus) -> bool:
+    """Whether a retry was requested after the status reported the loss."""
+    configuration = observed.child("ConfigMap", names.controller_name(owner.name))
+    return _recorded_loss(previous) is not None and is_retried(federation.spec, configuration)
+
+
+def start_over(
+    kube: Kube, owner: Owner, federation: Federation, observed: Observed, previous: FederationStatus
+) -> FederationStatus:
+    """Prepare the federation to continue with whatever its claim holds. Returns the status without what described the
+    lost state. Raises KubeError."""
+    if federation.spec.controller.storage.existing_claim is None:
+        _take_over_claim(kube, owner, federation, observed)
+    if federation.spec.parent is not None:
+        # The aggregator's key was on the volume, and the parent lets each instance enrol with one key only.
+        meta = {"name": owner.name, "namespace": owner.namespace, "annotations": {INSTANCE_ANNOTATION: str(uuid4())}}
+        kube.overwrite({"kind": KIND, "metadata": meta})
+    kept = [each for each in without_ending(previous).conditions if each.reason != Reason.STATE_LOST]
+    return FederationStatus(conditions=kept)
+
+
+def _recorded_loss(status: FederationStatus) -> Judgement | None:
+    available = find(status.conditions, ConditionType.CONTROLLER_AVAILABLE)
+    if available is None or available.reason != Reason.STATE_LOST:
+        return None
+    return Judgement(False, Reason.STATE_LOST, available.message)
+
+
+def _has_results(federation: Federation, status: FederationStatus) -> bool:
+    """Statistics and analyses have no model. The end of a group says nothing, because it is copied from the parent."""
+    if status.global_model is not None:
+        return True
+    if federation.spec.kind.facts.has_model or federation.spec.parent is not None:
+        return False
+    ending = Ending.of(None, status)
+    return ending is not None and ending.complete
+
+
+def _is_another_run(document: FederationDocument, status: FederationStatus) -> bool:
+    """An earlier snapshot of the same volume has the same start time, and is not another run."""
+    if status.global_model is None:
+        return not document.state.final
+    if document.global_model is None:
+        return True
+    if status.global_model.version == 0 or status.start_time is None:
+        return False
+    return document.start_time is None or document.start_time.replace(microsecond=0) != status.start_time
+
+
+def _loss(owner: Owner, federation: Federation, status: FederationStatus, what_happened: str) -> Judgement:
+    claim = claim_name(owner.name, federation)
+    lost = f"version {status.global_model.version} of the model is" if status.global_model else "the results are"
+    sentences = [f"{_CLAIM} {claim} {what_happened}, so {lost} lost, and all pods are stopped"]
+    if federation.spec.parent is None:
+        restore = f"metisfl restore ARCHIVE -n {owner.namespace}"
+        sentences.append(f"To continue from an archive, delete the claim if it exists, and run `{restore}`")
+    retry = f"metisfl retry {owner.name} -n {owner.namespace}"
+    sentences.append(f"To continue with what the claim holds, or else from the beginning, run `{retry}`")
+    if status.privacy is not None:
+        sentences.append(f"The epsilon of {status.privacy.epsilon} that was spent may then be missing from the status")
+    return Judgement(False, Reason.STATE_LOST, ". ".join(sentences))
+
+
+def _take_over_claim(kube: Kube, owner: Owner, federation: Federation, observed: Observed) -> None:
+    """Become the owner of a claim that somebody has created from an archive or a snapshot."""
+    found = kube.get(_CLAIM, owner.namespace, claim_name(owner.name, federation))
+    if found is None:
+        return
+    annotations = found["metadata"].get("annotations", {})
+    if found["metadata"].get("ownerReferences") or HOLDER_ANNOTATION in annotations:
+        return
+    meta = volume_claim(owner, federation, earlier_plan(federation, observed, owner))["metadata"]
+    if PLAN_ANNOTATION in annotations:
+        meta["annotations"][PLAN_ANNOTATION] = annotations[PLAN_ANNOTATION]
+    kube.overwrite({"kind": _CLAIM, "metadata": meta})
