@@ -21,6 +21,7 @@ spec:
       byzantine: 2
   termination:
     maxRounds: 10
+  ttlSecondsAfterFinished: 3600
   learnerGroups:
     - name: honest
       replicas: 8

@@ -23,6 +23,7 @@ spec:
     targetMetric:
       name: accuracy
       atLeast: "0.98"
+  ttlSecondsAfterFinished: 3600
   learnerGroups:
     - name: hospital-a
       resources: &hospital

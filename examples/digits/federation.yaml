@@ -24,6 +24,7 @@ spec:
     targetMetric:
       name: accuracy
       atLeast: "0.97"
+  ttlSecondsAfterFinished: 3600
   learnerGroups:
     - name: silo-a
       replicas: 2

@@ -16,6 +16,7 @@ spec:
     learningRate: "0.003"
   termination:
     maxRounds: 15
+  ttlSecondsAfterFinished: 3600
   learnerGroups:
     - name: site
       replicas: 4

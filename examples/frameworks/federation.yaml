@@ -11,6 +11,7 @@ spec:
     batchSize: 16
   termination:
     maxRounds: 10
+  ttlSecondsAfterFinished: 3600
   learnerGroups:
     - name: site
       replicas: 3

@@ -24,6 +24,7 @@ data:
       learner: {entrypoint: "metisfl_learner.examples.digits:DigitsLearner"}
       learnerGroups: [{name: silo, replicas: 2}]
       termination: {maxRounds: 5}
+      ttlSecondsAfterFinished: 3600
   retrain.py: |
     import json
     import subprocess

@@ -26,6 +26,7 @@ spec:
     learningRate: "0.05"
   termination:
     maxRounds: 20
+  ttlSecondsAfterFinished: 3600
   # Volumes only apply in a cluster.
   learnerGroups:
     - name: hospital-a

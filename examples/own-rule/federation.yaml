@@ -22,6 +22,7 @@ spec:
       learners: 4
   termination:
     maxRounds: 15
+  ttlSecondsAfterFinished: 3600
   learnerGroups:
     - name: silo
       replicas: 6

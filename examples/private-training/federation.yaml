@@ -14,6 +14,7 @@ spec:
     learningRate: "1"
   termination:
     maxRounds: 20
+  ttlSecondsAfterFinished: 3600
   learnerGroups:
     - name: silo
       replicas: 4

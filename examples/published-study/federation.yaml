@@ -57,6 +57,7 @@ spec:
       event: event
       terms: [hormon, age, tumour, log_nodes]
       baseline: {cuts: ["365"]}
+  ttlSecondsAfterFinished: 3600
   learnerGroups:
     - {name: rotterdam, parameters: {data: data/rotterdam.csv, table.heading.size_class: size}}
     - {name: gbsg, parameters: {data: data/gbsg.csv, table.heading.size_mm: size}}

@@ -23,6 +23,7 @@ spec:
     targetMetric:
       name: accuracy
       atLeast: "0.95"
+  ttlSecondsAfterFinished: 86400
   learnerGroups:
     - name: north
       aggregator: {learners: 3}

@@ -12,6 +12,7 @@ spec:
     learningRate: "0.2"
   termination:
     maxRounds: 10
+  ttlSecondsAfterFinished: 86400
   learnerGroups:
     - name: silo-a
       replicas: 2

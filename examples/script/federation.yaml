@@ -12,6 +12,7 @@ spec:
   termination:
     maxRounds: 20
     targetMetric: {name: accuracy, atLeast: "0.97"}
+  ttlSecondsAfterFinished: 3600
   learnerGroups:
     - name: site
       replicas: 2

@@ -24,6 +24,7 @@ spec:
     - {name: risk, type: BoostedTrees, outcome: relapse, terms: [arm, age, stage, marker], trees: 20, maxDepth: 2}
   privacy:
     secureAggregation: {type: Masks}
+  ttlSecondsAfterFinished: 3600
   learnerGroups:
     - {name: hospital-a, parameters: {data: data/hospital-a.csv}}
     - {name: hospital-b, parameters: {data: data/hospital-b.csv}}
