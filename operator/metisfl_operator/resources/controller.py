@@ -63,7 +63,7 @@ def controller_set(
                         _access(owner, federation),
                         pod.scratch(),
                         *([{"name": pod.SOURCE_VOLUME, "configMap": {"name": source.name}}] if source else []),
-                        *_learner_code(federation, edition).volumes,
+                        *_learner_code(federation, settings, edition).volumes,
                         *(parent_volumes(federation, spec.parent) if spec.parent else []),
                         *spec.controller.volumes,
                     ],
@@ -102,7 +102,7 @@ def _container(owner: Owner, federation: Federation, settings: Settings, edition
                 if spec.source_ref
                 else []
             ),
-            *_learner_code(federation, edition).mounts,
+            *_learner_code(federation, settings, edition).mounts,
             *spec.volume_mounts,
         ],
         startupProbe=_probe("/healthz", period=start_period, failures=_START_SECONDS // start_period),
@@ -122,7 +122,7 @@ def _environment(owner: Owner, federation: Federation, settings: Settings, editi
             ControllerVariable.ADOPT_STATE: "true" if spec.storage.existing_claim else None,
             ControllerVariable.CONTINUE_BEFORE: edition.annotations.get(CONTINUE_ANNOTATION),
             ControllerVariable.SOURCE_SHA256: edition.source.sha256 if edition.source else None,
-            ControllerVariable.CODE_FOLDERS: _learner_code(federation, edition).import_path,
+            ControllerVariable.CODE_FOLDERS: _learner_code(federation, settings, edition).import_path,
             ControllerVariable.GRPC_ADDRESS: f"0.0.0.0:{names.GRPC_PORT}",
             ControllerVariable.HTTP_ADDRESS: f"0.0.0.0:{names.HTTP_PORT}",
             ControllerVariable.ENDPOINT_FILE: ENDPOINT_FILE if federation.spec.parent else None,
@@ -140,9 +140,10 @@ def _environment(owner: Owner, federation: Federation, settings: Settings, editi
     )
 
 
-def _learner_code(federation: Federation, edition: Edition) -> Code:
+def _learner_code(federation: Federation, settings: Settings, edition: Edition) -> Code:
     """The controller compares the code of external sites with that of the learners' ConfigMap, and never runs it."""
-    if edition.source is None or not any(group.external for group in federation.spec.learner_groups):
+    has_sites = any(group.external for group in federation.spec.learner_groups)
+    if edition.source is None or not has_sites or settings.template_version < 2:
         return Code()
     return Code(
         volumes=[{"name": pod.LEARNER_CODE_VOLUME, "configMap": {"name": edition.source.name, "optional": True}}],

@@ -104,7 +104,11 @@ SPECS = {
         "learner": {"entrypoint": "mod:Class", "sourceRef": {"name": "code"}},
         "aggregation": {"deterministic": True},
         "controller": {"protectFromEviction": True, "securityContext": {"runAsUser": 7}},
-        "learnerGroups": [{"name": "a", "storage": {"size": "1Gi"}}, {"name": "b", "image": "own:1"}],
+        "learnerGroups": [
+            {"name": "a", "storage": {"size": "1Gi"}},
+            {"name": "b", "image": "own:1"},
+            {"name": "site", "external": True, "maxLearners": 1},
+        ],
     },
 }
 
