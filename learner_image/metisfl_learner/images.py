@@ -155,6 +155,6 @@ def _has_wide_channels(image: ImageFile.ImageFile) -> bool:
 
 def _on_background(image: Image.Image) -> Image.Image:
     on_white = Image.alpha_composite(Image.new("RGBA", image.size, "white"), image).convert("RGB")
-    if np.min(on_white) < 255:
+    if np.asarray(on_white).min() < 255:
         return on_white
     return Image.alpha_composite(Image.new("RGBA", image.size, "black"), image).convert("RGB")

@@ -40,7 +40,7 @@ def _of_mean(record: RunRecord) -> TrivialBaseline | None:
 def _of_held_out_classes(record: RunRecord) -> TrivialBaseline | None:
     for matrix in record.document.confusion_matrices:
         sizes = [sum(row) for row in matrix.counts]
-        if matrix.source == MetricSource.LEARNERS and matrix.error is None and sum(sizes):
+        if matrix.source == MetricSource.LEARNERS and matrix.error is None and any(sizes):
             index = sizes.index(max(sizes))
             name = repr(matrix.classes[index]) if matrix.classes else f"class {index}"
             return TrivialBaseline(metric="accuracy", value=max(sizes) / sum(sizes), method=f"always answering {name}")
