@@ -38,8 +38,8 @@ class Staged:
     """Number of local training steps (batches), τ in papers."""
 
     scale: float = 1.0
-    """Factor for the update (trained model − base), 0 … 1, such as a discount for staleness. It does not change the
-    upload's weight in a mean."""
+    """Positive factor for the update (trained model − base) of all tensors, such as a discount for staleness. It does
+    not change the upload's weight in a mean."""
 
     round: int = 1
     """The round in which it counts."""

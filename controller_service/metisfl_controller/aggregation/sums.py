@@ -36,11 +36,12 @@ class SegmentSums:
         self.empty = True
         """The sums are 0, whatever their memory contains."""
 
-    def add(self, terms: Sequence[Term]) -> None:
-        """Several terms at once cost less than one at a time."""
+    def add(self, terms: Sequence[Term], encoded: EncodedSegment | None = None) -> None:
+        """Several terms at once cost less than one at a time. `encoded`: the segment in these terms, if they have
+        another encoding than the others."""
         if not terms:
             return
-        source, files = _source(self.encoded, terms)
+        source, files = _source(encoded or self.encoded, terms)
         for start, stop in tiles(self.values.size, read=files, written=[self.values]):
             fold(self.values, source, start, stop, empty=self.empty)
         self.empty = False

@@ -37,7 +37,7 @@ from metisfl_controller.aggregation.kernels import folding, kinds, norms
 from metisfl_controller.aggregation.kernels.schedule import Kernel
 from metisfl_controller.aggregation.rule import FUSED, RuleContext, Staged
 from metisfl_controller.aggregation.rules.mean import PLAIN, MeanOptions, WeightedMean
-from metisfl_controller.aggregation.sums import Term, largest_of, write_scaled
+from metisfl_controller.aggregation.sums import SegmentSums, Term, largest_of, write_scaled
 
 _MANIFEST = "contributions"
 
@@ -162,13 +162,17 @@ class FedRec(WeightedMean):
         if base is None:
             raise ValueError("updates are differences: the model that they were made from is needed")
         model = self._allocate(self._uploads.layout.nbytes)
-        for encoded in self._uploads.segments:
+        for encoded, whole in zip(self._uploads.segments, self._whole_segments, strict=True):
             out = encoded.segment.of(model)
             if encoded.differs:
                 share = 1.0 if self._uploads.updates else 1.0 - scale
                 write_scaled(encoded, upload.content, scale, out, encoded.segment.of(base), share)
-            else:
+            elif upload.scale == 1.0:
                 out[...] = encoded.raw(upload.content)
+            else:
+                mixed = SegmentSums(encoded, self._allocate)
+                mixed.add([Term(base, 1.0 - upload.scale)], whole)
+                mixed.mean([Term(upload.content, upload.scale)], 1.0, out, None, 0.0)
         return model
 
     def _term(self, learner: str, sign: float) -> Term:

@@ -2,9 +2,10 @@
 
     w_{t+1} = w_t + step( Σ_k q_k · s_k · u_k / D )        u_k = w_k − w_t
 
-for the tensors that are stepped (trainable floating point), and Σ_k p_k · w_k / Σ_k p_k for all others: running means
-and integers are averaged. p_k is an upload's weight, q_k and D are for the rule to say (FedAvg: p_k and Σ p_k), s_k is
-its scale after clipping, and `step` a server optimiser's, or nothing.
+for the tensors that are stepped (trainable floating point). p_k is an upload's weight, q_k and D are for the rule to
+say (FedAvg: p_k and Σ p_k), s_k is its scale after clipping, and `step` a server optimiser's, or nothing. Running means
+and integers become w_t + Σ_k p_k · s_k · u_k / Σ_k p_k, with the scale before clipping. Without scales, that is their
+weighted mean. If the weighted mean of these scales exceeds 1, all scales are divided by it.
 
 With c = Σ_k q_k · s_k / D the mean step is also Σ_k (q_k · s_k) · w_k / D − c · w_t. So whole models are summed as they
 came, without forming a difference, and what is missing of w_t is added once, at the end: with effective weights
@@ -18,7 +19,7 @@ from dataclasses import dataclass
 from typing import Self
 
 from metisfl.spec.aggregation import AggregationSpec
-from metisfl.wire.codecs import Encoding
+from metisfl.wire.codecs import Codec, Encoding
 from metisfl.wire.layout import Buffer, Layout, aligned_zeros
 from metisfl_controller.aggregation.clipping import NormClip
 from metisfl_controller.aggregation.kernels import folding, kinds, norms, steps
@@ -64,7 +65,10 @@ class WeightedMean(ConfiguredRule):
         self._optimizer = options.optimizer
         self.needs_base = self._clip is not None or self._optimizer is not None
         self._sums = [SegmentSums(encoded, options.allocate) for encoded in encoding.segments]
+        self._whole_segments = Encoding(encoding.layout, Codec.FLOAT32).segments
         self._total = self._stepped_total = 0.0
+        self._unscaled = 0.0
+        """Σ_k p_k · (1 − s_k), with the scales before clipping: the weight that the base keeps."""
 
     @classmethod
     def of(cls, context: RuleContext) -> Self:
@@ -102,7 +106,7 @@ class WeightedMean(ConfiguredRule):
 
     def reset(self) -> None:
         """Discard everything. The next fold overwrites the sums."""
-        self._total = self._stepped_total = 0.0
+        self._total = self._stepped_total = self._unscaled = 0.0
         for sums in self._sums:
             sums.empty = True
 
@@ -121,15 +125,19 @@ class WeightedMean(ConfiguredRule):
         plain, stepped = self._terms(last, base)
         if not self._total > 0:
             raise ValueError("there is nothing to average: no update has a positive weight")
-        layout, divisor = self._encoding.layout, self.divisor()
+        layout = self._encoding.layout
+        excess = max(0.0, -self._unscaled)
+        divisor = self.divisor() * (1 + excess / self._total)
         if base is not None:
             kinds.require(base, layout.nbytes, "a base")
         model = self._allocate(layout.nbytes)
-        for sums in self._sums:
+        for sums, whole in zip(self._sums, self._whole_segments, strict=True):
             segment = sums.encoded.segment
             out = segment.of(model)
             if not sums.encoded.differs:
-                sums.mean(plain, self._total, out, None, 0.0)
+                if self._unscaled > 0:
+                    sums.add([Term(_needed(base), self._unscaled)], whole)
+                sums.mean(plain, self._total + excess, out, None, 0.0)
                 continue
             share = self._share_of_base(divisor)
             if self._optimizer is not None:
@@ -159,7 +167,8 @@ class WeightedMean(ConfiguredRule):
             self.count(upload)
             weight = self.update_weight(upload) * scale
             self._stepped_total += weight
-            plain.append(Term(upload.content, upload.weight))
+            self._unscaled += upload.weight * (1 - upload.scale)
+            plain.append(Term(upload.content, upload.weight * upload.scale))
             stepped.append(Term(upload.content, weight))
         return plain, stepped
 

@@ -98,13 +98,18 @@ class Round:
     def norm(self, upload: Staged) -> float:
         return float(np.sqrt(sum((change**2).sum() for change in self.change(upload).values())))
 
+    def mixed(self, name: str) -> list[np.ndarray]:
+        """For each upload, a tensor that has moved from the base towards the upload's by its scale."""
+        base = self.start[name].astype(np.float64)
+        return [
+            (1 - upload.scale) * base + upload.scale * model[name].astype(np.float64)
+            for upload, model in zip(self.uploads, self.models, strict=True)
+        ]
+
     def averaged(self) -> Arrays:
-        """The tensors that are not stepped: plain weighted means, integers rounded."""
+        """The tensors that are not stepped: weighted means of the scaled models, integers rounded."""
         weights = [upload.weight for upload in self.uploads]
-        means = {
-            name: np.average([model[name].astype(np.float64) for model in self.models], axis=0, weights=weights)
-            for name in (FROZEN, "n")
-        }
+        means = {name: np.average(self.mixed(name), axis=0, weights=weights) for name in (FROZEN, "n")}
         return {FROZEN: means[FROZEN], "n": np.rint(means["n"])}
 
     def check(self, got: Buffer, changes: Arrays, others: Arrays | None = None, *, slack: float = 1e-13) -> None:

@@ -24,7 +24,7 @@ from metisfl_controller.aggregation.rules.fedrec import FedRec
 from metisfl_controller.aggregation.rules.mean import PLAIN, MeanOptions
 from metisfl_controller.aggregation.sums import largest_of
 from tests.support.health_checks import WITH_FIXTURES
-from tests.unit.controller.aggregation.rules.samples import FLOATS, Round, stepped
+from tests.unit.controller.aggregation.rules.samples import FLOATS, FROZEN, Round, stepped
 
 FAST = settings(max_examples=15, deadline=None, suppress_health_check=WITH_FIXTURES)
 LAYOUT = Layout.of({"w": np.zeros(1000, np.float32), "wide": np.zeros(33), "n": np.zeros(5, np.int64)})
@@ -289,8 +289,9 @@ def test_updates_clipping_and_scales(
         eps = {"float16": 2**-11, "bfloat16": 2**-8, "float32": 2**-24, "float64": 2**-50}[got[name].dtype.name]
         largest = np.max(np.abs(models), axis=0) + np.abs(expected)
         assert (np.abs(got[name].astype(np.float64) - expected) <= 2.1 * eps * largest + 1e-300).all()
-    for name, expected in one.averaged().items():
-        np.testing.assert_allclose(got[name], expected, rtol=1e-6)
+    np.testing.assert_allclose(got[FROZEN], one.averaged()[FROZEN], rtol=1e-6, atol=1e-6)
+    # Each learner's model is rounded before it is stored.
+    np.testing.assert_array_equal(got["n"], np.rint(np.average(np.rint(one.mixed("n")), axis=0, weights=weights)))
 
 
 def test_mapped_memory_gives_the_same_bits_tile_by_tile(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 import numpy as np
 import pytest
 from hypothesis import given, settings
@@ -16,7 +18,7 @@ from metisfl_controller.aggregation.rules.fednova import FedNova
 from metisfl_controller.aggregation.rules.fedstride import FedStride
 from metisfl_controller.aggregation.rules.mean import MeanOptions, WeightedMean
 from tests.support.health_checks import WITH_FIXTURES
-from tests.unit.controller.aggregation.rules.samples import FLOATS, Arrays, Round, stepped
+from tests.unit.controller.aggregation.rules.samples import FLOATS, FROZEN, Arrays, Round, stepped
 
 FAST = settings(max_examples=25, deadline=None, suppress_health_check=WITH_FIXTURES)
 
@@ -60,6 +62,15 @@ def test_fedavg_with_scales(one: Round, cut: float) -> None:
     got = run(FedAvg(one.encoding), one, round(cut * one.count))
     total = sum(upload.weight for upload in one.uploads)
     one.check(got, mean_change(one, [upload.weight * upload.scale / total for upload in one.uploads]))
+
+
+@pytest.mark.parametrize("updates", [False, True])
+def test_steps_that_add_up_to_more_than_one_are_shortened_alike(updates: bool) -> None:
+    one = Round(np.random.default_rng(0), Codec.FLOAT32, "float64", 10, 2, updates=updates)
+    uploads = [replace(upload, weight=1.0, scale=scale) for upload, scale in zip(one.uploads, (1.8, 0.6), strict=True)]
+    got = one.layout.views(FedAvg(one.encoding).finish(one.whole, uploads))
+    for name in ("w", FROZEN):
+        np.testing.assert_allclose(got[name], 0.75 * one.models[0][name] + 0.25 * one.models[1][name], atol=1e-6)
 
 
 @FAST
