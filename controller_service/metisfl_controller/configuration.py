@@ -7,11 +7,12 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 
 from metisfl.api.configuration import configuration_digest
 from metisfl.extensions.loading import ExtensionError, load_all
+from metisfl.federation.earlier_defaults import with_earlier_defaults
 from metisfl.federation.partitions import PartitionPlan
 from metisfl.logs import ContextLogger
 from metisfl.settings import SettingsError
@@ -31,6 +32,10 @@ class Configuration:
     federation: Federation
     plan: PartitionPlan
     digest: str
+
+    def with_earlier_defaults(self) -> Configuration:
+        """For a run that keeps the defaults of the release with which it began."""
+        return replace(self, federation=with_earlier_defaults(self.federation))
 
 
 @dataclass(frozen=True)

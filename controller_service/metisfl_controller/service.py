@@ -175,7 +175,9 @@ async def create_conductor(
     # Only now, because no other controller can be writing them any more.
     for file in filter(None, (settings.state_dir / "uid", settings.endpoint_file)):
         remove_left_overs(file)
-    spec = federation.spec
+    if store.has_earlier_defaults:
+        configuration = configuration.with_earlier_defaults()
+    spec = configuration.federation.spec
     transport = transport_of(spec)
     memory = ModelMemory(
         budget=_budget(federation, log),

@@ -65,8 +65,10 @@ _HIDDEN_LEARNERS = {
 
 FEATURES = (
     Feature("semi-synchronous rounds", "protocols", {"protocol.type": "SemiSynchronous"}),
-    Feature("FedAsync", "protocols", {"protocol.type": "Asynchronous"}),
-    Feature("FedBuff", "protocols", {"protocol.type": "Asynchronous", "protocol.asynchronous.bufferSize": 2}),
+    Feature("asynchronous training", "protocols", {"protocol.type": "Asynchronous"}),
+    Feature(
+        "asynchronous buffers", "protocols", {"protocol.type": "Asynchronous", "protocol.asynchronous.bufferSize": 2}
+    ),
     Feature("overlap", "slow-lines", {"protocol.synchronous.overlap": True}),
     *(_rule(rule, rule) for rule in ("FedAvg", "FedStride", "FedNova", "FedRec", "Scaffold")),
     *(_rule(rule, rule, "robustness") for rule in ("Median", "TrimmedMean", "Bulyan", "Krum", "MultiKrum")),

@@ -22,7 +22,7 @@ ROBUST = ("Median", "TrimmedMean", "Krum", "MultiKrum", "Bulyan", "GeometricMedi
 _IMPORT = f"import sys; sys.path.append({str(Path(__file__).parents[2])!r}); from tests.combinations import script"
 SCRIPT = [sys.executable, "-c", f"{_IMPORT}; script.main()"]
 _SCRIPT_LEARNER = "metisfl_learner.script.learner:ScriptLearner"  # Spelled out, because the oracle imports this module.
-ASYNCHRONOUS = ("FedAsync", "FedBuff")
+ASYNCHRONOUS = ("Asynchronous", "Buffered")
 
 
 def _field(path: str, *values: str) -> dict[str, dict[str, Any]]:
@@ -40,8 +40,8 @@ _ADAPTIVE = {"learningRate": "2", "tau": "0.25"}
 FACTORS: dict[str, dict[str, dict[str, Any]]] = {
     "protocol": {
         **_field("protocol.type", "Synchronous", "SemiSynchronous"),
-        "FedAsync": {"protocol.type": "Asynchronous"},
-        "FedBuff": {"protocol.type": "Asynchronous", "protocol.asynchronous.bufferSize": 2},
+        "Asynchronous": {"protocol.type": "Asynchronous"},
+        "Buffered": {"protocol.type": "Asynchronous", "protocol.asynchronous.bufferSize": 2},
     },
     "overlap": {"no": {}, "yes": {"protocol.synchronous.overlap": True}},
     "rule": {
@@ -145,8 +145,8 @@ _CONFLICTS = (
         _one_of("protocol", *ASYNCHRONOUS),
         _one_of("rule", "Scaffold", "Custom", *ROBUST) | _other_than("selection", "All"),
     ),
-    (_one_of("protocol", "FedAsync"), _other_than("codec", "Float32")),
-    (_one_of("protocol", "FedBuff"), _one_of("rule", "FedRec")),
+    (_one_of("protocol", "Asynchronous"), _other_than("codec", "Float32")),
+    (_one_of("protocol", "Buffered"), _one_of("rule", "FedRec")),
     (_one_of("rule", "Custom", *ROBUST), _other_than("optimizer", "no") | _one_of("clipping", "yes")),
     (_one_of("rule", "Median", "TrimmedMean", "Bulyan"), _one_of("codec", "TopK")),
     (

@@ -6,6 +6,7 @@ learners b-0/0, b-0/1, …. Whatever applies to only one member applies to b-0.
 
 from __future__ import annotations
 
+import zlib
 from dataclasses import dataclass
 from functools import cached_property, reduce
 from typing import Any
@@ -39,6 +40,11 @@ class Plan:
     @property
     def asynchronous(self) -> bool:
         return self.row["protocol"] in ASYNCHRONOUS
+
+    @property
+    def uses_published_formula(self) -> bool:
+        """About half of the asynchronous rows do, and the others have the default. A factor would add rows."""
+        return self.asynchronous and zlib.crc32(repr(sorted(self.row.items())).encode()) % 2 == 1
 
     @property
     def is_study(self) -> bool:
@@ -135,6 +141,8 @@ class Plan:
         }
         for factor, value in self.row.items():
             fields |= FACTORS[factor][value]
+        if self.uses_published_formula:
+            fields["protocol.asynchronous.mixing"] = "0.6"
         if self.is_study and self.has("table"):
             fields |= {"table.statistics": "Private", "table.columns": [{"name": "n", "min": "900", "max": "1100"}]}
         if self.is_study and self.has("best"):

@@ -20,7 +20,7 @@ CHOSEN = (
     "rule=FedNova,clipping=yes,selection=PowerOfChoice,masks=identities,dtype=bfloat16,baseline=yes,pooled=yes,fault=failing",
     "overlap=yes,codec=Int4,masks=yes,clipping=yes,frozen=yes,tied=yes,evaluator=yes,interruption=resume",
     "protocol=SemiSynchronous,rule=Scaffold,optimizer=Yogi,codec=TopK,noise=yes,personal=yes,best=yes,interruption=resume",
-    "protocol=FedBuff,codec=Int8,aggregator=spec,frozen=yes,tied=yes,initial_model=yes,pooled=yes,best=yes,fault=slow",
+    "protocol=Buffered,codec=Int8,aggregator=spec,frozen=yes,tied=yes,initial_model=yes,pooled=yes,best=yes,fault=slow",
     "noise=shared,masks=identities,policy=yes,optimizer=Momentum,codec=Int4,tied=yes,fault=failing,interruption=resume",
     "noise=shared,codec=Int4,frozen=yes,fault=failing",
     "rule=Custom,selection=Custom,codec=Int8,dtype=float16,tied=yes,table=persons,interruption=resume",

@@ -49,6 +49,7 @@ class Part:
     seed: int
     examples: int
     batches: int
+    task: str
 
 
 @dataclass(frozen=True)
@@ -95,6 +96,8 @@ def recompute(record: Record) -> int:
     elif codec == "Int4":
         _all_hold_the_same(record, history.models)
 
+    scales = formulas.recorded_scales(record.state / "history.sqlite")
+
     def update(part: Part, version: int) -> formulas.Update:
         base = models[part.base]
         if group and part.learner == AGGREGATOR:
@@ -105,7 +108,10 @@ def recompute(record: Record) -> int:
             change *= len(history.parts[version]) / scenario.learners  # The step is planned for all learners.
         else:
             change = _change(part, base.size)
-        return formulas.Update(part.learner, base, change, part.examples, part.batches, version - 1 - part.base)
+        staleness = version - 1 - part.base
+        return formulas.Update(
+            part.learner, base, change, part.examples, part.batches, staleness, scales.get(part.task)
+        )
 
     for version in range(1, scenario.versions + 1):
         parts = history.parts[version]
@@ -143,7 +149,7 @@ def _trained(journals: Iterable[Sequence[Entry]]) -> dict[str, Part]:
     entries = [entry for journal in journals for entry in journal]
     asked = {entry.task: entry for entry in entries if entry.event == "asked"}
     return {
-        entry.task: Part(entry.learner, task.round - 1, task.seed, entry.examples, entry.batches)
+        entry.task: Part(entry.learner, task.round - 1, task.seed, entry.examples, entry.batches, entry.task)
         for entry in entries
         if entry.event == "trained" and (task := asked.get(entry.task))
     }
@@ -208,7 +214,7 @@ def _accepted_is_kept(record: Record, counted: dict[str, int]) -> None:
             newer = counted.keys() - {each.task for each in journal[:at] if each.accepted}
             later = [each for each in journal[at + 1 :] if each.accepted and each.task in newer]
             if asynchronous:
-                oldest = entry.base + asynchronous["maxStaleness"]
+                oldest = entry.base + asynchronous.get("maxStaleness", record.scenario.versions)
                 excused = not later or max(counted[each.task] for each in later) > oldest
             elif "privacy" in record.scenario.spec:
                 # A sum that could not be opened is worthless, and the learner's next task has the update.

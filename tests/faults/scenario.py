@@ -221,7 +221,7 @@ def _plain(seed: int) -> Scenario:
     if protocol.startswith("Asynchronous"):
         buffer_size = 1 if protocol == "Asynchronous" else random.randint(2, 4)
         versions = 12 if buffer_size == 1 else 6
-        asynchronous = {"bufferSize": buffer_size, "mixing": "0.75", "maxStaleness": random.choice((2, 20))}
+        asynchronous = {"bufferSize": buffer_size} | random.choice(({"mixing": "0.75", "maxStaleness": 2}, {}))
         spec["protocol"] = {"type": "Asynchronous", "asynchronous": asynchronous}
         spec["aggregation"] = dict(random.choice(MEANS))
         codec = "Float32" if buffer_size == 1 else random.choice(CODECS)

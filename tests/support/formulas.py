@@ -8,8 +8,11 @@ docs/reference/api.md. Nothing of the product is imported. A model is one float6
 from __future__ import annotations
 
 import math
+import sqlite3
 from collections.abc import Collection, Mapping, Sequence
+from contextlib import closing
 from dataclasses import dataclass, field
+from pathlib import Path
 from typing import Any
 
 import ml_dtypes
@@ -71,6 +74,15 @@ class Update:
     examples: int
     batches: int
     staleness: int = 0
+    scale: float | None = None
+    """With balanced steps: the step size times the buffer's size. It depends on when learners connect, so it is taken
+    from `recorded_scales`."""
+
+
+def recorded_scales(history: Path) -> dict[str, float]:
+    """The scale of each asynchronous update in a run's history, by the id of its task."""
+    with closing(sqlite3.connect(history)) as database:
+        return dict(database.execute("SELECT task, scale FROM task_weights"))
 
 
 @dataclass
@@ -92,19 +104,33 @@ class Aggregation:
         weights = {"TrainingExamples": update.examples, "CompletedBatches": update.batches, "Participants": 1}
         return weights[self.spec["aggregation"].get("weighting", "TrainingExamples")]
 
+    @property
+    def _asynchronous(self) -> Mapping[str, Any]:
+        return self.spec["protocol"].get("asynchronous", {})
+
+    @property
+    def _is_balanced(self) -> bool:
+        keeps_models = self.spec["aggregation"].get("rule") == "FedRec"
+        return (
+            self.spec["protocol"]["type"] == "Asynchronous" and not keeps_models and "mixing" not in self._asynchronous
+        )
+
     def _difference(self, x: np.ndarray, update: Update) -> np.ndarray:
         """The update relative to x, clipped, and scaled by its staleness."""
-        protocol = self.spec["protocol"]
-        settings = protocol.get("asynchronous", {})
-        buffered = settings.get("bufferSize", 1) > 1
-        difference = clipped(update.change if buffered else update.change + (update.base - x), self.spec)
-        if protocol["type"] != "Asynchronous":
+        sends_change = self._is_balanced or self._asynchronous.get("bufferSize", 1) > 1
+        difference = clipped(update.change if sends_change else update.change + (update.base - x), self.spec)
+        if "mixing" not in self._asynchronous:
             return difference
-        return float(settings.get("mixing", 0.6)) * (1 + update.staleness) ** -0.5 * difference
+        return float(self._asynchronous["mixing"]) * (1 + update.staleness) ** -0.5 * difference
 
     def _combined(self, x: np.ndarray, updates: Sequence[Update]) -> np.ndarray:
         u = np.array([self._difference(x, update) for update in updates])
         p = np.array([self.weight(update) for update in updates], np.float64)
+        if self._is_balanced:
+            scales = np.array([update.scale for update in updates], np.float64)
+            assert ((scales > 0) & (scales <= len(updates))).all(), f"the step sizes are {scales / len(updates)}"
+            u *= scales[:, None] / max(1, scales.mean())
+            p = np.ones(len(updates))
         match rule := self.spec["aggregation"].get("rule", "FedAvg"):
             case "FedAvg" | "FedStride" | "Scaffold":
                 return np.average(u, axis=0, weights=p)
@@ -120,7 +146,7 @@ class Aggregation:
                 p *= [update.batches + update.examples for update in updates]
                 self._m = self._m / self._rounds + np.average(u, axis=0, weights=p)
                 return self._m
-        return _ROBUST_RULES[rule](u, p)
+        return ROBUST_RULES[rule](u, p)
 
     def _server_step(self, delta: np.ndarray) -> np.ndarray:
         settings = self.spec["aggregation"].get("serverOptimizer", {"type": "None"})
@@ -142,7 +168,7 @@ class Aggregation:
         return float(settings.get("learningRate", 0.1)) * self._m / (np.sqrt(self._v) + tau)
 
 
-_ROBUST_RULES = {
+ROBUST_RULES = {
     "Median": lambda u, p: np.median(u, axis=0),
     "TrimmedMean": lambda u, p: robust.trimmed_mean(u, min(math.ceil(len(u) / 5), (len(u) - 1) // 2)),
     "Krum": lambda u, p: u[robust.krum_order(u, byzantine=1)[0]],

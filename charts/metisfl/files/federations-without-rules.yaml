@@ -846,25 +846,25 @@ spec:
                       per version. Fields that count rounds, such as termination.maxRounds, count model versions instead.'
                     properties:
                       bufferSize:
-                        description: 'Number of updates that make a new version. 1: each learner''s model is mixed into the
-                          global model (FedAsync). 2 or more: the mean of the changes in these updates is added to it (FedBuff).
-                          Default: 1.'
+                        description: 'Number of updates that make a new version. Default: 1.'
                         maximum: 10000
                         minimum: 1
                         type: integer
                       mixing:
-                        description: 'How far a new version moves towards updates that are not stale, above 0 and at most
-                          1. Let x be the newest version, and s(τ) the weight for an update''s staleness. With bufferSize
-                          1, the next version is (1 - α)·x + α·x_k, where x_k is the learner''s model and α = mixing·s(τ)
-                          (arXiv 1903.03934). With a larger buffer, it is x + mixing·Σ n_k·s(τ_k)·Δ_k / Σ n_k, where Δ_k is
-                          the change that learner k has made and n_k its weight by aggregation.weighting (arXiv 2106.06639).
-                          Default: 0.6.'
                         maxLength: 24
                         pattern: ^(0\.[0-9]{0,11}[1-9][0-9]{0,11}|1(\.0{1,12})?|[1-9](\.[0-9]{1,12})?[eE]-(0?[1-9]|1[0-2]))$
                         type: string
+                        description: 'Selects the published formulas, in which a learner''s influence grows with its speed.
+                          The value says how far a new version moves towards updates that are not stale, above 0 and at most
+                          1. Let x be the newest version, and s(τ) the weight for an update''s staleness. With bufferSize
+                          1, the next version is (1 - α)·x + α·x_k, where x_k is the learner''s model and α = mixing·s(τ)
+                          (FedAsync, arXiv 1903.03934). With a larger buffer, it is x + mixing·Σ n_k·s(τ_k)·Δ_k / Σ n_k, where
+                          n_k is the learner''s weight by aggregation.weighting (FedBuff, arXiv 2106.06639). Default if staleness
+                          is set: 0.6.'
                       staleness:
-                        description: 'How the weight of an update decreases with its staleness, the number of model versions
-                          created since the version it was trained from. Default: type Polynomial, exponent 0.5.'
+                        description: 'Selects the published formulas, and says how the weight of an update decreases with
+                          its staleness, the number of model versions created since the version it was trained from. Default
+                          if mixing is set: type Polynomial, exponent 0.5.'
                         properties:
                           type:
                             enum:
@@ -891,14 +891,16 @@ spec:
                             description: 'For type Hinge: staleness up to which updates have their full weight. Default: 4.'
                         type: object
                       maxStaleness:
-                        description: 'Maximum staleness of an update. Older updates are dropped, and their learners start
-                          again from the newest version. Default: 20.'
                         maximum: 1000
                         minimum: 0
                         type: integer
+                        description: Maximum staleness of an update. Older updates are dropped with a warning, and their learners
+                          start again from the newest version. The staleness of a punctual update is about the number of learners
+                          divided by bufferSize. By default there is no limit.
                       roundDeadlineSeconds:
                         description: 'If no update arrives for this long, idle learners are asked again. After three such
-                          periods the federation fails. Default: 600.'
+                          periods the federation fails. Balanced steps reserve a learner''s share for at most three such periods
+                          after its last update. Default: 600.'
                         maximum: 604800
                         minimum: 1
                         type: integer

@@ -356,6 +356,8 @@ class Conductor:
     def amend(self, configuration: Configuration) -> None:
         """The configuration has changed. Which learners may take part changes immediately, and everything else from the
         next round on."""
+        if self.committed.store.has_earlier_defaults:
+            configuration = configuration.with_earlier_defaults()
         self.configuration = configuration
         spec = configuration.federation.spec
         self.registry.amend(spec, configuration.plan)

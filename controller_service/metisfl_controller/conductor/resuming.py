@@ -29,6 +29,7 @@ async def _counted(committed: CommittedState, protocol: ProtocolSpec, version: i
     """Tasks whose results are in the versions up to this one, and which a learner may still hold."""
     if protocol.type is not ProtocolType.ASYNCHRONOUS or version is None:
         return frozenset()
-    since = version - protocol.asynchronous_or_default.max_staleness
+    limit = protocol.asynchronous_or_default.max_staleness
+    since = 0 if limit is None else version - limit
     ids = await committed.in_store(lambda: committed.store.tasks_after(since))
     return frozenset(map(TaskId.parse, ids))

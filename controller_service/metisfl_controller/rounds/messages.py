@@ -322,7 +322,7 @@ class BeginRound:
 @dataclass(frozen=True)
 class Fold:
     """Add this verified upload, with this weight. `steps`: number of batches of local training. `scale`: factor for the
-    update, 0 … 1, such as a discount for staleness."""
+    update, such as a discount for staleness."""
 
     task: TaskId
     weight: float

@@ -157,7 +157,9 @@ class Plan:
             over_select=synchronous.over_select,
             late_updates=synchronous.late_updates is LateUpdates.NEXT_ROUND,
             pacing=Pacing.of(member, spec.training.batch_size) if isinstance(member, SemiSynchronousSpec) else None,
-            buffering=Buffering.of(member) if isinstance(member, AsynchronousSpec) else None,
+            buffering=Buffering.of(member, balanced=spec.balances_steps)
+            if isinstance(member, AsynchronousSpec)
+            else None,
             merging=Merging.of(spec.topology.swarm_or_default),
             max_rounds=termination.max_rounds,
             evaluate_every=max(

@@ -21,7 +21,7 @@ import metisfl
 from metisfl.api import BestVersion, WarningDocument
 from metisfl.archive.manifest import FROZEN_FILE, model_file
 from metisfl.archive.reading import UNFINISHED
-from metisfl.federation import fixed_fields
+from metisfl.federation import earlier_defaults, fixed_fields
 from metisfl.federation.partitions import EARLIER_PLAN, PartitionPlan
 from metisfl.federation.sources import Division, division_text, parse_division
 from metisfl.formats import FIRST_STATE, migrate_state, state_format
@@ -29,6 +29,7 @@ from metisfl.host.disks import disk_errors
 from metisfl.host.durability import make_directory
 from metisfl.proto.v1 import model_pb2
 from metisfl.spec import Federation
+from metisfl.spec.protocol import ProtocolType
 from metisfl.spec.termination import MetricSource
 from metisfl.wire.input_names import NO_NAMES, InputNames
 from metisfl.wire.layout import Buffer, Layout, aligned_zeros
@@ -119,6 +120,8 @@ class Store:
         """Set if versions after the initial one are encrypted."""
         self.changed_fields: list[str] = []
         """Permitted changes of fixed fields since the last start."""
+        self.has_earlier_defaults = False
+        """Whether the run keeps the defaults of an earlier release: see `metisfl.federation.earlier_defaults`."""
         try:
             make_directory(directory / "models")
             check_file(directory)
@@ -249,7 +252,11 @@ class Store:
         # Before there is a model, no result rests on the earlier values. Analyses have results without a model.
         if has_model or federation.spec.analyses:
             self.changed_fields = changes
-        fixed_fields.write_fixed_values(self._database, fixed_fields.fixed_values(federation))
+        values = fixed_fields.fixed_values(federation)
+        self.has_earlier_defaults = earlier_defaults.has_earlier_defaults(self._database)
+        if federation.spec.protocol.type is ProtocolType.ASYNCHRONOUS and not self.has_earlier_defaults:
+            values = {**values, **earlier_defaults.CURRENT_DEFAULTS}
+        fixed_fields.write_fixed_values(self._database, values)
 
     def close(self) -> None:
         self._database.close()

@@ -40,7 +40,7 @@ class Blend(Enum):
     initial model has the rest."""
 
     SUMMED = auto()
-    """It is the initial model plus all updates (FedBuff), so a share is proportional to the sum of all c_k."""
+    """It is the initial model plus all updates (balanced steps, FedBuff), so a share follows the sum of all c_k."""
 
 
 @dataclass(frozen=True)
@@ -66,7 +66,7 @@ class Weighing:
         weighing = cls(Blend.ROUND, WEIGHTINGS[spec.aggregation.weighting], is_known)
         if isinstance(protocol, AsynchronousSpec):
             buffering = Buffering.of(protocol)
-            mixes = buffering.size == 1 and step_of(spec.aggregation.server_optimizer) is None
+            mixes = not spec.needs_updates and step_of(spec.aggregation.server_optimizer) is None
             weighing = replace(
                 weighing,
                 blend=Blend.MIXED if mixes else Blend.SUMMED,
@@ -121,6 +121,8 @@ class ModelWeights:
         self._start_again_if_adopted(record)
         updates = list(self._updates(record))
         total = sum(update.weight for update in updates) or 1.0
+        # The factors of a version add up to at most 1: see `aggregation/rules/mean.py`.
+        total = max(total, sum(update.scale * update.weight for update in updates))
         if self.weighing.blend is Blend.ROUND:
             self._in_model = {}
         for update in updates:

@@ -16,6 +16,7 @@ from urllib.parse import urlsplit
 from metisfl.spec import Federation
 from metisfl.spec.field_table import FIXED
 from metisfl.spec.privacy import MetricsMode, PrivacySpec, PrivacyUnit, SecureAggregationType
+from metisfl.spec.protocol import AsynchronousSpec, ProtocolType
 from metisfl.spec.topology import TopologyType
 from metisfl.text import listed
 
@@ -23,6 +24,7 @@ FixedValues: TypeAlias = Mapping[str, Any]
 """JSON values by their path below `spec`."""
 
 _WITHOUT_EFFECT_ON_TRAINING = ("managedBy", "existingClaim", "storage", "parent")
+_BUFFER_SIZE = "protocol.asynchronous.bufferSize"
 _PRIVATE_METRICS = "differentialPrivacy.metrics Private"
 _PROTECTIONS = {"secureAggregation": "masks", "differentialPrivacy": "noise", _PRIVATE_METRICS: "noise in metrics"}
 
@@ -57,7 +59,7 @@ def check_resumed(stored: FixedValues, federation: Federation, *, has_model: boo
     if _unit(stored) and _unit(now):  # Earlier releases did not record this field, and `_changes` would ignore it.
         noise = {"sharedNoise": None, **stored["privacy"]["differentialPrivacy"]}
         stored = {**stored, "privacy": {**stored["privacy"], "differentialPrivacy": noise}}
-    changes = list(_changes(stored, now))
+    changes = list(_changes(_with_buffer_size(stored), _with_buffer_size(now)))
     derived = federation.spec.parent is not None
     if _lost_protection(stored, federation) or (changes and has_model and not derived):
         raise FixedFieldsError(f"fixed fields have changed: {'; '.join(changes)}")
@@ -93,7 +95,7 @@ def check_adopted(stored: FixedValues, federation: Federation) -> list[str]:
             "not add up: set that value, or start a new federation with the model as its initialModel"
         )
     relevant = {path: value for path, value in _with_later_fields(stored).items() if path != "initialModel"}
-    return list(_changes(relevant, fixed_values(federation)))
+    return list(_changes(_with_buffer_size(relevant), _with_buffer_size(fixed_values(federation))))
 
 
 def read_fixed_values(history: sqlite3.Connection) -> FixedValues:
@@ -113,6 +115,13 @@ def write_fixed_values(history: sqlite3.Connection, values: FixedValues) -> None
 def _with_later_fields(stored: FixedValues) -> FixedValues:
     """Earlier releases did not have these fields, and `_changes` ignores fields that were not recorded."""
     return stored and {"derived": None, "where": None, "training.seed": None, **stored}
+
+
+def _with_buffer_size(values: FixedValues) -> FixedValues:
+    """A spec without `protocol.asynchronous` has the same buffer size as one that only sets its other fields."""
+    if values.get("protocol.type") != ProtocolType.ASYNCHRONOUS:
+        return values
+    return {**values, _BUFFER_SIZE: values.get(_BUFFER_SIZE) or AsynchronousSpec().buffer_size}
 
 
 def _lost_protection(stored: FixedValues, federation: Federation) -> str | None:

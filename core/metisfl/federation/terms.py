@@ -49,7 +49,7 @@ def transport_of(spec: FederationSpec) -> Transport:
         fraction=float(transport.top_k_or_default.fraction),
         compression=Compression(transport.compression.type),
         level=transport.compression.level_or_default,
-        updates=spec.protocol.needs_updates,
+        updates=spec.needs_updates,
         control=spec.aggregation.properties.control_variates,
         clip_norm=float(spec.aggregation.clip_norm or 0) if spec.scheme.facts.masked else 0.0,
         scheme=spec.scheme,

@@ -44,9 +44,8 @@ CONSTRAINTS: tuple[Constraint, ...] = (
     ),
     require(
         (ASYNCHRONOUS & ~_BUFFERED).implies(FLOAT32),
-        "protocol Asynchronous with bufferSize 1 requires transport.codec Float32: the controller mixes each "
-        "learner's whole model into the global model, and other codecs send differences; to use another codec, "
-        "set bufferSize to 2 or more",
+        "protocol Asynchronous with bufferSize 1 requires transport.codec Float32: FedAsync and FedRec need each "
+        "learner's whole model, and other codecs send differences; to use another codec, set bufferSize to 2 or more",
     ),
     require(
         ~(ASYNCHRONOUS & equals("aggregation.deterministic", True)),

@@ -15,6 +15,7 @@ from metisfl.schemes import Scheme
 from metisfl.script_command import ENTRYPOINT as SCRIPT
 from metisfl.spec import studies
 from metisfl.spec.aggregation import AggregationSpec
+from metisfl.spec.aggregation_rules import WithoutRounds
 from metisfl.spec.aggregators import ParentSpec
 from metisfl.spec.best import BestSpec, default_best
 from metisfl.spec.constraint import BrokenConstraintsError
@@ -29,7 +30,7 @@ from metisfl.spec.learner import LearnerSpec
 from metisfl.spec.noise import Noise, noise_of
 from metisfl.spec.output import OutputSpec
 from metisfl.spec.privacy import DifferentialPrivacySpec, PrivacySpec, SecureAggregationSpec
-from metisfl.spec.protocol import ProtocolSpec
+from metisfl.spec.protocol import ProtocolSpec, ProtocolType
 from metisfl.spec.security import SecuritySpec
 from metisfl.spec.selection import SelectionSpec
 from metisfl.spec.table import CONSTRAINTS as TABLE_CONSTRAINTS
@@ -156,6 +157,21 @@ class FederationSpec(SpecModel):
         if self.topology.type is TopologyType.SWARM:
             return Scheme.SWARM
         return Scheme.CLEAR if self.secure_aggregation is None else Scheme(self.secure_aggregation.type)
+
+    @property
+    def balances_steps(self) -> bool:
+        """Whether protocol Asynchronous chooses step sizes that make up for the learners' speeds. A rule that keeps
+        each learner's whole model does that itself."""
+        return (
+            self.protocol.type is ProtocolType.ASYNCHRONOUS
+            and not self.protocol.asynchronous_or_default.uses_published_formula
+            and self.aggregation.properties.without_rounds is not WithoutRounds.UNBUFFERED
+        )
+
+    @property
+    def needs_updates(self) -> bool:
+        """Whether learners must send the changes made by training instead of whole models."""
+        return self.balances_steps or self.protocol.asynchronous_or_default.buffer_size > 1
 
     @property
     def noise(self) -> Noise:

@@ -35,6 +35,9 @@ class StalenessType(StrEnum):
     HINGE = "Hinge"
 
 
+PUBLISHED_MIXING = "0.6"
+"""The value of `mixing` in a spec that only sets `staleness`."""
+
 QuorumPercent = Annotated[int, Field(ge=1, le=100)]
 DeadlineSeconds = Annotated[int, Field(ge=1, le=604_800)]
 
@@ -119,30 +122,45 @@ class StalenessSpec(SpecModel):
 
 
 class AsynchronousSpec(SpecModel):
-    """Learners train without waiting for each other, and their updates are added to the global model as they arrive."""
+    """Learners train without waiting for each other, and their updates are added to the global model as they arrive. By
+    default, the steps are balanced: a version adds Σ c_k·Δ_k to the model, where Δ_k is the change that learner k has
+    made. The step sizes c_k are such that each learner's share of all steps follows aggregation.weighting, whatever its
+    speed. They add up to at most 1 in a version. Tensors that are not trained move by the same fractions towards the
+    learners' values. Set mixing or staleness to use the published formulas of FedAsync and FedBuff instead."""
 
     buffer_size: Annotated[int, Field(ge=1, le=10_000)] = 1
-    """Number of updates that make a new version. 1: each learner's model is mixed into the global model (FedAsync). 2
-    or more: the mean of the changes in these updates is added to it (FedBuff)."""
+    """Number of updates that make a new version."""
 
-    mixing: PositiveFraction = "0.6"
-    """How far a new version moves towards updates that are not stale, above 0 and at most 1. Let x be the newest
-    version, and s(τ) the weight for an update's staleness. With bufferSize 1, the next version is (1 - α)·x + α·x_k,
-    where x_k is the learner's model and α = mixing·s(τ) (arXiv 1903.03934). With a larger buffer, it is x + mixing·Σ
-    n_k·s(τ_k)·Δ_k / Σ n_k, where Δ_k is the change that learner k has made and n_k its weight by aggregation.weighting
-    (arXiv 2106.06639)."""
+    mixing: PositiveFraction | None = None
+    """Selects the published formulas, in which a learner's influence grows with its speed. The value says how far a
+    new version moves towards updates that are not stale, above 0 and at most 1. Let x be the newest version, and s(τ)
+    the weight for an update's staleness. With bufferSize 1, the next version is (1 - α)·x + α·x_k, where x_k is the
+    learner's model and α = mixing·s(τ) (FedAsync, arXiv 1903.03934). With a larger buffer, it is x + mixing·Σ
+    n_k·s(τ_k)·Δ_k / Σ n_k, where n_k is the learner's weight by aggregation.weighting (FedBuff, arXiv 2106.06639).
+    Default if staleness is set: 0.6."""
 
     staleness: StalenessSpec | None = None
-    """How the weight of an update decreases with its staleness, the number of model versions created since the version
-    it was trained from. Default: type Polynomial, exponent 0.5."""
+    """Selects the published formulas, and says how the weight of an update decreases with its staleness, the number of
+    model versions created since the version it was trained from. Default if mixing is set: type Polynomial, exponent
+    0.5."""
 
-    max_staleness: Annotated[int, Field(ge=0, le=1000)] = 20
-    """Maximum staleness of an update. Older updates are dropped, and their learners start again from the newest
-    version."""
+    max_staleness: Annotated[int, Field(ge=0, le=1000)] | None = None
+    """Maximum staleness of an update. Older updates are dropped with a warning, and their learners start again from the
+    newest version. The staleness of a punctual update is about the number of learners divided by bufferSize. By default
+    there is no limit."""
 
     round_deadline_seconds: DeadlineSeconds = 600
     """If no update arrives for this long, idle learners are asked again. After three such periods the federation
-    fails."""
+    fails. Balanced steps reserve a learner's share for at most three such periods after its last update."""
+
+    @property
+    def uses_published_formula(self) -> bool:
+        """Whether updates are scaled as in FedAsync and FedBuff."""
+        return self.mixing is not None or self.staleness is not None
+
+    @property
+    def mixing_or_default(self) -> str:
+        return self.mixing or PUBLISHED_MIXING
 
     @property
     def staleness_or_default(self) -> StalenessSpec:
@@ -179,11 +197,6 @@ class ProtocolSpec(SpecModel):
                 return self.semi_synchronous_or_default
             case ProtocolType.ASYNCHRONOUS:
                 return self.asynchronous_or_default
-
-    @property
-    def needs_updates(self) -> bool:
-        """Whether learners must send the changes made by training instead of whole models."""
-        return self.type is ProtocolType.ASYNCHRONOUS and self.asynchronous_or_default.buffer_size > 1
 
     @property
     def outlives_versions(self) -> bool:

@@ -16,6 +16,7 @@ from metisfl.archive.manifest import FROZEN_FILE, HISTORY, MODELS
 from metisfl.display.formatting import compiling
 from metisfl.display.warnings import NewWarnings
 from metisfl.extensions.loading import ExtensionError, load_all
+from metisfl.federation.earlier_defaults import began_with_earlier_defaults, with_earlier_defaults
 from metisfl.federation.terms import transport_of
 from metisfl.host.disks import DiskError, disk_errors
 from metisfl.logs import logger
@@ -67,6 +68,9 @@ class Coordination:
     """`environment`: that of workers."""
 
     def __init__(self, request: Request, user: Connection, environment: dict[str, str]) -> None:
+        if began_with_earlier_defaults(request.folder.root / HISTORY):
+            federation = with_earlier_defaults(request.scenario.federation)
+            request = replace(request, scenario=replace(request.scenario, federation=federation))
         self._request = request
         self._scenario = request.scenario
         self._user = user

@@ -28,6 +28,7 @@ class Contribution:
     examples: int
     continued: bool
     trainings: list[Entry]
+    task: str
 
 
 class Record:
@@ -38,6 +39,7 @@ class Record:
         self.best = load_file(best) if (best := self._output / "best.safetensors").exists() else None
         self.trainings = self.journal.read("trained")
         self.uploads = self.journal.read("upload")
+        self.scales = formulas.recorded_scales(self._output / "history.sqlite")
         models = folder / DECRYPTED if plan.encrypted else self._output / "models"
         self.versions = {
             version: model.flat(load_file(models / file))
@@ -114,7 +116,7 @@ class Record:
             for learners in combinations(latest, size):
                 if sum(model.train_examples(self.plan, learner) for learner in learners) == upload.examples:
                     trainings = [latest[learner] for learner in learners]
-                    return Contribution(upload.learner, base, upload.examples, upload.continued, trainings)
+                    return Contribution(upload.learner, base, upload.examples, upload.continued, trainings, upload.task)
         raise AssertionError(f"{upload.task} has {upload.examples} examples, but was trained by {list(latest)}")
 
 

@@ -48,6 +48,7 @@ def check_versions(record: Record) -> None:
                 examples=part.examples,
                 batches=sum(training.batches for training in part.trainings),
                 staleness=version - 1 - part.base,
+                scale=record.scales.get(part.task),
             )
             for part in parts
         ]

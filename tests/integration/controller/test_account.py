@@ -103,6 +103,13 @@ async def test_asynchronous_shares_are_those_of_the_model_also_in_an_earlier_sta
     assert column(await after_restart(tmp_path, document), "weightShare") == pytest.approx(shares[shares > 0], abs=1e-6)
 
 
+@pytest.mark.parametrize("buffer_size", [1, 4])
+async def test_the_shares_of_balanced_steps_are_those_of_the_model(tmp_path, buffer_size):
+    protocol = {"type": "Asynchronous", "asynchronous": {"bufferSize": buffer_size}}
+    status, model = await run(tmp_path, federation(3, 9, protocol=protocol, selection={"minLearners": 3}), adds=True)
+    assert column(status, "weightShare") == pytest.approx(model / model.sum(), abs=1e-6)
+
+
 async def test_a_robust_rule_has_no_shares_of_the_weight(tmp_path):
     status, _ = await run(tmp_path, federation(3, 1, aggregation={"rule": "Median"}))
     assert column(status, "weightShare") == [None] * 3

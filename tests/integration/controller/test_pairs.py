@@ -35,6 +35,8 @@ PROTOCOLS: dict[str, dict[str, Any]] = {
     "Synchronous": {"type": "Synchronous"},
     "SemiSynchronous": {"type": "SemiSynchronous"},
     "Asynchronous": {"type": "Asynchronous"},
+    "FedAsync": {"type": "Asynchronous", "asynchronous": {"mixing": "0.6"}},
+    "FedBuff": {"type": "Asynchronous", "asynchronous": {"bufferSize": 3, "mixing": "0.6"}},
     "Asynchronous, buffered": {"type": "Asynchronous", "asynchronous": {"bufferSize": 3}},
 }
 RULES: dict[str, dict[str, Any]] = {
@@ -67,6 +69,7 @@ def refusal(protocol: str, rule: str) -> str:
     return ""
 
 
+BUFFER_SIZES = {"Asynchronous": 1, "FedAsync": 1, "Asynchronous, buffered": 3, "FedBuff": 3}
 PAIRS = list(product(PROTOCOLS, RULES))
 COMPATIBLE = [pair for pair in PAIRS if not refusal(*pair)]
 DIAGONAL = [
@@ -74,7 +77,8 @@ DIAGONAL = [
     for protocol, rule in (
         ("Synchronous", "FedNova"),
         ("SemiSynchronous", "FedStride"),
-        ("Asynchronous", "FedRec, Adam, clipped"),
+        ("FedAsync", "FedRec, Adam, clipped"),
+        ("Asynchronous", "FedAvg"),
         ("Asynchronous, buffered", "FedNova, Momentum, clipped"),
     )
 ]
@@ -143,11 +147,14 @@ async def test_compatible_pairs_give_the_documented_models(
         models = [flat(load((await table.get(f"/v1/models/{version}")).content)) for version in range(ROUNDS + 1)]
     with closing(sqlite3.connect(tmp_path / "state" / "history.sqlite")) as history:
         tasks = history.execute("SELECT id, version FROM tasks").fetchall()
+    scales = formulas.recorded_scales(tmp_path / "state" / "history.sqlite")
     aggregation = formulas.Aggregation(spec_of(protocol, rule))
     for version in range(1, ROUNDS + 1):
         bases = {task: int(task.split("/")[3]) for task, counted_in in tasks if counted_in == version}
-        assert len(bases) == {"Asynchronous": 1, "Asynchronous, buffered": 3}.get(protocol, LEARNERS)
-        counted = [replace(updates[task], staleness=version - 1 - base) for task, base in bases.items()]
+        assert len(bases) == BUFFER_SIZES.get(protocol, LEARNERS)
+        counted = [
+            replace(updates[task], staleness=version - 1 - base, scale=scales.get(task)) for task, base in bases.items()
+        ]
         np.testing.assert_array_equal([update.base for update in counted], [models[base] for base in bases.values()])
         np.testing.assert_allclose(models[version], aggregation.next_model(models[version - 1], counted), atol=2e-6)
 

@@ -86,8 +86,8 @@ async def test_fed_async_mixes_each_model_into_the_newest_version(training: Scen
         await slow.delivers(first, weights(10.0, steps=77), examples=1)
         assert (await slow.task("TRAIN")).model_version == 4
         assert await w(slow, 4) == pytest.approx((1 - alpha) * expected + alpha * 10.0, rel=1e-6)
-        # What is not trained is taken over as it is.
-        assert (await slow.model(4))["steps"] == 77
+        # What is not trained is mixed alike. The first three versions have made it 1, 2 and 3.
+        assert (await slow.model(4))["steps"] == round((1 - alpha) * 3 + alpha * 77)
         rounds = (await table.get("/v1/rounds")).json()
         assert [(r["contributors"], r["updates"], r["staleness"]) for r in rounds] == [
             (["a-0"], 1, 0.0),
@@ -122,8 +122,20 @@ async def test_fed_buff_adds_what_training_changed(training: Scenes, codec: str)
         assert await w(slow, 2) == pytest.approx(version_1 + MIXING * change, rel=2 * tolerance)
 
 
+async def test_by_default_each_change_is_added_with_its_learners_share(training: Scenes) -> None:
+    async with training("a-0", "a-1", **asynchronous()) as (_, (large, small), (task, stale)):
+        await receive_the_first([large, small], [task, stale])
+        await large.delivers(task, weights(4.0, steps=40), examples=30)
+        await large.task("TRAIN")
+        await small.delivers(stale, weights(-8.0, steps=70), examples=10)
+        await small.task("TRAIN")
+        # Both have announced 10 examples when they joined.
+        assert await w(small, 2) == 0.75 * 4.0 + 0.25 * -8.0
+        assert (await small.model(2))["steps"] == 0.75 * (0.75 * 40) + 0.25 * 70
+
+
 async def test_what_is_too_stale_is_late_and_its_learner_begins_anew(training: Scenes) -> None:
-    async with training("a-0", "a-1", **asynchronous(maxStaleness=1)) as (_, (fast, slow), (task, stale)):
+    async with training("a-0", "a-1", **asynchronous(maxStaleness=1)) as (table, (fast, slow), (task, stale)):
         await receive_the_first([fast, slow], [task, stale])
         for _ in range(2):
             await fast.delivers(task, weights(1.0))
@@ -136,6 +148,9 @@ async def test_what_is_too_stale_is_late_and_its_learner_begins_anew(training: S
             receipt.message
             == "it was trained from version 0 and the newest is 2: the difference exceeds maxStaleness 1"
         )
+        (warning,) = [each for each in (await table.status())["warnings"] if each["reason"] == "UpdateRefused"]
+        assert warning["learner"] == "a-1"
+        assert warning["message"].endswith("more than 1 version old; raise protocol.asynchronous.maxStaleness")
 
 
 async def test_a_late_update_counts_in_the_next_round_with_its_full_weight(training: Scenes) -> None:

@@ -17,12 +17,12 @@ FAST_SECONDS = 0.02
 PROTOCOLS = {
     "over-selection": "{type: Synchronous, synchronous: {overSelect: 1, lateUpdates: NextRound}}",
     "SemiSynchronous": "{type: SemiSynchronous, semiSynchronous: {lambda: '2'}}",
-    "FedAsync": "{type: Asynchronous}",
+    "Asynchronous": "{type: Asynchronous}",
     "FedBuff": "{type: Asynchronous, asynchronous: {bufferSize: 3, mixing: '1'}}",
 }
-SLOW_SECONDS = {"over-selection": 0.03, "SemiSynchronous": 0.08, "FedAsync": 0.08, "FedBuff": 0.08}
-VERSIONS = {"over-selection": 12, "SemiSynchronous": 6, "FedAsync": 36, "FedBuff": 12}
-UPDATES = {"over-selection": 2, "SemiSynchronous": 3, "FedAsync": 1, "FedBuff": 3}
+SLOW_SECONDS = {"over-selection": 0.03, "SemiSynchronous": 0.08, "Asynchronous": 0.08, "FedBuff": 0.08}
+VERSIONS = {"over-selection": 12, "SemiSynchronous": 6, "Asynchronous": 36, "FedBuff": 12}
+UPDATES = {"over-selection": 2, "SemiSynchronous": 3, "Asynchronous": 1, "FedBuff": 3}
 """In each version."""
 
 
@@ -51,7 +51,7 @@ def rows(output: Path, query: str) -> list[tuple[object, ...]]:
         "SemiSynchronous",
         "FedBuff",
         pytest.param("over-selection", marks=pytest.mark.slow),
-        pytest.param("FedAsync", marks=pytest.mark.slow),
+        pytest.param("Asynchronous", marks=pytest.mark.slow),
     ],
 )
 def test_a_run(start_lines: Starter, protocol: str) -> None:

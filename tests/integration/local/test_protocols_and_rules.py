@@ -14,8 +14,8 @@ from tests.combinations.plan import Plan
 from tests.combinations.run import run
 
 WITHOUT_ROUNDS = {
-    "FedAsync": {"FedAvg", "FedStride", "FedNova", "FedRec"},
-    "FedBuff": {"FedAvg", "FedStride", "FedNova"},
+    "Asynchronous": {"FedAvg", "FedStride", "FedNova", "FedRec"},
+    "Buffered": {"FedAvg", "FedStride", "FedNova"},
 }
 PAIRS = [(protocol, rule) for protocol in FACTORS["protocol"] for rule in AggregationRule]
 COMPATIBLE = [(protocol, rule) for protocol, rule in PAIRS if rule in WITHOUT_ROUNDS.get(protocol, AggregationRule)]

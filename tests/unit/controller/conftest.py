@@ -63,6 +63,7 @@ class Script:
         """The last task each learner was given."""
         self.end: m.End | None = None
         self.dispatched: list[m.Dispatch] = []
+        self.folds: list[m.Fold] = []
         self.commits: list[m.CommitRound] = []
 
     def do(self, event: m.Event) -> list[str]:
@@ -165,6 +166,7 @@ class Script:
             case m.BeginRound(number):
                 return f"begin {number}"
             case m.Fold(task, weight, _, scale):
+                self.folds.append(command)
                 return f"fold {task.learner} x{weight:g}" + (f" · {scale:g}" if scale != 1 else "")
             case m.Drop(task):
                 return f"drop {task.learner}"

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 
 from metisfl.spec.protocol import AsynchronousSpec, SemiSynchronousSpec
 from metisfl.spec.topology import SwarmSpec
-from metisfl_controller.rounds.policies.staleness import Weight, weight_of
+from metisfl_controller.rounds.policies.staleness import Weight, constant, weight_of
 
 
 @dataclass(frozen=True)
@@ -40,12 +40,18 @@ class Buffering:
     weight: Weight
     """Weight of stale updates."""
 
-    max_staleness: int
-    """Number of versions."""
+    max_staleness: int | None
+    """Number of versions; None if there is no limit."""
+
+    balanced: bool = False
+    """Whether `Balance` chooses the step sizes, instead of `mixing` and `weight`."""
 
     @classmethod
-    def of(cls, spec: AsynchronousSpec) -> Buffering:
-        return cls(spec.buffer_size, float(spec.mixing), weight_of(spec.staleness_or_default), spec.max_staleness)
+    def of(cls, spec: AsynchronousSpec, *, balanced: bool = False) -> Buffering:
+        if not spec.uses_published_formula:
+            return cls(spec.buffer_size, 1.0, constant, spec.max_staleness, balanced)
+        weight = weight_of(spec.staleness_or_default)
+        return cls(spec.buffer_size, float(spec.mixing_or_default), weight, spec.max_staleness)
 
 
 @dataclass(frozen=True)

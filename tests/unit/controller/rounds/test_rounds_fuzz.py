@@ -26,6 +26,7 @@ from metisfl_controller.rounds.policies.termination.target import Target
 from metisfl_controller.rounds.values.evaluation import EvaluationReport
 from metisfl_controller.rounds.values.tasks import Kind, TaskId
 
+BALANCED = Buffering(1, 1.0, polynomial(0), None, balanced=True)
 LEARNERS = ("a-0", "a-1", "a-2", "b-0")
 EVALUATORS = ("e-0", "e-1")
 
@@ -182,7 +183,8 @@ class World:
         assert self.committed is not None
         if not command.resend and task.kind is Kind.TRAIN:
             return task.base_version == self.committed
-        return self.committed - self.plan.buffering.max_staleness <= task.base_version <= self.committed or (
+        oldest = self.committed - (self.plan.buffering.max_staleness or self.committed)
+        return oldest <= task.base_version <= self.committed or (
             task.kind is Kind.EVALUATE and task.base_version in self.machine.versions
         )
 
@@ -277,7 +279,9 @@ plans = st.builds(
     over_select=st.integers(0, 2),
     late_updates=st.booleans(),
     pacing=st.sampled_from([None, Pacing(1.5, 2, batch_size=4)]),
-    buffering=st.sampled_from([None, None, *(Buffering(size, 0.5, polynomial(0.5), 2) for size in (1, 2, 5))]),
+    buffering=st.sampled_from(
+        [None, None, *(Buffering(size, 0.5, polynomial(0.5), 2) for size in (1, 2, 5)), BALANCED]
+    ),
     max_duration=st.sampled_from([None, 100.0]),
     target=st.sampled_from(
         [

@@ -7,22 +7,25 @@ from collections import deque
 from collections.abc import Iterable, Iterator
 from typing import NamedTuple
 
+from metisfl_controller.rounds import messages as m
 from metisfl_controller.rounds.policies.parameters import Buffering
+from metisfl_controller.rounds.training.asynchronous.counted import CountedUpdates
 from metisfl_controller.rounds.values.tasks import TaskId
-from metisfl_controller.rounds.values.training_report import TrainingReport
+
+_SPARE_UPDATES = 20
+"""How many more of each learner's updates are remembered than fit into two versions."""
 
 
-class UpdateKey(NamedTuple):
-    """Tasks with the same key have the same seed. So their results are the same update, whichever controller requested
-    them."""
+class Arrival(NamedTuple):
+    """A result that counts."""
 
-    learner: str
-    base_version: int
-    attempt: int
+    task: TaskId
+    weight: float
+    """Its weight by `spec.aggregation.weighting`."""
 
-
-def update_key(task: TaskId) -> UpdateKey:
-    return UpdateKey(task.learner, task.base_version, task.attempt)
+    batches: int
+    step: float
+    """Its step size if the steps are balanced."""
 
 
 class Arrivals:
@@ -34,12 +37,16 @@ class Arrivals:
         self.newest = newest
         self.buffer: list[TaskId] = []
         """The results in the next version."""
-        self._waiting: deque[tuple[TaskId, TrainingReport]] = deque()
+        self._waiting: deque[Arrival] = deque()
         """Results for a later version, because the next one is full or being written."""
-        self._counted = set(map(update_key, counted))
+        self._counted = CountedUpdates(2 * buffering.size + _SPARE_UPDATES)
         """Updates that are, or will be, in a version. None counts twice."""
-        self._oldest = max(0, newest - buffering.max_staleness)
-        """Updates from versions before this one are too old, so they need not be remembered in `_counted`."""
+        for task in counted:
+            self._counted.add(task)
+        self._oldest = 0
+        """Updates from versions before this one stay too old if the limit is raised, because a restarted controller
+        does not know whether they count already."""
+        self._oldest = self.oldest_base
 
     @property
     def full(self) -> bool:
@@ -47,11 +54,13 @@ class Arrivals:
 
     def counted(self, task: TaskId) -> bool:
         """Whether the result of this task, or of another task for the same update, already counts."""
-        return update_key(task) in self._counted
+        return task in self._counted
 
     @property
     def oldest_base(self) -> int:
         """The oldest version whose updates still count."""
+        if self.buffering.max_staleness is None:
+            return self._oldest
         return max(self._oldest, self.newest - self.buffering.max_staleness)
 
     def too_old(self, task: TaskId) -> bool:
@@ -63,25 +72,34 @@ class Arrivals:
             f"exceeds maxStaleness {self.buffering.max_staleness}"
         )
 
-    def add(self, task: TaskId, report: TrainingReport) -> None:
+    def add(self, arrival: Arrival) -> None:
         """A result has arrived. `fill` moves it to the buffer."""
-        self._counted.add(update_key(task))
-        self._waiting.append((task, report))
+        self._counted.add(arrival.task)
+        self._waiting.append(arrival)
 
     def drop_old(self) -> list[TaskId]:
         """Remove and return results that have become too old while they were waiting."""
-        dropped = [task for task, _ in self._waiting if self.too_old(task)]
-        self._waiting = deque((task, report) for task, report in self._waiting if not self.too_old(task))
+        if self.buffering.max_staleness is None:
+            return []
+        dropped = [arrival.task for arrival in self._waiting if self.too_old(arrival.task)]
+        self._waiting = deque(arrival for arrival in self._waiting if not self.too_old(arrival.task))
         self._oldest = self.oldest_base
-        self._counted = {key for key in self._counted if key.base_version >= self._oldest}
         return dropped
 
-    def fill(self) -> Iterator[tuple[TaskId, TrainingReport, float]]:
-        """Move waiting results to the buffer, as far as there is space, and yield them with their scale."""
+    def fill(self) -> Iterator[m.Fold]:
+        """Move waiting results to the buffer, as far as there is space, and yield the commands that add them."""
         while self._waiting and not self.full:
-            task, report = self._waiting.popleft()
-            self.buffer.append(task)
-            yield task, report, self.buffering.mixing * self.buffering.weight(self.newest - task.base_version)
+            arrival = self._waiting.popleft()
+            self.buffer.append(arrival.task)
+            yield self._fold(arrival)
+
+    def _fold(self, arrival: Arrival) -> m.Fold:
+        buffering = self.buffering
+        if buffering.balanced:
+            # A step size includes the weight. The rule divides by the number of updates, and the scale undoes that.
+            return m.Fold(arrival.task, 1.0, arrival.batches, buffering.size * arrival.step)
+        staleness = self.newest - arrival.task.base_version
+        return m.Fold(arrival.task, arrival.weight, arrival.batches, buffering.mixing * buffering.weight(staleness))
 
     def committed(self, version: int) -> None:
         """The buffer has been committed as this version."""

@@ -1,5 +1,8 @@
 """Training without rounds: learners train continuously, and every `size` updates create a new model version.
 
+By default, a version adds each learner's change with the step size that `balance` chooses. A spec can ask for the
+published formulas instead:
+
     size = 1 (FedAsync, arXiv 1903.03934)   x ← (1 − α)·x + α·x_k,   α = mixing · s(τ)
     size > 1 (FedBuff, arXiv 2106.06639)    x ← x + mixing · Σ_k n_k · s(τ_k) · Δ_k / Σ_k n_k
 
@@ -15,8 +18,11 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Mapping, Sequence, Set
+from itertools import takewhile
 
 from metisfl.api.reasons import RunReason
+from metisfl.api.warnings import WarningReason
+from metisfl.text import plural
 from metisfl_controller.rounds import messages as m
 from metisfl_controller.rounds.bookkeeping.learners import Learners, by_number
 from metisfl_controller.rounds.bookkeeping.participation import Participant
@@ -24,7 +30,9 @@ from metisfl_controller.rounds.evaluation.rolling import RollingEvaluation
 from metisfl_controller.rounds.phases import Resumed
 from metisfl_controller.rounds.plan import Plan
 from metisfl_controller.rounds.policies.parameters import Buffering
-from metisfl_controller.rounds.training.asynchronous.arrivals import Arrivals, update_key
+from metisfl_controller.rounds.training.asynchronous.arrivals import Arrival, Arrivals
+from metisfl_controller.rounds.training.asynchronous.balance import Balance
+from metisfl_controller.rounds.training.asynchronous.counted import update_key
 from metisfl_controller.rounds.training.asynchronous.running import RunningTasks
 from metisfl_controller.rounds.training.interface import Close, GiveUp, RoundStatus, SettledEvaluation, Step
 from metisfl_controller.rounds.values.evaluation import Evaluation, EvaluationReport
@@ -55,6 +63,9 @@ class BufferTraining:
         self._emit = emit
         self._arrivals = Arrivals(buffering, resumed.version or 0, resumed.counted)
         self._running = RunningTasks()
+        self._balance = Balance()
+        self._lost_at: dict[str, float] = {}
+        """When learners with running tasks were lost, in that order."""
         self._maybe_idle: set[str] = set()
         """Learners that may have become idle since tasks were last assigned. The others need not be checked."""
         self._tracks_learners = False
@@ -142,8 +153,9 @@ class BufferTraining:
         if not self._tracks_learners:
             self._tracks_learners = True
             for learner in by_number(self._learners.ready):
-                self._take_over_tasks(learner)
+                self._take_over_tasks(learner, now)
         self._drop_old()
+        self._stop_waiting(since=now - self._plan.max_attempts * self._plan.round_deadline)
         if self._plan.evaluates(version):
             self._evaluations.open(Evaluation(version, dict(reports)), now + self._plan.round_deadline)
         self._fold_waiting()
@@ -168,7 +180,7 @@ class BufferTraining:
             self._attempt = attempt
         for learner in by_number(self._maybe_idle):
             if learner in ready and learner not in self._failed and not self._is_busy(learner):
-                self._give_work(learner)
+                self._give_work(learner, now)
         self._maybe_idle.clear()
         return None
 
@@ -196,6 +208,7 @@ class BufferTraining:
         for task in self._running.based_on(self._running.versions):
             self._learners.discard(task, reason)
         self._running, self._tracks_learners = RunningTasks(), False
+        self._balance = Balance()
         self._arrivals.abandon()
         self._evaluations.abandon(reason)
         self._begun = self._open = False
@@ -225,13 +238,17 @@ class BufferTraining:
         for task in self._running.of(learner):
             self._running.discard(task)
         self._failed.pop(learner, None)
+        self._lost_at.pop(learner, None)
         self._evaluations.returned(learner, self._learners.ready[learner].running)
-        self._take_over_tasks(learner)
+        self._take_over_tasks(learner, now)
         return self._open or self._is_busy(learner)
 
     def lost(self, learner: str) -> None:
         """The learner keeps its tasks, because their results may still arrive."""
         self._evaluations.lost(learner)
+        self._balance.release(learner)
+        if learner in self._running.learners:
+            self._lost_at.setdefault(learner, self._waiting_since)
 
     def update_members(self, is_member: Callable[[str], bool], now: float) -> None:
         """No round waits for learners here."""
@@ -240,7 +257,8 @@ class BufferTraining:
         self._done(task)
         if task.base_version == self._evaluations.version:
             self._evaluations.stop_waiting_for(task.learner)  # A learner evaluates before it trains.
-        self._arrivals.add(task, report)
+        weight = self._plan.weigh(report)
+        self._arrivals.add(Arrival(task, weight, report.batches, self._balance.step(task.learner, weight, now)))
         self._waiting_since, self._attempt = now, 1
         if self._open:
             self._fold_waiting()
@@ -259,13 +277,19 @@ class BufferTraining:
             self._done(task)
             self._evaluations.stop_waiting_for(task.learner)
             self._failed[task.learner] = why
+            self._balance.release(task.learner)
 
     def _fold_waiting(self) -> None:
-        for task, report, scale in self._arrivals.fill():
-            self._emit(m.Fold(task, self._plan.weigh(report), report.batches, scale))
+        for fold in self._arrivals.fill():
+            self._emit(fold)
 
-    def _take_over_tasks(self, learner: str) -> None:
+    def _expect_update(self, learner: str, now: float) -> None:
+        announced = TrainingReport(examples=self._learners.selector.examples(learner))
+        self._balance.expect(learner, self._plan.weigh(announced), now)
+
+    def _take_over_tasks(self, learner: str, now: float) -> None:
         self._maybe_idle.add(learner)
+        self._expect_update(learner, now)
         brought = self._learners.take_reported(learner)
         for text in brought.tasks:
             task = _parsed(text)
@@ -294,14 +318,33 @@ class BufferTraining:
         for task in self._running.based_on(too_old):
             self._learners.discard(task, self.why_late(task))
             self._done(task)
+            self._balance.release(task.learner)
+            if task.learner in self._learners.ready:
+                self._warn_of_dropped(task)
         for task in self._arrivals.drop_old():
             self._emit(m.Drop(task, self._arrivals.why_too_old(task)))
+            self._warn_of_dropped(task)
+
+    def _warn_of_dropped(self, task: TaskId) -> None:
+        limit = plural(self._newest - self._arrivals.oldest_base, "version")
+        message = f"its work was dropped because it was more than {limit} old; raise protocol.asynchronous.maxStaleness"
+        self._emit(m.Warn(WarningReason.UPDATE_REFUSED, message, task.learner, self._newest + 1))
+
+    def _stop_waiting(self, since: float) -> None:
+        """Learners that have been silent or lost since this time no longer hold back the others' steps, or keep old
+        versions on disk. Their results still count if they return with them."""
+        self._balance.release_silent(since)
+        for learner in list(takewhile(lambda lost: self._lost_at[lost] < since, self._lost_at)):
+            del self._lost_at[learner]
+            for task in self._running.of(learner):
+                self._running.discard(task)
 
     def _done(self, task: TaskId) -> None:
         self._running.discard(task)
         self._maybe_idle.add(task.learner)
 
-    def _give_work(self, learner: str) -> None:
+    def _give_work(self, learner: str, now: float) -> None:
+        self._expect_update(learner, now)
         if self._evaluations.lacks(learner) and self._evaluations.version != self._newest:
             self._evaluations.ask(learner, self._newest + 1)
             return

@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from metisfl.spec.protocol import StalenessSpec, StalenessType
+from metisfl.spec.protocol import AsynchronousSpec, StalenessSpec, StalenessType
 from metisfl_controller.rounds import messages as m
 from metisfl_controller.rounds.phases import Resumed
 from metisfl_controller.rounds.plan import Target
@@ -188,17 +188,22 @@ def test_every_scene_is_played() -> None:
 
 # ---- staleness
 
+DROPPED = (
+    "remark: its work was dropped because it was more than 1 version old; raise protocol.asynchronous.maxStaleness"
+)
+
 
 def test_a_too_stale_task_is_cancelled_and_its_receipt_says_why(script: Callable[..., Any]) -> None:
     play = Play(script, **buffering(max_staleness=1))
     stale = play.f.tasks["b-0"]
-    play.act("""
+    play.act(f"""
         a-1 finds 0 is 0.5        |
         b-0 finds 0 is 0.5        |
         a-0 delivers              | fold a-0 x10 · 0.6, metrics 0 accuracy=0.5/20, commit 1 of a-0
         1 is committed            | begin 2, a-0 trains 1
         a-0 delivers              | fold a-0 x10 · 0.6, commit 2 of a-0
-        2 is committed            | begin 3, a-1 discards 0, b-0 discards 0, a-0 trains 2, a-1 trains 2, b-0 trains 2
+        2 is committed            | begin 3, a-1 discards 0, {DROPPED}, b-0 discards 0, {DROPPED},
+                                  | a-0 trains 2, a-1 trains 2, b-0 trains 2
     """)
     assert not play.f.machine.expects(stale)
     assert play.f.machine.why_late(stale) == (
@@ -209,11 +214,11 @@ def test_a_too_stale_task_is_cancelled_and_its_receipt_says_why(script: Callable
 
 def test_an_update_that_becomes_too_stale_in_the_queue_is_dropped(script: Callable[..., Any]) -> None:
     play = Play(script, **buffering(max_staleness=1))
-    play.act("""
+    play.act(f"""
         a-0 delivers              | fold a-0 x10 · 0.6, commit 1 of a-0
         a-1 b-0 deliver           |
         1 is committed            | begin 2, fold a-1 x10 · 0.3, commit 2 of a-1
-        2 is committed            | begin 3, drop b-0, a-0 trains 2, a-1 trains 2, b-0 trains 2
+        2 is committed            | begin 3, drop b-0, {DROPPED}, a-0 trains 2, a-1 trains 2, b-0 trains 2
     """)
 
 
@@ -244,6 +249,74 @@ def test_staler_updates_never_count_for_more(kind: StalenessType, staleness: int
     weight = weight_of(StalenessSpec(type=kind))
     assert weight(0) == 1
     assert 0 < weight(staleness + 1) <= weight(staleness)
+
+
+# ---- the defaults
+
+
+def with_defaults(script: Callable[..., Any]) -> Any:
+    defaults = Buffering.of(AsynchronousSpec(), balanced=True)
+    f = script(learners=2, min_learners=1, max_rounds=1000, buffering=defaults)
+    for learner in ("a-0", "a-1"):
+        f.do(m.LearnerReady(learner, examples=10))
+    f.uploads("a-0")
+    f.committed(0)
+    return f
+
+
+def steps_of(f: Any, learner: str, count: int, seconds: float = 0.0) -> list[float]:
+    """The step sizes of a learner's next updates, for each of which it needs this time."""
+    steps = []
+    for _ in range(count):
+        f.now += seconds
+        f.uploads(learner)
+        steps.append(f.folds[-1].scale)
+        f.committed(f.machine.version + 1)
+    return steps
+
+
+def test_no_update_is_too_stale_by_default(script: Callable[..., Any]) -> None:
+    f = with_defaults(script)
+    steps_of(f, "a-0", 100)
+    assert steps_of(f, "a-1", 1) == [0.5]
+
+
+@pytest.mark.parametrize("absence", ["lost", "fails"])
+def test_an_absent_learner_does_not_hold_back_the_others(script: Callable[..., Any], absence: str) -> None:
+    f = with_defaults(script)
+    assert steps_of(f, "a-0", 20)[-1] < 0.01
+    getattr(f, absence)("a-1")
+    assert steps_of(f, "a-0", 1) == [pytest.approx(1)]
+
+
+def test_a_learner_that_hangs_holds_back_the_others_for_three_deadlines(script: Callable[..., Any]) -> None:
+    f = with_defaults(script)
+    steps = steps_of(f, "a-0", 5, seconds=90)
+    assert steps[3] < 0.5
+    assert steps[4] == pytest.approx(1)
+    assert f.machine.expects(f.tasks["a-1"])
+
+
+def test_the_version_of_a_lost_learner_is_kept_for_three_deadlines_and_its_result_for_ever(
+    script: Callable[..., Any],
+) -> None:
+    f = with_defaults(script)
+    held = f.tasks["a-1"]
+    f.lost("a-1")
+    steps_of(f, "a-0", 3, seconds=90)
+    assert 0 in f.machine.versions
+    steps_of(f, "a-0", 1, seconds=90)
+    assert 0 not in f.machine.versions
+    assert f.ready("a-1", held=(str(held),)) == ["a-1 resends 0"]
+
+
+@pytest.mark.parametrize("later_updates", [1, 100])
+def test_without_a_limit_no_update_counts_twice(script: Callable[..., Any], later_updates: int) -> None:
+    f = with_defaults(script)
+    first = f.tasks["a-0"]
+    steps_of(f, "a-0", 1 + later_updates)
+    f.ready("a-0", held=(str(first),))
+    assert not f.machine.expects(first)
 
 
 # ---- evaluation: one version at a time

@@ -1,0 +1,40 @@
+"""Remembers which updates already count, so that none counts twice when its learner offers it again."""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+from metisfl_controller.rounds.values.tasks import TaskId
+
+
+class UpdateKey(NamedTuple):
+    """Tasks with the same key have the same seed. So their results are the same update, whichever controller requested
+    them."""
+
+    learner: str
+    base_version: int
+    attempt: int
+
+
+def update_key(task: TaskId) -> UpdateKey:
+    return UpdateKey(task.learner, task.base_version, task.attempt)
+
+
+class CountedUpdates:
+    """The latest `remembered` updates of each learner. A learner only holds the results that are not committed yet, so
+    everything before these updates is taken to count already."""
+
+    def __init__(self, remembered: int) -> None:
+        self._remembered = remembered
+        self._latest: dict[str, set[UpdateKey]] = {}
+
+    def add(self, task: TaskId) -> None:
+        latest = self._latest.setdefault(task.learner, set())
+        latest.add(update_key(task))
+        if len(latest) > self._remembered:
+            latest.remove(min(latest))
+
+    def __contains__(self, task: TaskId) -> bool:
+        key = update_key(task)
+        latest = self._latest.get(task.learner, set())
+        return key in latest or (len(latest) == self._remembered and key < min(latest))
