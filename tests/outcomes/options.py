@@ -1,7 +1,8 @@
 """The options under test, and the progress that each must make.
 
 Each value of the enums in `_FIELDS` is an option. Unless `_SPECIAL` has a row for it, it must learn as much as the
-defaults. So a new value is tested at once, and a lower bound needs a reason.
+defaults. So a new value is tested at once, and a lower bound needs a reason. An option that is meant to weigh the sites
+differently is compared with a plain loop that does the same.
 """
 
 from collections.abc import Callable, Mapping
@@ -15,7 +16,9 @@ from metisfl.spec.protocol import ProtocolType
 from metisfl.spec.server_optimizer import ServerOptimizerType
 from metisfl.spec.topology import TopologyType
 from metisfl.spec.transport import CodecName, CompressionType
-from tests.outcomes.runs import in_process, metisfl_run, metisfl_simulate, with_model_key
+from tests.outcomes.plain import FEDERATED_AVERAGING, Loop, batches_in_epoch, weighted_mean
+from tests.outcomes.runs import at_equal_time, in_process, metisfl_run, with_model_key
+from tests.support.formulas import ROBUST_RULES
 
 
 class Bound(NamedTuple):
@@ -41,21 +44,24 @@ class Option:
     run: Callable = in_process
     sites: int = 4
     allows_batch_norm: bool = True
-    versions_per_round: int = 1
-    """The number of versions that take as much training as one round of the plain loop."""
+    loop: Loop = FEDERATED_AVERAGING
     warnings: tuple[str, ...] = ()
     """The warnings that are true of this run. Any other fails the test."""
 
 
+def _plain_mean(changes, sizes):
+    return changes.mean(axis=0)
+
+
+def _mean_by_batches(changes, sizes):
+    return weighted_mean(changes, batches_in_epoch(sizes))
+
+
 _DELAYED = Bound("The changes that it holds back arrive about two rounds late.", 0.85, 0.85, 0.85)
-_UNWEIGHTED = Bound("Each site counts once, and a small site takes a seventh of the large one's steps.", unequal=0.4)
-_BY_BATCHES = Bound("Small sites count a little more, because their last batch is not full.", unequal=0.9)
-_MAJORITY = Bound("It limits unusual updates, so it moves at the pace of the small sites.", unequal=0.12)
-_SELECTED = Bound("It never selects the large site, and the others have at most two batches.", 0.9, 0.9, 0.04)
-_EQUAL_STEPS = Bound("The large site counts once, and takes a third of the steps of its epoch.", unequal=0.22)
+_FEW_BATCHES = Bound(
+    "It follows sites with few batches, whose order changes the plain loop by up to 10 %.", unequal=0.85
+)
 _ACCELERATED = Bound("A server optimiser must be faster than the plain mean.", 1.05, 2, 1.2)
-_STALE = Bound("Stale updates count less, and the large site takes a third of the steps of its epoch.", 0.85, 0.7, 0.25)
-_MIXED = Bound("Stale updates count less, and each model is mixed in whatever the size of its site.", 0.85, 0.7, 0.13)
 _NOISY = Bound("Clipping shortens the steps, and AdamW divides them by the size of the noise.", 0.6, 0.1, 0.6)
 _ONE_STEP = Bound("A round is one clipped step of plain SGD, at a learning rate of its own.", 0.4, 0.95, 0.2)
 
@@ -63,10 +69,17 @@ _DP = "privacy.differentialPrivacy"
 _BUDGET = {f"{_DP}.epsilon": "8", f"{_DP}.clipNorm": "3"}
 _MASKS = {"privacy.secureAggregation.type": "Masks"}
 _INT8 = {"transport.codec": "Int8"}
-_STEPS = {"training.steps": 7}
-"""One epoch if the sites are equal. With epochs, small sites would send nearly all asynchronous updates."""
 _OWN_LOOP = {"learner.entrypoint": "tests.outcomes.learners.own_loop:Site"}
 _ADAPTIVE = Option({"aggregation.serverOptimizer.learningRate": "0.03"}, _ACCELERATED)
+
+_UNWEIGHTED = Loop(_plain_mean, _plain_mean)
+
+
+def _robust(rule, sites=4):
+    """Running statistics are combined by their median, unless the rule is the trimmed mean."""
+    for_statistics = rule if rule == "TrimmedMean" else "Median"
+    return Option(bound=_FEW_BATCHES, sites=sites, loop=Loop(ROBUST_RULES[rule], ROBUST_RULES[for_statistics]))
+
 
 _FIELDS = {
     "aggregation.rule": AggregationRule,
@@ -84,22 +97,22 @@ _DEFAULTS = {"FedAvg", "TrainingExamples", "None", "Float32", "Synchronous", "Ce
 """One run covers all of these."""
 
 _SPECIAL = {
-    "Median": Option(bound=_MAJORITY),
-    "TrimmedMean": Option(bound=_MAJORITY),
-    "Krum": Option(bound=_SELECTED, sites=5),
-    "MultiKrum": Option(bound=_SELECTED, sites=5),
-    "Bulyan": Option(bound=_SELECTED, sites=7),
-    "CenteredClip": Option(bound=_MAJORITY),
+    "Median": _robust("Median"),
+    "TrimmedMean": _robust("TrimmedMean"),
+    "Krum": _robust("Krum", sites=5),
+    "MultiKrum": _robust("MultiKrum", sites=5),
+    "Bulyan": _robust("Bulyan", sites=7),
+    "CenteredClip": _robust("CenteredClip"),
     "Custom": Option({"aggregation.custom.entrypoint": "tests.outcomes.rule:Mean"}),
-    "CompletedBatches": Option(bound=_BY_BATCHES),
-    "Participants": Option(bound=_UNWEIGHTED),
+    "CompletedBatches": Option(loop=Loop(_mean_by_batches, _mean_by_batches)),
+    "Participants": Option(loop=_UNWEIGHTED),
     "Momentum": Option(bound=_ACCELERATED),
     "Adam": _ADAPTIVE,
     "Yogi": _ADAPTIVE,
     "Adagrad": Option(bound=_ACCELERATED),
     "TopK": Option(bound=_DELAYED),
-    "SemiSynchronous": Option(_OWN_LOOP, run=metisfl_simulate),
-    "Asynchronous": Option(_OWN_LOOP | _STEPS, _MIXED, run=metisfl_simulate, versions_per_round=4),
+    "SemiSynchronous": Option(_OWN_LOOP, run=at_equal_time),
+    "Asynchronous": Option(_OWN_LOOP, run=at_equal_time),
     "Swarm": Option(run=with_model_key),
     "Ckks": Option(run=with_model_key),
     "Example": Option(_BUDGET, _NOISY, allows_batch_norm=False),
@@ -117,7 +130,8 @@ _SPECIAL = {
             "selection.poisson.probability": "1",
             "aggregation.weighting": "Participants",
         },
-        Bound("Each site counts once, and the noise is as large as the updates of fine-tuning.", 0.95, 0.85, 0.4),
+        Bound("The noise is as large as the updates of fine-tuning.", fine_tuning=0.85),
+        loop=_UNWEIGHTED,
         allows_batch_norm=False,
     ),
 }
@@ -141,15 +155,14 @@ _OTHERS = {
     # The following add updates to a version in ways of their own, so each is tested with the coarsest download.
     "Int8+Masks": Option(_INT8 | _MASKS),
     "Int8+FedRec": Option(_INT8 | {"aggregation.rule": "FedRec"}),
-    "Int8+Median": Option(_INT8 | _STEPS | {"aggregation.rule": "Median"}, _EQUAL_STEPS),
+    "Int8+Median": Option(
+        _INT8 | {"training.steps": 7, "aggregation.rule": "Median"},
+        _FEW_BATCHES,
+        loop=Loop(ROBUST_RULES["Median"], ROBUST_RULES["Median"], steps=7),
+    ),
     "Int8+overlap": Option(_INT8 | {"protocol.synchronous.overlap": True}),
-    "Int8+FedBuff": Option(
-        _INT8
-        | _OWN_LOOP
-        | _STEPS
-        | {"protocol.type": "Asynchronous", "protocol.asynchronous": {"bufferSize": 4, "mixing": "1"}},
-        _STALE,
-        metisfl_simulate,
+    "Int8+buffer": Option(
+        _INT8 | _OWN_LOOP | {"protocol.type": "Asynchronous", "protocol.asynchronous.bufferSize": 3}, run=at_equal_time
     ),
     "Int8+aggregators": Option(
         _INT8 | _OWN_LOOP | {"learnerGroups": [{"name": "region", "replicas": 2, "aggregator": {"learners": 2}}]},

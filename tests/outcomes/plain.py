@@ -5,7 +5,10 @@ names and shapes that PyTorch gives them.
 """
 
 from collections import defaultdict
+from collections.abc import Callable
 from functools import cache
+from itertools import islice
+from typing import NamedTuple
 
 import numpy as np
 
@@ -17,21 +20,54 @@ NORM_EPSILON, NORM_MOMENTUM = 1e-5, 0.1
 STATISTICS = ("norm.running_mean", "norm.running_var")
 
 
-def progress(problem, weights):
+def weighted_mean(changes, sizes):
+    return np.average(changes, axis=0, weights=sizes)
+
+
+class Loop(NamedTuple):
+    """How the plain loop trains. A rule combines the sites' changes, shape (sites, values), given their sizes."""
+
+    rule: Callable = weighted_mean
+    rule_for_statistics: Callable = weighted_mean
+    steps: int | None = None
+    """The number of batches in a round. By default, a site trains for one epoch."""
+
+
+FEDERATED_AVERAGING = Loop()
+
+
+def progress(problem, weights, loop=FEDERATED_AVERAGING):
     """The fall of the held-out loss from the initial model to `weights`, as a share of the plain loop's."""
     before = _held_out_loss(initial_weights(problem))
-    return (before - _held_out_loss(weights)) / (before - _held_out_loss(federated_average(problem)))
+    return (before - _held_out_loss(weights)) / (before - _held_out_loss(federated_average(problem, loop)))
 
 
 @cache
-def federated_average(problem):
+def federated_average(problem, loop=FEDERATED_AVERAGING):
     weights, random = initial_weights(problem), np.random.default_rng(2)
     sites = [problem.examples_of(site) for site in range(problem.sites)]
-    sizes = [len(labels) for _, labels in sites]
+    sizes = np.array([len(labels) for _, labels in sites])
+    trained = [name for name in weights if name not in STATISTICS]
+    statistics = [name for name in weights if name in STATISTICS]
     for _ in range(problem.rounds):
-        models = [train_epoch(weights, examples, optimizer_of(problem), random) for examples in sites]
-        weights = {name: np.average([model[name] for model in models], axis=0, weights=sizes) for name in weights}
+        models = [train_epoch(weights, examples, optimizer_of(problem), random, loop.steps) for examples in sites]
+        combined = _combined(weights, models, sizes, trained, loop.rule)
+        if statistics:
+            combined |= _combined(weights, models, sizes, statistics, loop.rule_for_statistics)
+        weights = combined
     return weights
+
+
+def _combined(weights, models, sizes, names, rule):
+    """The next values of these tensors. The rule sees them as one vector."""
+
+    def flat(model):
+        return np.concatenate([model[name].ravel() for name in names])
+
+    changes = np.array([flat(model) for model in models]) - flat(weights)
+    ends = np.cumsum([weights[name].size for name in names])
+    parts = np.split(flat(weights) + rule(changes, sizes), ends[:-1])
+    return {name: part.reshape(weights[name].shape) for name, part in zip(names, parts, strict=True)}
 
 
 @cache
@@ -52,12 +88,22 @@ def initial_weights(problem):
     return {name: array.astype(np.float32) for name, array in weights.items()}
 
 
-def train_epoch(weights, examples, optimizer, random):
+def train_epoch(weights, examples, optimizer, random, steps=None):
+    """`steps`: train on so many batches instead."""
     images, labels = examples
     weights = {name: array.astype(np.float64) for name, array in weights.items()}
-    for batch in np.split(random.permutation(len(labels)), range(BATCH_SIZE, len(labels), BATCH_SIZE)):
+    for batch in islice(_batches(len(labels), random), steps or batches_in_epoch(len(labels))):
         optimizer.step(weights, gradients(weights, images[batch], labels[batch]))
     return weights
+
+
+def batches_in_epoch(examples):
+    return -(-examples // BATCH_SIZE)
+
+
+def _batches(examples, random):
+    while True:
+        yield from np.split(random.permutation(examples), range(BATCH_SIZE, examples, BATCH_SIZE))
 
 
 def gradients(weights, images, labels):

@@ -7,6 +7,7 @@ import asyncio
 import json
 from dataclasses import asdict
 from functools import reduce
+from operator import mul
 from pathlib import Path
 from pkgutil import resolve_name
 
@@ -14,7 +15,8 @@ from safetensors.numpy import load_file
 
 from metisfl.encryption.files import decrypt_file
 from metisfl_learner.user_code.worker import Worker
-from tests.outcomes.problems import BATCH_SIZE
+from tests.outcomes.plain import batches_in_epoch
+from tests.outcomes.problems import BATCH_SIZE, Problem
 from tests.support import commands
 from tests.support.encrypted import KEY, get, site
 from tests.support.in_process import controller, federation, learn
@@ -60,9 +62,18 @@ def metisfl_run(document, folder):
     return _command(document, folder, "run")
 
 
-def metisfl_simulate(document, folder):
-    """For protocols whose result would otherwise depend on the speed of this machine."""
-    return _command(document, folder, "simulate", "--workers", 1)
+def at_equal_time(document, folder):
+    """Simulate for as long as synchronous rounds would take. The last site is four times as slow as the others."""
+    spec = document["spec"]
+    problem = Problem(**json.loads(spec["learner"]["parameters"]["problem"]))
+    batch_seconds = [1] * (problem.sites - 1) + [4]
+    batches = [batches_in_epoch(len(problem.examples_of(site)[1])) for site in range(problem.sites)]
+    round_seconds = max(map(mul, batches, batch_seconds))
+    spec["termination"] = {"maxRounds": 100_000, "maxDurationSeconds": problem.rounds * round_seconds}
+    rows = [f"{seconds},1e12" for seconds in batch_seconds]
+    (folder / "speeds.csv").write_text("\n".join(["batchSeconds,bytesPerSecond", *rows]))
+    (folder / "population.yaml").write_text(json.dumps({"groups": [{"name": "site", "trace": "speeds.csv"}]}))
+    return _command(document, folder, "simulate", "--workers", 1, "--population", "population.yaml")
 
 
 async def _serve(document, folder, session):

@@ -14,7 +14,16 @@ pytestmark = pytest.mark.timeout(400)
 QUICK = {
     Setting.SCRATCH: ("defaults", "Scaffold", "Momentum", "Adam", "Median", "Masks", "Int8+overlap", "Example"),
     Setting.FINE_TUNING: ("defaults", "Scaffold", "BFloat16", "Float16", "Int8", "Int4", "TopK", "Int8+Masks", "Ckks"),
-    Setting.UNEQUAL: ("defaults", "Scaffold", "FedNova", "FedRec", "Int8+Masks", "Swarm", "sharedNoise"),
+    Setting.UNEQUAL: (
+        "defaults",
+        "Scaffold",
+        "FedNova",
+        "FedRec",
+        "Int8+Masks",
+        "Swarm",
+        "sharedNoise",
+        "Asynchronous",
+    ),
 }
 """The options that each setting is most likely to break. All other cases are marked slow."""
 
@@ -28,11 +37,10 @@ def cases():
 def test_the_option_learns(name, setting, tmp_path):
     option = OPTIONS[name]
     problem = Problem(setting, option.sites, option.allows_batch_norm)
-    fields = {"termination.maxRounds": problem.rounds * option.versions_per_round, **option.fields}
 
-    saved, warnings = train(problem, fields, option.run, tmp_path)
+    saved, warnings = train(problem, option.fields, option.run, tmp_path)
 
-    progress = plain.progress(problem, saved)
+    progress = plain.progress(problem, saved, option.loop)
     print(f"{name}, {setting}: {progress:.1%} of the plain loop's progress")
     assert progress >= option.bound.of(setting), option.bound.reason
     assert warnings <= set(option.warnings)
