@@ -29,19 +29,30 @@ class Trace:
         return self.values[max(self.values)]
 
 
-def run(file: Path, overrides: Mapping[str, str], metric: str = "accuracy", *, simulate: bool = False) -> Trace:
+def run(
+    file: Path,
+    overrides: Mapping[str, str],
+    metric: str = "accuracy",
+    *,
+    simulate: bool = False,
+    population: Path | None = None,
+) -> Trace:
     """One metric of a run: see `record_of`."""
-    return _trace(record_of(file, overrides, simulate=simulate), metric)
+    return _trace(record_of(file, overrides, simulate=simulate, population=population), metric)
 
 
-def record_of(file: Path, overrides: Mapping[str, str], *, simulate: bool = False) -> RunRecord:
+def record_of(
+    file: Path, overrides: Mapping[str, str], *, simulate: bool = False, population: Path | None = None
+) -> RunRecord:
     """Run a Federation file to its end, with `--set` for each override. Entrypoints may be modules of this repository.
-    With `simulate`, the times are simulated. Raises RuntimeError when it fails."""
-    verb = "simulate" if simulate else "run"
+    With `simulate` or a `population` file, the times are simulated. Raises RuntimeError when it fails."""
+    verb = "simulate" if simulate or population else "run"
     environment = os.environ | {"PYTHONPATH": os.pathsep.join(filter(None, [str(ROOT), os.environ.get("PYTHONPATH")]))}
     with tempfile.TemporaryDirectory(prefix="metisfl-experiment-") as name:
         output = Path(name) / "run"
         command = [sys.executable, "-m", "metisfl", verb, str(file), "--output", str(output), "--no-progress"]
+        if population:
+            command += ["--population", str(population), "--workers", "1"]
         for path, value in overrides.items():
             command += ["--set", f"{path}={value}"]
         done = subprocess.run(
