@@ -339,7 +339,7 @@ def _not_returned(conductor: Conductor, account: Account | None) -> list[Learner
                     group=group,
                     connected=False,
                     activity="Left" if has_ended or has_left else "Lost",
-                    state=LearnerState.LEFT if has_ended or has_left else LearnerState.LOST,
+                    state=LearnerState.LEFT if has_ended or has_left else "",
                     code_sha256=committed.code.latest(name),
                     train_examples=account.entries[name].examples,
                     contributions=committed.contributions.get(name, 0),

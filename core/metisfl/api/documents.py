@@ -128,7 +128,11 @@ class LearnerDocument(_Document):
         description="Idle, Downloading, Evaluating, Training, Uploading, Merging or Initialising; Unresponsive if "
         "its code ignores the cancellation of a task; Left if it has signed off, Lost if it has not"
     )
-    state: str = Field(default="", description=f"{', '.join(LearnerState)}; empty from earlier releases")
+    state: str = Field(
+        default="",
+        description=f"{', '.join(LearnerState)}; empty from earlier releases, and for a site that has not returned since the "
+        "controller's restart",
+    )
     code_sha256: str = Field(default="", description="Digest of the code that it last joined with, if it sent one")
     progress: float = Field(default=0.0, description="Progress of its current activity, from 0 to 1")
     message: str = Field(default="", description="Why it is lost, was refused or failed; empty if there is no problem")
