@@ -313,13 +313,17 @@ def _round_progress(status: RoundStatus, conductor: Conductor) -> RoundProgress:
 
 def _learners(conductor: Conductor, listed: list[Learner], account: Account | None) -> list[LearnerDocument]:
     contributions = conductor.committed.contributions
-    return [
-        LearnerDocument(
-            **_seen(conductor, learner), **_shares(account, learner.id), contributions=contributions.get(learner.id, 0)
-        )
-        for learner in listed
-        if not learner.evaluator
-    ] + [LearnerDocument(**refusal) for refusal in _refusals(conductor, evaluators=False)]
+    # An aggregator sees from the examples of its group's learners which of them are ready.
+    known = account.entries if account and conductor.federation.spec.parent is None else {}
+    documents = []
+    for learner in listed:
+        if learner.evaluator:
+            continue
+        fields = _seen(conductor, learner) | _shares(account, learner.id)
+        if not learner.train_examples and learner.id in known:
+            fields["train_examples"] = known[learner.id].examples
+        documents.append(LearnerDocument(**fields, contributions=contributions.get(learner.id, 0)))
+    return documents + [LearnerDocument(**refusal) for refusal in _refusals(conductor, evaluators=False)]
 
 
 def _not_returned(conductor: Conductor, account: Account | None) -> list[LearnerDocument]:

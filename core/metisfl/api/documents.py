@@ -130,8 +130,8 @@ class LearnerDocument(_Document):
     )
     state: str = Field(
         default="",
-        description=f"{', '.join(LearnerState)}; empty from earlier releases, and for a site that has not returned since the "
-        "controller's restart",
+        description=f"{', '.join(LearnerState)}; empty from earlier releases, and for a site that has not returned "
+        "since the controller's restart",
     )
     code_sha256: str = Field(default="", description="Digest of the code that it last joined with, if it sent one")
     progress: float = Field(default=0.0, description="Progress of its current activity, from 0 to 1")
