@@ -28,6 +28,8 @@ _NOT_AT_SITES = tuple(row.path for row in ROWS if row.in_groups is InGroups.NOT_
 def inherited_settings(spec: FederationSpec, *, at_site: bool) -> Settings:
     """What a group inherits from this spec. Defaults are left out, so a site with an older release only has to know the
     fields that are in use."""
+    if spec.table is not None:
+        spec = spec.model_copy(update={"table": spec.table.for_sites()})
     document = spec.model_dump(mode="json", by_alias=True, exclude_none=True, exclude_defaults=True)
     paths = SENT_TO_SITES + (() if at_site else _NOT_AT_SITES)
     settings = {path: value for path in paths if (value := _value_at(document, path)) is not None}

@@ -104,7 +104,7 @@ class StudyTerms(SpecModel):
             script=Script.of(spec.learner.command or ()),
             parameters={**spec.learner.parameters, **group.parameters},
             evaluator=group.evaluates_only,
-            table=spec.table,
+            table=spec.table and spec.table.for_sites(),
             derived=spec.derived,
             where=spec.where,
             analyses=spec.analyses,

@@ -162,9 +162,10 @@ class Recipe(SpecModel):
     def declaration(self) -> str:
         """As in JoinResponse.table: `spec.table` with `derived` and `where` as further fields. A learner that does not
         know these cannot read it, so none ignores a criterion."""
+        table = self.table.for_sites()
         if not self.has_expressions:
-            return self.table.model_dump_json(by_alias=True, exclude_none=True)
-        fields = self.model_dump(mode="json", by_alias=True, exclude_none=True)
+            return table.model_dump_json(by_alias=True, exclude_none=True)
+        fields = self.model_copy(update={"table": table}).model_dump(mode="json", by_alias=True, exclude_none=True)
         return json.dumps(fields.pop("table") | fields, separators=(",", ":"), ensure_ascii=False)
 
     def leaks(self) -> Iterator[str]:

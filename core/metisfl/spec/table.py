@@ -191,6 +191,11 @@ class TableSpec(SpecModel):
     def target_column(self) -> ColumnSpec | None:
         return next((column for column in self.columns if column.name == self.target), None)
 
+    def for_sites(self) -> Self:
+        """Return the table without `valueLabels`. Only results need them, and sites before 0.6.0 would refuse them."""
+        columns = [column.model_copy(update={"value_labels": None}) for column in self.columns]
+        return self.model_copy(update={"columns": columns})
+
     @model_validator(mode="after")
     def _is_consistent(self) -> Self:
         # As CEL rules, these would exceed the API server's cost limit. The operator reports them instead.

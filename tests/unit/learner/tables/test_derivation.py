@@ -13,6 +13,7 @@ import yaml
 from metisfl.analyses.course import Course
 from metisfl.analyses.sums import Census, CensusOf, Step
 from metisfl.federation.fixed_fields import FixedFieldsError, check_adopted, check_resumed, fixed_values
+from metisfl.federation.inheritance import inherited_settings
 from metisfl.federation.terms import required_capabilities, table_of
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.proto.v1 import model_pb2
@@ -385,3 +386,24 @@ def test_prediction_can_take_an_unknown_category_as_missing(tmp_path, caplog):
         read_inputs(tmp_path, rows)
     assert read_inputs(tmp_path, rows, strict=False).tolist() == [[0, 1], [0, 0], [1, 0]]
     assert "1 in 'port'" in caplog.text
+
+
+@pytest.mark.parametrize("fields", [{}, {"where": "age > 45"}])
+def test_sites_get_the_same_terms_with_and_without_labels_of_values(fields):
+    """Sites of release 0.5.0 would refuse the field."""
+
+    def study(**labels):
+        coded = {"name": "coded", "type": "Category", "values": ["0", "1"], **labels}
+        document = federation(analyses=[MEAN], **fields).model_dump(mode="json", by_alias=True, exclude_none=True)
+        document["spec"]["table"]["columns"].insert(0, coded)
+        return parse_federation(document)
+
+    def sent(study):
+        offered = StudyTerms.of(study, "uid", study.spec.learner_groups[0])
+        Approval(offered, {}).check_terms(terms_of(study.spec))
+        preparation = Preparation(table=study.spec.derived_table, numbers={})
+        return table_of(study.spec), offered, inherited_settings(study.spec, at_site=True), preparation.to_json()
+
+    labelled = study(valueLabels={"0": "Female"})
+    assert sent(labelled) == sent(study())
+    assert labelled.spec.derived_table.columns[0].value_labels == {"0": "Female"}
