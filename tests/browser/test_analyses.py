@@ -186,6 +186,7 @@ def test_a_publication_prints_true_digits_and_a_journals_words(browser, tmp_path
     frame.loc[:2, "age"] = np.nan
     labels = {"arm": ColumnLabel(value_labels={"drug": MARKUP}), "time": ColumnLabel(unit="days")}
     terms = [term("arm", np.log(20), np.log(170.3 / 20) / 1.959964, "drug", "placebo")]
+    terms.append(term("age", np.log(1.0299), 0.006))
     odds = {"type": "Glm", "method": "Logistic regression", "outcome": "ill", "ratioName": "Odds ratio", "terms": terms}
     team = {
         "curves": run(frame, type="KaplanMeier", time="time", event="died", by="arm", times=["2", "365"]),
@@ -202,6 +203,7 @@ def test_a_publication_prints_true_digits_and_a_journals_words(browser, tmp_path
     curves, forest = browser.run("return [...document.querySelectorAll('svg.plot')].map((svg) => svg.textContent)")
     assert ("Time (days)" in curves, f"arm = {MARKUP}" in curves, "median" in curves) == (True, True, False)
     assert "&amp;20.0 (2.35 to 170)" in forest
+    assert "1.030 (1.018 to 1.042)" in forest
     total = publication.analyses.root["table"].characteristics[0].total
     for text in (
         "Time (days), median",

@@ -24,6 +24,7 @@ from metisfl.api.rounds import PAGE, RECENT
 from metisfl.api.statistics import StatisticsDocument
 from metisfl.display.estimate import time_left
 from metisfl.page.content import settings_document
+from metisfl.publication.corrections import for_web_page
 from metisfl_controller.conductor.conductor import Conductor
 from metisfl_controller.server.documents import (
     activity_document,
@@ -147,7 +148,7 @@ class Events:
             found["statistics"] = known.statistics = conductor.statistics.document
         if conductor.analyses is not None and conductor.analyses.document is not known.analyses:
             known.analyses = conductor.analyses.document
-            found["analyses"] = known.analyses.without_models()
+            found["analyses"] = for_web_page(known.analyses)
         self._add_learners(known, document, found)
         activities = conductor.connections.activities
         if newest := list(activities.after(known.position.activity, _MAX_ACTIVITIES)):

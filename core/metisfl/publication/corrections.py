@@ -4,13 +4,25 @@ from __future__ import annotations
 
 from metisfl.analyses.descriptive.ranges import with_ranges
 from metisfl.analyses.survival.rounded import with_survival_ranges
-from metisfl.api.analyses import AnalysisResult, ProblemReason, RegressionResult, SurvivalResult, TableResult
+from metisfl.api.analyses import (
+    AnalysesDocument,
+    AnalysisResult,
+    ProblemReason,
+    RegressionResult,
+    SurvivalResult,
+    TableResult,
+)
+
+
+def for_web_page(analyses: AnalysesDocument) -> AnalysesDocument:
+    """Return the corrected results for the team, without the models of trees, which a page does not show."""
+    return AnalysesDocument({name: corrected(result) for name, result in analyses.without_models().root.items()})
 
 
 def corrected(result: AnalysisResult) -> AnalysisResult:
     """Replace statistics from rounded numbers with ranges, and remove the false warning of a model of death rates."""
     match result:
-        case TableResult():
+        case TableResult() if not result.for_publication:
             lines = [with_ranges(line, result.groups, result.min_count) for line in result.characteristics]
             return result.model_copy(update={"characteristics": lines})
         case SurvivalResult():

@@ -6,7 +6,6 @@ import json
 from collections.abc import Iterator, Mapping, Sequence
 
 from metisfl.analyses.built_in import outwards
-from metisfl.analyses.survival.rounded import with_survival_ranges
 from metisfl.api.analyses import (
     AnalysisResult,
     Cell,
@@ -26,6 +25,7 @@ from metisfl.api.analyses import (
 )
 from metisfl.api.flow import Exclusion
 from metisfl.display.formatting import printable
+from metisfl.publication.corrections import corrected
 from metisfl.text import plural
 from metisfl_driver.display.columns import in_columns
 from metisfl_driver.display.estimates import HIDDEN, Digits, digits_of, fixed, known, range_text
@@ -46,7 +46,8 @@ _TIME_SCALES = {
 
 def analyses_lines(results: Mapping[str, AnalysisResult]) -> Iterator[str]:
     """For each analysis: a heading, its table, its problems, and an empty line."""
-    for name, result in results.items():
+    for name, stored in results.items():
+        result = corrected(stored)
         heading, *lines = _lines(result)
         heading += "" if result.sites is None else f"; {plural(result.sites, 'site')}"
         if getattr(result, "for_publication", False):
@@ -94,7 +95,7 @@ def _regression(result: RegressionResult) -> Iterator[str]:
         yield _heading(what, row=result.rows, person=result.persons, event=result.events)
     rows, column = [], None
     for term in result.terms:
-        name = term.name if term.column is None else _title(result, term.column)
+        name = _term_title(result, term.name) if term.column is None else _title(result, term.column)
         if term.reference is not None and term.column != column:
             counts = _of_value(result, term, term.reference_rows, term.reference_events)
             rows.append([f"{name}={_value(result, term.column, term.reference)}", "", "", "reference", "", *counts])
@@ -117,9 +118,8 @@ def _diagnostics(result: RegressionResult) -> Iterator[str]:
     for each in result.heterogeneity:
         ratios, values = (each.ratio, each.ratio_lower, each.ratio_upper), (each.estimate, each.lower, each.upper)
         measures = [f"{fixed(each.i_squared, 1)} %", digits.coefficient(each.tau_squared), digits.p(each.p)]
-        rows.append(
-            [each.term, str(each.sites), *measures, digits.interval(*(ratios if result.ratio_name else values))]
-        )
+        interval = digits.interval(*(ratios if result.ratio_name else values))
+        rows.append([_term_title(result, each.term), str(each.sites), *measures, interval])
     title = f"random-effects {(result.ratio_name or 'coefficient').lower()} (95 % CI)"
     yield from _table(["heterogeneity", "sites", "I²", "τ²", "p", title], rows)
     if rows and result.ratio_name:
@@ -133,7 +133,7 @@ def _hazards_tests(result: RegressionResult) -> Iterator[str]:
     for test in result.proportional_hazards:
         statistic = f"≈{test.chi_square:g}" if test.rounded else digits.statistic(test.chi_square)
         p = f"≈{test.p:g}" if test.rounded and test.p >= 0.001 else digits.p(test.p)
-        rows.append([_title(result, test.term or "all terms"), statistic, str(test.degrees_of_freedom), p])
+        rows.append([_term_title(result, test.term or "all terms"), statistic, str(test.degrees_of_freedom), p])
     yield from _table(["test of proportional hazards", "chi-square", "df", "p"], rows)
     if rows and (scale := result.proportional_hazards[0].time_scale):
         yield _TIME_SCALES[scale]
@@ -215,7 +215,8 @@ def _baseline(result: TableResult) -> Iterator[str]:
         difference = [_difference(digits_of(result), line)] * has_total
         if line.kind == "Number":
             rows.append([f"{title}, mean (SD)", *(_mean(result, cell) for cell in cells), *difference])
-            rows += [[f"{title}, median (Q1 to Q3)", *map(_quartiles, cells), *[""] * has_total]] * line.has_median
+            if line.has_median:
+                rows.append([f"{title}, {_quartiles_title(cells)}", *map(_quartiles, cells), *[""] * has_total])
         else:
             rows += [[f"{title}, n (%)", *[""] * len(titles[1:])]] * (line.column != column)
             name = "missing" if line.value is None else _value(result, line.column, line.value)
@@ -244,6 +245,14 @@ def _difference(digits: Digits, line: Characteristic) -> str:
     return "∞" if shown[1:] and all(cell in shown or cell.count == 0 for cell in line.cells) else HIDDEN
 
 
+def _quartiles_title(cells: Sequence[Cell]) -> str:
+    """Names a step of 10 or more, because the zeros that it leaves would look like known digits."""
+    step = max((cell.quartile_step or 0 for cell in cells), default=0)
+    if step < 10:
+        return "median (Q1 to Q3)"
+    return f"median (Q1 to Q3), rounded to {known(step)} or finer"
+
+
 def _quartiles(cell: Cell) -> str:
     if cell.quartile_step is None:
         return HIDDEN
@@ -270,8 +279,6 @@ def _count(result: TableResult, cell: Cell) -> str:
 
 
 def _survival(result: SurvivalResult) -> Iterator[str]:
-    # Release 0.5.0 has stored estimates from rounded counts.
-    result = result.model_copy(update={"curves": list(map(with_survival_ranges, result.curves))})
     group, time = _title(result, result.by) if result.by else "group", _title(result, result.time)
     by = f"; by {group}" if result.by else ""
     yield _heading_of_groups(
@@ -375,10 +382,19 @@ def _trees(result: TreesResult) -> Iterator[str]:
         yield f"the {len(rows)} most important of {len(features)} features; the CSV file has all"
 
 
-def _feature(result: TreesResult, name: str) -> str:
+def _feature(result: RegressionResult | TreesResult, name: str) -> str:
     """`name`: a column, or column=value. Both may contain an equals sign."""
     column = max((each for each in result.labels if f"{name}=".startswith(f"{each}=")), key=len, default=name)
-    return _title(result, column) + name[len(column) :]
+    if column == name:
+        return _title(result, column)
+    return f"{_title(result, column)}={_value(result, column, name[len(column) + 1 :])}"
+
+
+def _term_title(result: RegressionResult, name: str) -> str:
+    """The name of an interaction joins its features with colons."""
+    if name in result.labels:
+        return _title(result, name)
+    return ":".join(_feature(result, part) for part in name.split(":"))
 
 
 def _event(column: str, result: RegressionResult | SurvivalResult | TreesResult) -> str:

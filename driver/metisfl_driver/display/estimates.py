@@ -65,7 +65,17 @@ class PublishedDigits(Digits):
         return HIDDEN if value is None else _own_digits(value, 3)
 
     def interval(self, value: float | None, lower: float | None, upper: float | None) -> str:
-        return _interval(self.estimate(value), self.estimate(lower), self.estimate(upper))
+        """The limits of a narrow interval have more than three digits, and all three numbers then have their decimals.
+        A float has lost its last zeros, which are restored: 1.030 (1.017 to 1.042)."""
+        numbers = (value, lower, upper)
+        places = max(_further_decimals(lower), _further_decimals(upper))
+        return _interval(*(self._with_decimals(each, places) for each in numbers))
+
+    def _with_decimals(self, value: float | None, places: int) -> str:
+        text = self.estimate(value)
+        if value is None or _needs_exponent(value) or len(text.partition(".")[2]) >= places:
+            return text
+        return fixed(value, places)
 
     def survival(self, value: float | None, lower: float | None, upper: float | None) -> str:
         return _interval(*map(_probability, (value, lower, upper)))
@@ -132,3 +142,10 @@ def _probability(value: float | None) -> str:
     if value is None:
         return HIDDEN
     return fixed(value, 2) if round(value, 2) == value else known(value)
+
+
+def _further_decimals(limit: float | None) -> int:
+    """Return the number of decimals of a published limit that has more than three digits, and otherwise 0."""
+    if limit is None or _needs_exponent(limit) or float(f"{limit:.3g}") == limit:
+        return 0
+    return len(_own_digits(limit, 3).partition(".")[2])

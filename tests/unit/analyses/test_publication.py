@@ -1,6 +1,7 @@
 """The results for publication: what is rounded, and how it is printed. tests/promises checks that they are true."""
 
 import csv
+import re
 from typing import get_args
 
 import numpy as np
@@ -16,9 +17,11 @@ from metisfl.result_files.publication import publication_files
 from metisfl.spec.table import TableSpec
 from metisfl_driver.display.analyses import analyses_lines
 from metisfl_driver.display.estimates import PublishedDigits
+from metisfl_driver.local.results.report import render
 from tests.support import analyses_in_memory
 from tests.support.analyses_in_memory import patients, run
 from tests.support.analysis_results import results, term
+from tests.support.local_samples import record
 from tests.support.table_statistics import NUMBER, statistics
 from tests.support.true_numbers import is_rounding
 
@@ -146,7 +149,34 @@ def test_a_result_has_the_declared_labels_of_values(monkeypatch):
     (arm,) = (column for column in table["columns"] if column["name"] == "arm")
     arm["valueLabels"] = {"drug": "Aspirin"}
     monkeypatch.setattr(analyses_in_memory, "table_of", lambda *_: TableSpec.model_validate(table))
-    assert "arm=Aspirin" in "".join(analyses_lines(published(it=run(patients(), **LINEAR))))
+    model = LINEAR | {"terms": ["arm", "age", "arm:age"], "heterogeneity": True}
+    text = "\n".join(line for line in analyses_lines(published(it=run(patients(), **model))) if "warning" not in line)
+    assert "arm=Aspirin:age" in text
+    assert "drug" not in text
+
+
+@pytest.mark.parametrize(
+    ("interval", "text"),
+    [
+        ((1.03, 1.017, 1.042), "1.030 (1.017 to 1.042)"),
+        ((1.0, 0.99, 1.012), "1.000 (0.990 to 1.012)"),
+        ((9.12, -12.5, 30.7), "9.12 (-12.5 to 30.7)"),
+        ((-0.7065, -1.06, -0.352), "-0.7065 (-1.06 to -0.352)"),
+        ((20.0, 0.235, 1703.0), "20.0 (0.235 to 1703)"),
+    ],
+)
+def test_only_zeros_that_are_known_digits_are_added_to_an_interval(interval, text):
+    assert PublishedDigits().interval(*interval) == text
+
+
+def test_a_table_names_the_step_of_quartiles_whose_zeros_are_no_digits():
+    frame = patients(600)
+    frame["age"] = np.random.default_rng(0).uniform(0, 4000, len(frame))
+    table = published(it=run(frame, type="Table", columns=["age"], medians=["age"]))
+    (line,) = (line for line in analyses_lines(table) if "Q1" in line)
+    step, *quartiles = map(float, re.search(r"rounded to (\d+) or finer +(\d+) \((\d+) to (\d+)", line).groups())
+    true = np.quantile(frame["age"], [0.5, 0.25, 0.75], method="averaged_inverted_cdf")
+    assert quartiles == pytest.approx(true, abs=step)
 
 
 def test_the_quality_of_trees_is_published_but_not_the_trees():
@@ -186,6 +216,11 @@ def test_what_release_0_5_0_computed_from_rounded_counts_becomes_a_range():
     text = " ".join(" ".join(analyses_lines(published(**stored.root))).split())
     assert "50 (48.0 to 52.0) 30 (31.0) 80 (39.0 to 41.0) 0.35 to 0.44" in text
     assert "a 30 between 0.97 and 1.00" in text
+    for_team = " ".join(" ".join(analyses_lines(stored.root)).split())
+    assert "≈50 (48.0 to 52.0) 31 (31.0) ≈80 (39.0 to 41.0) 0.35 to 0.44" in for_team
+    page = render(record().model_copy(update={"analyses": stored}))
+    assert '"survivalLeast":0.975' in page
+    assert '"percentLeast":48' in page
 
 
 @pytest.mark.parametrize(("outcome", "is_kept"), [("died", False), ("falls", True)])

@@ -2,7 +2,7 @@
 
 import { element, find, show } from "./elements.js";
 import { coefficientText, columnTitle, countsText, estimateText, featureTitle, intervalText, knownText, levelTitle, marked } from "./estimates.js";
-import { noEstimateText, pText, rangeText, ROUNDED_COUNTS, statisticText, survivalText, termTitle, valueTitle } from "./estimates.js";
+import { noEstimateText, pText, rangeText, ROUNDED_COUNTS, statisticText, survivalText, termNameTitle, termTitle, valueTitle } from "./estimates.js";
 import { excludedTexts } from "./flow.js";
 import { drawForest, effectsOf } from "./forest.js";
 import { decimals, number, plural, sentence } from "./format.js";
@@ -73,7 +73,7 @@ function modelDetails(result, name) {
       ...groups.map((group, index) => [valueTitle(result, result.by, group.name), (line) => weightedCell(line, line.weightedCells[index])]),
       ...(groups.length > 1 ? [["SMD", ({ weightedDifference }) => smdText(weightedDifference)]] : []),
     ], characteristics.filter(({ kind, weightedCells }) => kind !== "Missing" && weightedCells?.length)),
-    table("heterogeneity", ({ term }) => term, [
+    table("heterogeneity", ({ term }) => termNameTitle(result, term), [
       ["sites", ({ sites }) => String(sites)],
       ["I²", ({ iSquared }) => `${iSquared.toFixed(1)} %`],
       ["τ²", ({ tauSquared }) => coefficientText(result, tauSquared)],
@@ -84,7 +84,7 @@ function modelDetails(result, name) {
     heterogeneity.length && ratioName
       ? element("p", { class: "soft" }, "A site at which a group has no events contributes Firth's estimate, unless a warning says it is left out.")
       : undefined,
-    table("test of proportional hazards", ({ term }) => columnTitle(result, term ?? "all terms"), [
+    table("test of proportional hazards", ({ term }) => termNameTitle(result, term ?? "all terms"), [
       ["χ²", ({ chiSquare, rounded }) => (rounded ? `≈${chiSquare}` : statisticText(result, chiSquare))],
       ["df", ({ degreesOfFreedom }) => String(degreesOfFreedom)],
       ["p", ({ p, rounded }) => (rounded && p >= 0.001 ? `≈${p}` : pText(result, p))],
@@ -107,7 +107,7 @@ function baselineView(result, name) {
     const title = columnTitle(result, line.column), cells = hasTotal ? [...line.cells, line.total] : line.cells;
     const own = { texts: cells.map((cell) => baselineCell(result, line.kind, cell)), difference: differenceText(result, line) };
     if (line.kind === "Number") {
-      return [{ ...own, label: `${title}, mean (SD)` }, ...(line.hasMedian ? [{ label: `${title}, median (Q1 to Q3)`, texts: cells.map(quartilesText) }] : [])];
+      return [{ ...own, label: `${title}, mean (SD)` }, ...(line.hasMedian ? [{ label: `${title}, ${quartilesTitle(cells)}`, texts: cells.map(quartilesText) }] : [])];
     }
     const label = line.kind === "Missing" ? { text: "missing", kind: "level soft" } : { text: valueTitle(result, line.column, line.value), kind: "level" };
     return [...(characteristics[index - 1]?.column === line.column ? [] : [{ label: `${title}, n (%)`, texts: [] }]), { ...own, label }];
@@ -117,6 +117,7 @@ function baselineView(result, name) {
     ...columns.map((group, index) => [group.rows === undefined ? group.name : `${group.name} (n\u00a0=\u00a0${group.rows})`, ({ texts }) => texts[index]]),
     ...(hasTotal ? [["SMD", ({ difference }) => difference]] : []),
   ], lines);
+  table.classList.add("baseline");
   const shows = (sign) => lines.some(({ texts }) => texts.some((text) => text.includes(sign)));
   const notes = [
     shows("–") && `– is unknown, or would reveal a count below ${minCount}.`,
@@ -136,6 +137,12 @@ function differenceText(result, { standardisedDifference, differenceLeast, diffe
   // If nothing is hidden, groups differ without variance, which is the largest imbalance.
   const known = cells.filter(({ percent, deviation }) => (percent ?? deviation) !== undefined);
   return known.length > 1 && cells.every((cell) => known.includes(cell) || cell.count === 0) ? "∞" : "–";
+}
+
+/** Names a step of 10 or more, because the zeros that it leaves would look like known digits. */
+function quartilesTitle(cells) {
+  const step = Math.max(...cells.map(({ quartileStep = 0 }) => quartileStep));
+  return step < 10 ? "median (Q1 to Q3)" : `median (Q1 to Q3), rounded to ${knownText(step)} or finer`;
 }
 
 const quartilesText = ({ median, lowerQuartile, upperQuartile, quartileStep }) =>

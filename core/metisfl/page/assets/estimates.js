@@ -29,8 +29,20 @@ export const coefficientText = (result, value) => (result.forPublication ? ownDi
 const withLimits = (text, value, lower, upper) =>
   (lower === undefined && upper === undefined ? text(value) : `${text(value)} (${text(lower)} to ${text(upper)})`);
 
+const decimalsOf = (value) => (needsExponent(value) ? 0 : ownDigits(value, 3).split(".")[1]?.length ?? 0);
+
+/** The limits of a narrow interval have more than three digits, and all three numbers then have their decimals. A float
+ * has lost its last zeros, which are restored: 1.030 (1.017 to 1.042). */
+function publishedInterval(value, lower, upper) {
+  const longLimits = [lower, upper].filter((limit) => Number(limit.toPrecision(3)) !== limit);
+  const places = Math.max(0, ...longLimits.map(decimalsOf));
+  const text = (each) => (needsExponent(each) || decimalsOf(each) >= places ? ownDigits(each, 3) : each.toFixed(places));
+  return withLimits(text, value, lower, upper);
+}
+
 /** `1.52 (1.10 to 2.09)`. */
 export function intervalText(result, value, lower, upper) {
+  if (result.forPublication && ![value, lower, upper].includes(undefined)) return publishedInterval(value, lower, upper);
   // The ratio for a small unit would be 1.00 (1.00 to 1.00).
   const width = upper - lower;
   if (!result.forPublication && Math.abs(value) >= 0.1 && width > 0 && width < 0.02) {
@@ -91,8 +103,12 @@ export const levelTitle = (result, { column, value }) =>
   `${columnTitle(result, column)}${value === undefined ? "" : `=${valueTitle(result, column, value)}`}`;
 
 /** The name of an interaction joins its features with colons. */
-export const termTitle = (result, term) =>
-  (term.column === undefined ? term.name.split(":").map((part) => featureTitle(result, part)).join(":") : levelTitle(result, term));
+export function termNameTitle(result, name) {
+  if (Object.hasOwn(result.labels ?? {}, name)) return columnTitle(result, name);
+  return name.split(":").map((part) => featureTitle(result, part)).join(":");
+}
+
+export const termTitle = (result, term) => (term.column === undefined ? termNameTitle(result, term.name) : levelTitle(result, term));
 
 /** A value that was rounded before, with the digits that it has. */
 export const knownText = (value) => (value === undefined ? "–" : String(Number(value.toPrecision(12))));

@@ -15,8 +15,12 @@ export class StatisticsSection {
     if (!statistics) return;
     const { rows, learners, minCount, columns, countError, unit } = statistics;
     const counts = countError ? `With noise: each count below is ± ${Math.round(countError)}.` : `Counts below ${minCount} are merged with others.`;
+    const notes = [counts, ...excludedTexts(statistics)];
+    if (columns.some(({ quantiles = {} }) => Object.keys(quantiles).length)) {
+      notes.push("Medians and quartiles are read from a histogram, so their last digit can differ.");
+    }
     setText(find("#statistics > p"),
-      `${plural(rows, unit === "Person" ? "person" : "training row")} of ${plural(learners, "learner")}. ${[counts, ...excludedTexts(statistics)].join(" ")}`);
+      `${plural(rows, unit === "Person" ? "person" : "training row")} of ${plural(learners, "learner")}. ${notes.join(" ")}`);
     find("#statistics .cards").replaceChildren(...columns.map((column) => columnCard(column, statistics, meanText)));
   }
 }

@@ -10,6 +10,7 @@ from metisfl.host.files import write_text
 from metisfl.host.urls import redacted
 from metisfl.page import report_page
 from metisfl.page.content import settings_document
+from metisfl.publication.corrections import for_web_page
 from metisfl_driver.local.results.baseline import trivial_baseline
 from metisfl_driver.local.results.record import RunRecord
 
@@ -34,7 +35,7 @@ def render(record: RunRecord) -> str:
             models=list(record.models),
             evaluations=list(record.evaluations),
             statistics=record.statistics,
-            analyses=record.analyses and record.analyses.without_models(),
+            analyses=record.analyses and for_web_page(record.analyses),
             activities=list(record.activities),
             run=RunDocument(
                 ending=record.ending,
