@@ -130,6 +130,8 @@ class Machine:
 
     @property
     def _awaited_by_round(self) -> Sequence[str]:
+        if self.phase is Phase.GATHERING and self.plan.starts_with_all_sites and not self.plan.validating:
+            return self._learners.sites.awaited()
         return self._training.awaited if self.phase in (Phase.TRAINING, Phase.CLOSING) else ()
 
     @property
@@ -298,6 +300,8 @@ class Machine:
             self._fail(RunReason.STOPPED, "a user stopped the run before there was a model")
             return
         if not (self._members if self.plan.validating else self._gathering.done(self._now)):
+            return
+        if self._awaited_by_round:
             return
         if self.plan.initial_model_is_given:
             self.phase = Phase.INITIALISING

@@ -106,6 +106,9 @@ class Plan:
     external_groups: frozenset[str] = frozenset()
     """The groups whose learners run at sites, which may be away for a long time."""
 
+    starts_with_all_sites: bool = False
+    """Whether the first start waits for a learner of each external group, although `min_learners` are enough later."""
+
     departed: frozenset[str] = frozenset()
     """Learners whose sites have left for good. Nothing waits for them, unless they join again."""
 
@@ -175,6 +178,8 @@ class Plan:
             group_sizes={group.name: int(min(group.size, room(group.name))) for group in spec.training_groups},
             revoked=frozenset(spec.security.revoked),
             external_groups=frozenset(group.name for group in spec.training_groups if group.external),
+            # The first site to join would otherwise create all versions alone.
+            starts_with_all_sites=isinstance(member, AsynchronousSpec) and spec.selection.min_learners is None,
             departed=departed,
             max_duration=termination.max_duration_seconds,
             max_active=termination.max_active_seconds,

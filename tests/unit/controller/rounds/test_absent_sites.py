@@ -137,3 +137,18 @@ def test_asynchronous_training_waits_while_all_sites_are_absent(study):
     assert (f.end, list(f.machine.awaited)) == (None, list(SITES))
     f.ready("west-0")
     assert f.uploads("west-0")[-1] == "commit 1 of west-0"
+
+
+def test_asynchronous_training_does_not_start_with_the_first_site_alone(script):
+    buffering = Buffering.of(AsynchronousSpec())
+    f = script(3, min_learners=1, external_groups=EXTERNAL, buffering=buffering, starts_with_all_sites=True)
+    f.ready("north-0", "south-0")
+    passes(f, 9)
+    assert (f.end, f.dispatched, list(f.machine.awaited)) == (None, [], ["west-0"])
+    assert "north-0 initialises" in f.ready("west-0")
+
+
+@pytest.mark.parametrize(("selection", "waits"), [({}, True), ({"minLearners": 1}, False)])
+def test_min_learners_lets_asynchronous_training_start_without_some_sites(selection, waits):
+    document = federation(3, 1, protocol={"type": "Asynchronous"}, selection=selection)
+    assert Plan.of(parse_federation(document).spec).starts_with_all_sites is waits
