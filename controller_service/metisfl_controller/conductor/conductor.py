@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import BinaryIO, assert_never
 
 from metisfl.api import FederationState
+from metisfl.api.reasons import RunReason
 from metisfl.federation.terms import required_capabilities
 from metisfl.logs import ContextLogger
 from metisfl.metrics.pooled import sums_of
@@ -576,10 +577,13 @@ class Conductor:
         names_learners = not command.complete and not self.privacy.noise.facts.secret_participants
         if names_learners and (causes := self.registry.causes(message)):
             message = f"{message}; {causes}"
+        await self.committed.weigh_up_to(published)
+        if command.reason is RunReason.MAX_ROUNDS_REACHED and self.federation.spec.balances_steps:
+            # A limit that was chosen for rounds allows far less training if it counts versions.
+            message += f"; the training is worth about {self.committed.weights.total_steps:,.1f} synchronous rounds"
         outcome = Outcome(state, command.reason, message, self.clock(), published)
         if command.complete:
             await self.committed.warn_if_best_is_missing()
-        await self.committed.weigh_up_to(published)
         await self.monitor.before_end(self.machine.plan, published)
         await self._active_time.before_end(command.reason)
         self.delivering = True

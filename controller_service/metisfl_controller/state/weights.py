@@ -108,6 +108,8 @@ class ModelWeights:
         self.newest: RoundRecord | None = None
         """The newest round that has contributors. Rounds with secret participants have none."""
         self.contributors: dict[str, Contributor] = {}
+        self.total_steps = 0.0
+        """The sum of the factors c_k of all updates. A round of protocol Synchronous adds 1."""
         self._federation = ""
         self._factor_sums: defaultdict[str, float] = defaultdict(float)
         self._in_model: dict[str, float] = {}
@@ -177,6 +179,7 @@ class ModelWeights:
             yield _Update(task.learner, weigh(report), *counted)
 
     def _blend(self, update: _Update, factor: float) -> None:
+        self.total_steps += factor
         self._factor_sums[update.learner] += factor
         if self.weighing.blend is Blend.MIXED:
             self._reduce_all(1 - factor)

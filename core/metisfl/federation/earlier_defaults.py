@@ -1,7 +1,7 @@
 """Keeps the defaults of protocol Asynchronous for runs that began before release 0.6.0.
 
-A stored spec only has the fields that its user has set. The API server has only filled in the others if the spec has
-`protocol.asynchronous`. So the run's history decides: later releases add a mark to its fixed fields.
+A stored spec only has the fields that its user has set, also in a cluster, because the CRD has no defaults for this
+protocol. So the run's history decides: later releases add a mark to its fixed fields.
 """
 
 from __future__ import annotations

@@ -14,6 +14,7 @@ from metisfl.display.formatting import training_time
 from metisfl.exits import LearnerExit
 from metisfl.host.files import write_text
 from metisfl.spec import Federation
+from metisfl.spec.protocol import ProtocolType
 from metisfl_driver.display.interface import Display
 from metisfl_driver.local.folder.run_folder import RunFolder
 from metisfl_driver.local.plan import HostSettings, has_built_in_learners, learners_environment
@@ -219,6 +220,7 @@ def _with_status(outcome: Outcome, document: FederationDocument, now: datetime) 
     return replace(
         outcome,
         rounds=document.committed_rounds,
+        unit=ProtocolType(document.protocol).unit,
         metrics=_metrics(document.metrics),
         evaluator_metrics=_metrics(document.evaluator_metrics),
         metric_versions={name: metric.version for name, metric in by_shown_name(document).items()},

@@ -108,6 +108,10 @@ async def test_the_shares_of_balanced_steps_are_those_of_the_model(tmp_path, buf
     protocol = {"type": "Asynchronous", "asynchronous": {"bufferSize": buffer_size}}
     status, model = await run(tmp_path, federation(3, 9, protocol=protocol, selection={"minLearners": 3}), adds=True)
     assert column(status, "weightShare") == pytest.approx(model / model.sum(), abs=1e-6)
+    # A synchronous round of these learners adds 1 to the sum of the model's entries.
+    done, worth = status["message"].split("; the training is worth about ")
+    assert done == "all 9 versions are done"
+    assert float(worth.removesuffix(" synchronous rounds")) == pytest.approx(model.sum(), abs=0.051)
 
 
 async def test_a_robust_rule_has_no_shares_of_the_weight(tmp_path):

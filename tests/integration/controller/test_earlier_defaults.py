@@ -65,6 +65,6 @@ def test_the_earlier_defaults_only_fill_fields_that_are_not_set(settings, expect
     assert (found.mixing, found.max_staleness) == expected
 
 
-def test_an_object_with_the_defaults_of_an_earlier_crd_keeps_its_formula():
+def test_a_spec_that_spells_out_the_earlier_defaults_keeps_its_formula():
     stored = asynchronous(1, bufferSize=1, mixing="0.6", maxStaleness=20, roundDeadlineSeconds=600)
     assert not parse_federation(stored).spec.balances_steps

@@ -39,7 +39,8 @@ class Termination:
 
     def adopt(self, plan: Plan) -> None:
         """Apply a changed plan, also to all earlier metrics."""
-        self._rounds, self._duration = MaxRounds(plan.max_rounds), MaxDuration(plan.max_duration)
+        self._rounds = MaxRounds(plan.max_rounds, "round" if plan.buffering is None else "version")
+        self._duration = MaxDuration(plan.max_duration)
         self._active = MaxActiveTime(plan.max_active)
         self._too_few = TooFewLearners(plan.min_learners, plan.too_few_learners)
         self._watches: list[TargetMetric | PlateauWatch] = []

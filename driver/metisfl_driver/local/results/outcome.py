@@ -48,6 +48,9 @@ class Outcome:
     seconds: float
     """The duration of the whole command."""
 
+    unit: str = field(default="round", kw_only=True)
+    """What the protocol calls a round."""
+
     metrics: dict[str, float] = field(default_factory=dict)
     evaluator_metrics: dict[str, float] = field(default_factory=dict)
     metric_versions: dict[str, int] = field(default_factory=dict)
@@ -133,7 +136,7 @@ def result_lines(outcome: Outcome, folder: RunFolder, resume_command: str) -> li
     spent = duration(
         timedelta(seconds=outcome.seconds if outcome.training_seconds is None else outcome.training_seconds)
     )
-    rounds = f" after {plural(outcome.rounds, 'round')}" if outcome.rounds else ""
+    rounds = f" after {plural(outcome.rounds, outcome.unit)}" if outcome.rounds else ""
     lines = list(analyses_lines(outcome.analyses.root)) if outcome.analyses else []
     lines.append(f"{word}{rounds} in {spent}{f' ({why})' if why else ''}")
     if outcome.failed_process:

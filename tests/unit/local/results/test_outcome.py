@@ -63,6 +63,12 @@ def test_a_run_whose_tracker_failed_says_how_to_send_its_metrics(tmp_path: Path)
     assert "metisfl track " in result_lines(outcome, RunFolder(tmp_path), "")[-1]
 
 
+def test_an_asynchronous_run_counts_versions(tmp_path: Path) -> None:
+    latest = federation_document(rounds(2)).model_copy(update={"protocol": "Asynchronous"})
+    lines = result_lines(interrupted(latest, "stopped", 1.0), RunFolder(tmp_path), "resume")
+    assert lines[0].startswith("interrupted after 2 versions")
+
+
 def test_an_interrupted_run_shows_the_errors_of_private_metrics_and_what_was_spent(tmp_path: Path) -> None:
     auc = MetricValue(name="auc", value=0.79, version=2, examples=600, pooled=True, error=0.021)
     privacy = PrivacyDocument(unit="Person", epsilon=2.0, budget=3.0, delta=1e-5)

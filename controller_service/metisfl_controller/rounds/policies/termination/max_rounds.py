@@ -11,9 +11,11 @@ from metisfl_controller.rounds.policies.termination.conclusion import Conclusion
 @dataclass(frozen=True)
 class MaxRounds:
     rounds: int
+    unit: str = "round"
+    """What the protocol calls a round."""
 
     def judge(self, version: int) -> Conclusion | None:
         """`version`: the newest one. Round r creates version r."""
         if version < self.rounds:
             return None
-        return Conclusion(RunReason.MAX_ROUNDS_REACHED, f"all {self.rounds} rounds are done")
+        return Conclusion(RunReason.MAX_ROUNDS_REACHED, f"all {self.rounds} {self.unit}s are done")
