@@ -115,8 +115,10 @@ def test_a_released_operator_leaves_protected_federations_alone(
     assert "controller:old" in str(space.get("statefulsets", "plain-controller")["spec"])
 
 
-def test_the_operator_of_release_0_3_0_keeps_the_protection_of_federations_that_it_knows(
+@pytest.mark.parametrize("version", ["0.3.0", "0.5.0"])
+def test_a_released_operator_keeps_the_protection_of_federations_that_it_knows(
     world: World,
+    version: str,
     release_of,  # noqa: F811
 ) -> None:
     world.federate(**NOISE)
@@ -127,7 +129,7 @@ def test_the_operator_of_release_0_3_0_keeps_the_protection_of_federations_that_
         return yaml.safe_load(space.get("configmaps", "demo-controller")["data"]["federation.json"])["spec"]["privacy"]
 
     before = privacy()["differentialPrivacy"]
-    release = release_of("0.3.0")
+    release = release_of(version)
     with definition_of(release, space.server):
         release.run(RECONCILE, str(release.folder), str(space.server.kubeconfig), space.name, "demo")
     assert "controller:old" in str(space.get("statefulsets", "demo-controller")["spec"])

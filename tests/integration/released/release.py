@@ -24,8 +24,18 @@ COMMITS = {
 
 METISFL = (sys.executable, "-m", "metisfl")
 ROOT = Path(__file__).parents[3]
-_PACKAGES = ("core", "controller_service", "learner_image", "operator", "benchmarks", "simulation")
-"""The simulator of release 0.2.0 is in `benchmarks`, and only later ones have `simulation`."""
+_PACKAGES = (
+    "core",
+    "controller_service",
+    "learner_image",
+    "operator",
+    "benchmarks",
+    "simulation",
+    "cli",
+    "driver",
+    "site_service",
+)
+"""A release has only some of these folders. The simulator of 0.2.0 is in `benchmarks`."""
 
 
 class HistoryMissingError(Exception):

@@ -60,8 +60,11 @@ STUDIES = {
 STATES = {"finished": "ended", "halfway": "running", "postponed": "paused", "unwanted": "declined", "unread": "waiting"}
 _SCHEMAS = """
 import json
-from metisfl.offers.settings import Site
 from metisfl.sites.policy import PolicyFile
+try:
+    from metisfl.offers.settings import Site
+except ModuleNotFoundError:
+    from metisfl_site.offers.settings import Site
 print(json.dumps({"Site": Site.model_json_schema(), "SitePolicy": PolicyFile.model_json_schema()}))
 """
 _COMMANDS = """
@@ -111,8 +114,14 @@ def _make_paths_relative(stored: Path) -> None:
     def checksum(content: dict, previous: str = "") -> str:
         return hashlib.sha256((previous + json.dumps(content, sort_keys=True)).encode()).hexdigest()
 
+    home = rf"{re.escape(str(stored))}/(analyses/complete|projects/\w+|\w+)"
+    for file in stored.rglob("origin.json"):
+        file.write_text(re.sub(f'"{home}"', '"."', file.read_text()))
+    for file in stored.rglob("records.json"):
+        # The path in this file is relative to the site's folder, which is in the home directory.
+        file.write_text(re.sub(f"{home}/", "../", file.read_text()))
     for file in (*stored.rglob("*.json"), *stored.rglob("*.jsonl")):
-        text, changes = re.subn(rf"{re.escape(str(stored))}/(analyses/complete|offers|script)/", "", file.read_text())
+        text, changes = re.subn(f"{home}/", "", file.read_text())
         if not changes:
             continue
         if file.name == "record.json":
@@ -134,28 +143,41 @@ def _kept(entry: tarfile.TarInfo) -> tarfile.TarInfo | None:
 
 def _analyses(machine: Machine) -> dict:
     """Returns the controller's OpenAPI document."""
-    folder, stalled = machine.folder, machine.folder / "stalled"
+    folder = machine.folder
     write_trial(folder)
-    for number, (name, step) in enumerate(INTERRUPTED.items()):
-        with (
-            machine.coordinating("federation.yaml", "run", "c", *(["--resume"] if number else [])),
-            machine.running(*JOIN, end=signal.SIGKILL, STALLS_IN_ANALYSIS=f"{name} {step} {stalled}"),
-        ):
-            eventually(stalled.exists, f"the site has reached step {step} of {name}", 100)
-            address = json.loads(read(folder / "run" / "endpoints.json"))["http"]
-            headers = {"Authorization": f"Bearer {read(folder / 'run' / 'api-token').strip()}"}
-            with httpx.Client(base_url=f"http://{address}", headers=headers, timeout=60, trust_env=False) as api:
-                openapi = api.get("/openapi.json").raise_for_status().json()
-                (folder / "archive.tar").write_bytes(api.get("/v1/archive").raise_for_status().content)
-        stalled.unlink()
-        (folder / "entries.json").write_text(json.dumps(machine.entries("c")))
+    for number, name in enumerate(INTERRUPTED):
+        openapi = _interrupt(machine, name, *(["--resume"] if number else []))
         shutil.copytree(folder, folder.with_name(name))
+    _complete(machine)
+    return openapi
+
+
+def _interrupt(machine: Machine, name: str, *options: str) -> dict:
+    """Run the trial until the site stalls in the analysis `name`. Returns the controller's OpenAPI document."""
+    folder = machine.folder
+    stalled = folder / "stalled"
+    step = INTERRUPTED[name]
+    with (
+        machine.coordinating("federation.yaml", "run", "c", *options),
+        machine.running(*JOIN, end=signal.SIGKILL, STALLS_IN_ANALYSIS=f"{name} {step} {stalled}"),
+    ):
+        eventually(stalled.exists, f"the site has reached step {step} of {name}", 100)
+        address = json.loads(read(folder / "run" / "endpoints.json"))["http"]
+        headers = {"Authorization": f"Bearer {read(folder / 'run' / 'api-token').strip()}"}
+        with httpx.Client(base_url=f"http://{address}", headers=headers, timeout=60, trust_env=False) as api:
+            openapi = api.get("/openapi.json").raise_for_status().json()
+            (folder / "archive.tar").write_bytes(api.get("/v1/archive").raise_for_status().content)
+    stalled.unlink()
+    (folder / "entries.json").write_text(json.dumps(machine.entries("c")))
+    return openapi
+
+
+def _complete(machine: Machine) -> None:
     with machine.coordinating("federation.yaml", "run", "c", "--resume") as run:
         machine.metisfl(*JOIN)
         assert run.wait(100) == 0
-    (folder / "entries.json").write_text(json.dumps(machine.entries("c")))
+    (machine.folder / "entries.json").write_text(json.dumps(machine.entries("c")))
     machine.metisfl("results", "run", "-o", "tables")
-    return openapi
 
 
 def _offers(machine: Machine) -> None:

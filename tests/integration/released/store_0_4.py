@@ -13,23 +13,20 @@ from pathlib import Path
 
 from tests.integration.released.machine import Machine, write_document
 from tests.integration.released.store_0_2_dev import ROUNDS, STORED_ROUNDS
-from tests.integration.released.store_0_3 import STORED_0_3, storing
+from tests.integration.released.store_0_3 import storing
 from tests.support.waiting import eventually
 
 STORED_0_4 = Path(__file__).with_name("stored_0_4.tar.xz")
-ARCHIVES = {"0.3.0": STORED_0_3, "0.4.0": STORED_0_4}
-"""The archives that have the folders of `store_0_3`, by version."""
-
 SCRIPT = Path(__file__).with_name("kept_script.py")
-RUN_SCRIPT = ("run", "federation.yaml", "--output", "run", "--no-progress")
+RUN = ("run", "federation.yaml", "--output", "run", "--no-progress")
 
 
 def main() -> None:
     with storing("0.4.0", STORED_0_4) as (release, stored):
-        _script(Machine(stored / "script", release.environment))
+        store_script(Machine(stored / "script", release.environment))
 
 
-def _script(machine: Machine) -> None:
+def store_script(machine: Machine) -> None:
     folder = machine.folder
     folder.mkdir()
     shutil.copy(SCRIPT, folder)
@@ -39,7 +36,7 @@ def _script(machine: Machine) -> None:
         "termination": {"maxRounds": ROUNDS},
     }
     write_document(folder / "federation.yaml", "Federation", spec, "script")
-    with machine.running(*RUN_SCRIPT, STALLS_IN_ROUND=str(STORED_ROUNDS + 1)):
+    with machine.running(*RUN, STALLS_IN_ROUND=str(STORED_ROUNDS + 1)):
         eventually(lambda: any(folder.rglob("stalled")), "the script has reached its third round", 200)
     next(folder.rglob("stalled")).unlink()
 

@@ -1,20 +1,23 @@
-"""The `sitecustomize` of a release's processes in `store_0_3` and `store_0_4`. It changes only dates and timing.
+"""The `sitecustomize` of a release's processes while it writes an archive. It changes only dates and timing.
 
 Certificates and offers are valid from 2020 to 2220, so that no test depends on the date. With STALLS_IN_ANALYSIS set to
 `NAME STEP FILE`, a learner creates FILE instead of answering that step.
 """
 
 import os
+import sys
 import time
 from datetime import UTC, datetime
+from importlib import import_module
+from importlib.util import find_spec
 from pathlib import Path
 
 from metisfl.analyses import building
-from metisfl.offers import making
 from metisfl.tls import authority
 
 BEGIN, END = datetime(2020, 1, 1, tzinfo=UTC), datetime(2220, 1, 1, tzinfo=UTC)
-_builder, _make_offers, _build_analysis = authority._builder, making.make_offers, building.build_analysis
+_builder = authority._builder
+_build_analysis = building.build_analysis
 _answered = []
 
 
@@ -36,6 +39,9 @@ def _stalling_analysis(entry, *arguments, **options):
 
 
 authority._builder = lambda subject, key, _, __, issuer=None: _builder(subject, key, END - BEGIN, BEGIN, issuer)
-making.make_offers = lambda source, code, sites, *_: _make_offers(source, code, sites, BEGIN, END)
+if "offer" in sys.orig_argv:
+    making = import_module("metisfl.offers.making" if find_spec("metisfl.offers") else "metisfl_cli.offer_making")
+    _make_offers = making.make_offers
+    making.make_offers = lambda source, code, sites, *_: _make_offers(source, code, sites, BEGIN, END)
 if "STALLS_IN_ANALYSIS" in os.environ:
     building.build_analysis = _stalling_analysis

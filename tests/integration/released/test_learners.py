@@ -24,7 +24,7 @@ from tests.integration.released.step_learner import STEP
 from tests.integration.released.store_0_2 import CKKS, TABLE, copy_learners, write_tables
 from tests.integration.released.store_0_2_dev import LEARNER, MASKS
 from tests.integration.released.store_0_3 import write_trial
-from tests.integration.released.store_0_4 import ARCHIVES
+from tests.integration.released.store_0_5 import ARCHIVES
 from tests.integration.released.trial import ANALYSES, JOIN, check_results, check_trees
 from tests.support.waiting import until
 
@@ -81,8 +81,9 @@ async def run_with_sites_of(release: Release, spec: dict[str, Any], tmp_path: Pa
     ],
     ids=["defaults", "Scaffold", "Asynchronous"],
 )
-async def test_a_federation_of_both_releases(release_of, spec: dict[str, Any], tmp_path: Path) -> None:
-    output = await run_with_sites_of(release_of("0.1.0"), spec, tmp_path)
+@pytest.mark.parametrize("version", ["0.1.0", pytest.param("0.5.0", marks=pytest.mark.slow)])
+async def test_a_federation_of_both_releases(version: str, release_of, spec: dict[str, Any], tmp_path: Path) -> None:
+    output = await run_with_sites_of(release_of(version), spec, tmp_path)
     federation = json.loads((output / "summary.json").read_text())["document"]
     assert federation["committedRounds"] == ROUNDS
     contributions = {learner["id"]: learner["contributions"] for learner in federation["learners"]}
@@ -92,7 +93,7 @@ async def test_a_federation_of_both_releases(release_of, spec: dict[str, Any], t
     (accuracy,) = [metric["value"] for metric in federation["metrics"] if metric["name"] == "accuracy"]
     assert accuracy > 0.9
     warned = {each["learner"] for each in federation["warnings"] if each["reason"] == "CorrectionInGradients"}
-    assert warned == ({"before-0", "before-1"} if "aggregation" in spec else set())
+    assert warned == ({"before-0", "before-1"} if "aggregation" in spec and version == "0.1.0" else set())
 
 
 @pytest.mark.parametrize("spec", [MASKS, pytest.param({}, marks=pytest.mark.slow)], ids=["masks", "no masks"])
@@ -104,7 +105,7 @@ async def test_learners_of_release_0_2_0_dev_contribute_to_the_right_mean(
     check_steps(await run_with_sites_of(release_of("0.2.0.dev"), spec, tmp_path))
 
 
-@pytest.mark.parametrize("version", ["0.2.0", "0.3.0", "0.4.0"])
+@pytest.mark.parametrize("version", ["0.2.0", "0.3.0", "0.4.0", "0.5.0"])
 async def test_released_learners_add_up_masked_statistics_and_updates(version: str, release_of, tmp_path: Path) -> None:
     learners = ["now-0", "before-0", "before-1"]
     copy_learners(tmp_path)
@@ -127,6 +128,7 @@ async def test_released_learners_add_up_masked_statistics_and_updates(version: s
         "0.2.0",
         pytest.param("0.3.0", marks=pytest.mark.slow),
         pytest.param("0.4.0", marks=pytest.mark.slow),
+        pytest.param("0.5.0", marks=pytest.mark.slow),
     ],
 )
 async def test_released_learners_share_a_model_key_with_those_of_today(
@@ -174,7 +176,7 @@ def test_a_site_of_release_0_3_0_never_ignores_a_criterion(release_of, spec: dic
 @pytest.mark.slow
 @pytest.mark.timeout(400)
 @pytest.mark.parametrize("earlier", ["site", "controller"])
-@pytest.mark.parametrize("version", ["0.2.0", "0.3.0", "0.4.0"])
+@pytest.mark.parametrize("version", ["0.2.0", "0.3.0", "0.4.0", "0.5.0"])
 async def test_identity_keys_work_with_earlier_releases(version: str, earlier: str, release_of, tmp_path: Path) -> None:
     release = release_of(version)
     shutil.copy(LEARNER, tmp_path)
@@ -211,7 +213,7 @@ async def test_identity_keys_work_with_earlier_releases(version: str, earlier: s
     weights = load_file(tmp_path / "out" / "model.safetensors")["w"]
     np.testing.assert_allclose(weights, ROUNDS * np.mean([1, 2, 3]) * STEP, atol=1e-4)
     reasons = {each["reason"] for each in json.loads((tmp_path / "out" / "summary.json").read_text())["warnings"]}
-    if version == "0.4.0":
+    if version in ("0.4.0", "0.5.0"):
         assert not reasons & {"PeersNotAttesting", "AttestationsNotPassed"}
     else:
         assert ("PeersNotAttesting" if earlier == "site" else "AttestationsNotPassed") in reasons

@@ -18,13 +18,16 @@ from metisfl_site.offers.settings import Site
 from tests.integration.released import interface
 from tests.integration.released.interface import breaks, part
 from tests.integration.released.release import ROOT
-from tests.integration.released.store_0_4 import ARCHIVES
+from tests.integration.released.store_0_5 import ARCHIVES
 
 TOKEN = "t" * 43
 OPTIONAL_ADAPTERS = {
     f"metisfl_learner.adapters.{name}" for name in ("flower", "jax", "keras", "lightning", "transformers")
 }
 """Their frameworks may not be installed, so their source is read instead."""
+
+WITH_USED_NAMES = ("0.4.0", "0.5.0")
+"""The archives of these versions also list the names that users receive, import or run."""
 
 
 def interface_of(version):
@@ -52,13 +55,15 @@ def test_python_names_keep_their_members_and_arguments(released, python_names):
     assert breaks(released["python"], python_names) == []
 
 
-def test_the_objects_that_users_receive_are_among_the_protected_names():
-    protected = interface_of("0.4.0")["python"]
+@pytest.mark.parametrize("version", WITH_USED_NAMES)
+def test_the_objects_that_users_receive_are_among_the_protected_names(version):
+    protected = interface_of(version)["python"]
     assert {"Table.train", "PrivateTraining.submit", "SimulationResult.simulation"} <= protected.keys()
 
 
-def test_names_in_released_pages_examples_templates_and_pods_can_be_imported(python_names):
-    names = interface_of("0.4.0")["imported"]
+@pytest.mark.parametrize("version", WITH_USED_NAMES)
+def test_names_in_released_pages_examples_templates_and_pods_can_be_imported(version, python_names):
+    names = interface_of(version)["imported"]
     assert "metisfl_learner.examples.digits:load_digits" in names
     for name in names:
         module, member = name.split(":")
@@ -68,8 +73,9 @@ def test_names_in_released_pages_examples_templates_and_pods_can_be_imported(pyt
             assert pkgutil.resolve_name(name) is not None
 
 
-def test_modules_that_released_pages_and_pods_run_are_still_programs():
-    modules = interface_of("0.4.0")["run"]
+@pytest.mark.parametrize("version", WITH_USED_NAMES)
+def test_modules_that_released_pages_and_pods_run_are_still_programs(version):
+    modules = interface_of(version)["run"]
     assert "metisfl_controller.kernel_cache" in modules
     for module in modules:
         spec = find_spec(module)

@@ -1,5 +1,8 @@
-"""Stored runs continue to the right model: those of 0.2.0.dev with frozen tensors, masks and aggregators, and those
-of 0.2.0 with CKKS, with a table, and in a simulation."""
+"""Stored runs continue to the right model.
+
+Those of 0.2.0.dev have frozen tensors, masks and aggregators. Those of 0.2.0 have CKKS, a table, and a simulation.
+Those of 0.5.0 are asynchronous, or have fingerprints of their examples.
+"""
 
 from __future__ import annotations
 
@@ -11,10 +14,13 @@ import numpy as np
 import pytest
 from safetensors.numpy import load_file
 
+from tests.integration.released.machine import Machine
 from tests.integration.released.release import METISFL, assert_contains, output_of, unpacked
 from tests.integration.released.step_learner import STEP
 from tests.integration.released.store_0_2 import STORED_0_2
 from tests.integration.released.store_0_2_dev import ROUNDS, STORED_0_2_DEV, STORED_ROUNDS
+from tests.integration.released.store_0_4 import RUN
+from tests.integration.released.store_0_5 import STORED_0_5, VERSIONS
 from tests.support.kernels import compile_once
 
 RESUME = ("--output", "run", "--resume")
@@ -76,6 +82,40 @@ def test_a_simulation_continues_with_its_time_and_the_state_of_its_clients(tmp_p
     after = json.loads(simulation.read_text())
     assert after["usedTasks"] == 5 * ROUNDS
     assert after["simulatedSeconds"] == pytest.approx(before["simulatedSeconds"] * ROUNDS / STORED_ROUNDS, abs=1)
+
+
+def test_an_asynchronous_run_continues_with_the_defaults_of_its_release(tmp_path):
+    """In 0.5.0, each update made a version, with the weight 0.6 / sqrt(1 + staleness)."""
+    compile_once()
+    folder = unpacked(STORED_0_5, tmp_path) / "asynchronous"
+    before = json.loads((folder / "run" / "last-status.json").read_text())
+    assert 0 < before["committedRounds"] < VERSIONS
+    Machine(folder).metisfl(*RUN, "--resume")
+
+    summary = json.loads((folder / "run" / "summary.json").read_text())
+    assert summary["document"]["startTime"] == before["startTime"]
+    assert len(summary["rounds"]) == VERSIONS
+    versions = [np.zeros(len(STEP))]
+    for each in summary["rounds"]:
+        (learner,) = each["contributors"]
+        staleness = int(each["staleness"])
+        factor = int(learner.removeprefix("silo-")) + 1
+        trained = versions[-1 - staleness] + factor * STEP
+        weight = 0.6 / np.sqrt(1 + staleness)
+        versions.append((1 - weight) * versions[-1] + weight * trained)
+    np.testing.assert_allclose(load_file(folder / "run" / "model.safetensors")["w"], versions[-1], atol=1e-5)
+    assert "SettingsChanged" not in {each["reason"] for each in summary["warnings"]}
+
+
+@pytest.mark.parametrize(("first_held_out", "is_warned"), [("0", False), ("1", True)], ids=["same", "other"])
+def test_the_held_out_examples_are_compared_with_the_stored_fingerprints(first_held_out, is_warned, tmp_path):
+    compile_once()
+    machine = Machine(unpacked(STORED_0_5, tmp_path) / "examples")
+    assert any(machine.folder.glob("run/learners/*/*.examples"))
+    machine.environment["FIRST_HELD_OUT"] = first_held_out
+    machine.metisfl(*RUN, "--resume", "--set", f"termination.maxRounds={ROUNDS}")
+    warnings = json.loads((machine.folder / "run" / "summary.json").read_text())["warnings"]
+    assert ("SplitChanged" in {each["reason"] for each in warnings}) == is_warned
 
 
 def continue_and_check(folder, *options):

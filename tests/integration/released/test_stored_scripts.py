@@ -1,4 +1,4 @@
-"""A script continues with the optimiser, schedule and random numbers that release 0.4.0 has kept for it."""
+"""A script continues with the optimiser, schedule and random numbers that an earlier release has kept for it."""
 
 from __future__ import annotations
 
@@ -6,18 +6,21 @@ import json
 import runpy
 
 import numpy as np
+import pytest
 from safetensors.numpy import load_file
 
 from tests.integration.released.machine import Machine
 from tests.integration.released.release import unpacked
 from tests.integration.released.store_0_2_dev import STORED_ROUNDS
-from tests.integration.released.store_0_4 import RUN_SCRIPT, SCRIPT, STORED_0_4
+from tests.integration.released.store_0_4 import RUN, SCRIPT
+from tests.integration.released.store_0_5 import ARCHIVES
 
 
-def test_an_interrupted_script_ends_with_the_model_of_its_run_alone(tmp_path):
-    folder = unpacked(STORED_0_4, tmp_path) / "script"
+@pytest.mark.parametrize("version", ["0.4.0", "0.5.0"])
+def test_an_interrupted_script_ends_with_the_model_of_its_run_alone(version, tmp_path):
+    folder = unpacked(ARCHIVES[version], tmp_path) / "script"
     assert any(folder.glob(f"run/**/script-states/{STORED_ROUNDS}-*"))
-    Machine(folder).metisfl(*RUN_SCRIPT, "--resume")
+    Machine(folder).metisfl(*RUN, "--resume")
 
     final = load_file(folder / "run" / "model.safetensors")
     for name, expected in runpy.run_path(str(SCRIPT))["model"].state_dict().items():

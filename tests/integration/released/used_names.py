@@ -6,7 +6,7 @@ import re
 
 from tests.integration.released.release import ROOT, output_of
 
-_FOR_USERS = ("README.md", "docs", "examples", "charts", "*Dockerfile*", "learner_image/metisfl_learner/templates")
+_FOR_USERS = ("README.md", "docs", "examples", "charts", "*Dockerfile*", "*/templates/*")
 _MODULE = r"\bmetisfl(?:_[a-z]+)?(?:\.\w+)*"
 
 _ALSO_IMPORTED = ("metisfl.cli.main:main", "metisfl:run", "metisfl:simulate", "metisfl:submit", "metisfl_start:main")

@@ -1,0 +1,79 @@
+"""The projects that `metisfl new` of 0.5.0 wrote for tables and images run, continue and predict without an edit."""
+
+from __future__ import annotations
+
+import json
+import re
+
+import pytest
+
+from tests.integration.released.machine import Machine
+from tests.integration.released.release import unpacked
+from tests.integration.released.store_0_5 import PROJECT_ROUNDS, STORED_0_5, predict, run_project
+from tests.support.kernels import compile_once
+
+NUMBER = re.compile(r"-?\d+\.?\d*")
+WRONG_SPLIT = {"ClassesDiffer", "ExamplesRepeated", "HeldOutExamplesTrained", "SplitChanged"}
+
+
+def slow(name):
+    return pytest.param(name, marks=pytest.mark.slow)
+
+
+@pytest.fixture
+def machine(name, tmp_path):
+    compile_once()
+    return Machine(unpacked(STORED_0_5, tmp_path) / "projects" / name)
+
+
+def summary_of(machine, run):
+    return json.loads((machine.folder / run / "summary.json").read_text())
+
+
+def examples_of(summary):
+    learners = summary["document"]["learners"]
+    return {each["id"]: (each["trainExamples"], each["testExamples"]) for each in learners}
+
+
+def losses_of(summary):
+    return [metric["value"] for each in summary["rounds"] for metric in each["metrics"] if metric["name"] == "loss"]
+
+
+def reasons_of(summary):
+    return {each["reason"] for each in summary["warnings"]}
+
+
+@pytest.mark.parametrize("name", ["regression", slow("classification"), slow("images")])
+def test_a_new_run_divides_the_data_and_learns_as_before(machine):
+    run_project(machine, PROJECT_ROUNDS, "--output", "again", "--set", "training.seed=1")
+    before = summary_of(machine, "trained")
+    now = summary_of(machine, "again")
+    assert examples_of(now) == examples_of(before)
+    # The stored run began with other random weights. Without training, the loss would be 0.7 or more.
+    assert losses_of(now)[-1] == pytest.approx(losses_of(before)[-1], abs=0.05)
+    assert not reasons_of(now) & WRONG_SPLIT
+
+
+@pytest.mark.parametrize("name", ["classification", slow("regression"), slow("images")])
+def test_a_stored_run_continues_with_the_same_examples(machine):
+    before = summary_of(machine, "trained")
+    run_project(machine, PROJECT_ROUNDS + 1, "--output", "trained", "--resume")
+    now = summary_of(machine, "trained")
+    assert examples_of(now) == examples_of(before)
+    *earlier, last = losses_of(now)
+    assert earlier == losses_of(before)
+    assert last < earlier[-1]
+    assert not reasons_of(now) & {"SettingsChanged", *WRONG_SPLIT}
+
+
+@pytest.mark.parametrize("name", ["classification", "regression", "images"])
+def test_a_stored_model_gives_the_same_predictions(machine):
+    before = (machine.folder / "predictions.txt").read_text()
+    now = predict(machine, "trained")
+    assert NUMBER.split(now) == NUMBER.split(before)
+    # Another processor can round the last printed digit differently.
+    assert numbers_in(now) == pytest.approx(numbers_in(before), abs=0.011)
+
+
+def numbers_in(text):
+    return [float(number) for number in NUMBER.findall(text)]

@@ -1,0 +1,51 @@
+"""A program that reads a publication of 0.5.0 finds the same files, fields and columns in today's."""
+
+from __future__ import annotations
+
+import csv
+import json
+
+import pytest
+
+from tests.integration.released.machine import Machine
+from tests.integration.released.release import unpacked
+from tests.integration.released.store_0_5 import STORED_0_5
+
+
+def fields_of(value, path=""):
+    """The paths of all keys in a JSON value. The items of a list share one path."""
+    found = {path}
+    if isinstance(value, dict):
+        for key, each in value.items():
+            found |= fields_of(each, f"{path}.{key}")
+    elif isinstance(value, list):
+        for each in value:
+            found |= fields_of(each, path)
+    return found
+
+
+def names_in(folder):
+    """The files of a publication, with the fields of its JSON files and the columns of its CSV files."""
+    found = {file.name for file in folder.iterdir()}
+    for file in folder.glob("*.json"):
+        found |= fields_of(json.loads(file.read_text()), file.name)
+    for file in folder.glob("*.csv"):
+        columns = next(csv.reader(file.read_text().splitlines()))
+        found |= {f"{file.name}: {column}" for column in columns}
+    return found
+
+
+@pytest.mark.parametrize(
+    ("run", "example"),
+    [
+        ("analyses/complete/run", "results.json.odds.terms.estimate"),
+        ("projects/classification/trained", "statistics.csv: roundedForPublication"),
+    ],
+    ids=["analyses", "statistics"],
+)
+def test_a_publication_that_is_written_again_keeps_its_files_fields_and_columns(run, example, tmp_path):
+    folder = unpacked(STORED_0_5, tmp_path) / run
+    before = names_in(folder / "publication")
+    assert example in before
+    Machine(folder.parent).at_once("results", folder.name, "--publication", "-o", "today")
+    assert before - names_in(folder.parent / "today") == set()
