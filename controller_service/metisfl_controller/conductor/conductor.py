@@ -318,6 +318,8 @@ class Conductor:
             if self.uploads.failure is not None:
                 raise self.uploads.failure
             self.connections.end_expired()
+            if self.sums is not None:
+                self._handle(m.Summing(frozenset(self.sums.rounds.present), self.sums.rounds.awaited))
             self.tick()
             if self.committed.warnings.has_new_entries:
                 self._background.start(self.committed.save_warnings())

@@ -94,6 +94,7 @@ class Machine:
         self.paused = False
         """A user has paused the run, so no round begins."""
         self._stopped = False
+        self._summing = m.Summing()
         self._budget_spent: Conclusion | None = None
         self._steps = {
             Phase.GATHERING: self._gather,
@@ -123,16 +124,23 @@ class Machine:
 
     @property
     def awaited(self) -> Sequence[str]:
-        """The absent sites that the current round or the next one is waiting for."""
+        """The absent sites that a sum, the current round or the next round is waiting for."""
         if self.phase is Phase.BETWEEN and not (self.paused or self._gathering.enough):
             return self._learners.sites.awaited()
-        return self._awaited_by_round
+        return self._awaited_by_work
 
     @property
-    def _awaited_by_round(self) -> Sequence[str]:
-        if self.phase is Phase.GATHERING and self.plan.starts_with_all_sites and not self.plan.validating:
-            return self._learners.sites.awaited()
-        return self._training.awaited if self.phase in (Phase.TRAINING, Phase.CLOSING) else ()
+    def _awaited_by_work(self) -> Sequence[str]:
+        """The absent sites that the start, a sum or an open round is waiting for."""
+        if self.phase in (Phase.TRAINING, Phase.CLOSING):
+            return self._training.awaited
+        if self.phase is not Phase.GATHERING:
+            return ()
+        if self._summing.awaited:
+            return self._summing.awaited
+        if self.plan.starts_with_all_sites and not self.plan.validating:
+            return [site for site in self._learners.sites.awaited() if site not in self._summing.present]
+        return ()
 
     @property
     def participants(self) -> Mapping[str, Participant]:
@@ -222,6 +230,8 @@ class Machine:
                     self._interrupt("another model has been given")
             case m.EndRequested(complete, message):
                 self._end(Conclusion(RunReason.PARENT_ENDED, message, complete))
+            case m.Summing():
+                self._summing = event
             case m.Concluded(complete, reason, message):
                 self._end(Conclusion(reason, message, complete))
             case m.PlanChanged(plan):
@@ -301,7 +311,7 @@ class Machine:
             return
         if not (self._members if self.plan.validating else self._gathering.done(self._now)):
             return
-        if self._awaited_by_round:
+        if self._awaited_by_work:
             return
         if self.plan.initial_model_is_given:
             self.phase = Phase.INITIALISING
@@ -415,9 +425,12 @@ class Machine:
         return self.validation.present if self.plan.validating else self.ready
 
     def _watch_ready_learners(self) -> None:
-        awaited = self._awaited_by_round
+        awaited = self._awaited_by_work
+        present = self._members
+        if self.phase is Phase.GATHERING and self._summing.present:
+            present = self._summing.present
         watched = self.phase in _NEEDS_LEARNERS or awaited
-        if watched and (conclusion := self.termination.by_ready_learners(self._members, self._now, awaited)):
+        if watched and (conclusion := self.termination.by_ready_learners(present, self._now, awaited)):
             self._end(conclusion)
 
     # ---- the end

@@ -190,6 +190,15 @@ class EndRequested:
 
 
 @dataclass(frozen=True)
+class Summing:
+    """Who is connected for statistics or analyses. These learners are never ready for a round meanwhile."""
+
+    present: frozenset[str] = frozenset()
+    awaited: tuple[str, ...] = ()
+    """The absent sites without which the next sum cannot begin."""
+
+
+@dataclass(frozen=True)
 class Concluded:
     """Work outside of the rounds, such as collecting statistics, ends the federation."""
 
@@ -226,6 +235,7 @@ Event = (
     | Paused
     | Stopped
     | EndRequested
+    | Summing
     | Concluded
     | Tick
 )

@@ -160,11 +160,7 @@ def _state(conductor: Conductor) -> tuple[FederationState, str, str]:
             return FederationState.TRAINING, RunReason.ANALYSING, analyses.progress
         return FederationState.WAITING_FOR_LEARNERS, RunReason.LEARNERS_MISSING, analyses.progress + _away(conductor)
     if conductor.statistics is not None and conductor.statistics.pending:
-        return (
-            FederationState.WAITING_FOR_LEARNERS,
-            RunReason.LEARNERS_MISSING,
-            conductor.statistics.progress + _away(conductor),
-        )
+        return _waiting(conductor, conductor.statistics.progress)
     if (validating := machine.plan.validating) is not None:
         if awaited := machine.validation.awaited(validating):
             return FederationState.WAITING_FOR_LEARNERS, RunReason.LEARNERS_MISSING, f"waiting for {awaited}"

@@ -133,6 +133,33 @@ async def test_no_total_is_opened_without_a_contributor_who_is_named(tmp_path, o
     assert len(opened) == 2  # the census and step 1
 
 
+SITES = {"learnerGroups": [{"name": "site", "external": True, "maxLearners": 3}], "selection": {"minLearners": 3}}
+
+
+async def status_when(api, condition):
+    async with asyncio.timeout(120):
+        while not condition(status := await get(api, "federation")):  # noqa: ASYNC110 - the API has no event for it
+            await asyncio.sleep(0.05)
+    return status
+
+
+async def test_termination_limits_the_wait_for_a_site_and_not_an_analysis_that_has_all_sites(tmp_path, hold):
+    limit = 8
+    spec = study(termination={"tooFewLearnersSeconds": limit}, **SITES)
+    async with federation_of(tmp_path, 3, spec) as (start, api):
+        *_, leaving = map(start, range(3))
+        await asyncio.to_thread(HELD.wait, 60)
+        await asyncio.sleep(limit + 1)
+        assert (await get(api, "federation"))["reason"] == "Analysing"
+        leaving.cancel()
+        await asyncio.wait([leaving])
+        HOLD.clear()
+        await status_when(api, lambda status: status["awaited"] == ["site-2"])
+        status = await status_when(api, lambda status: status["state"] == "Failed")
+    assert (status["reason"], status["awaited"]) == ("TooFewLearners", [])
+    assert status["message"].endswith("missing: site-2")
+
+
 @pytest.mark.parametrize(
     ("prepare", "expected"),
     [

@@ -42,7 +42,7 @@ NO_QUORUM = Quorum(frozenset(), 0)
 
 
 def _patience(plan: Plan, missing: Set[str]) -> float:
-    """How long to wait for contributors, in seconds. Sites are awaited without a limit, as in a round of training."""
+    """How long to wait for contributors, in seconds. Only `termination` limits the wait for sites."""
     if all(plan.is_site(learner) and plan.may_return(learner) for learner in missing):
         return math.inf
     return MAX_ATTEMPTS * plan.round_deadline
@@ -66,10 +66,18 @@ class SumRounds:
     """Whether each masked sum exchanges the keys of the following one, which needs the same contributors."""
 
     _prepared: Exchange | None = None
+    _missing: Set[str] = frozenset()
+    """The earlier contributors that the next sum is waiting for."""
 
     @property
     def present(self) -> Set[str]:
         return self.joined() & self.streams.open.keys()
+
+    @property
+    def awaited(self) -> tuple[str, ...]:
+        """The absent sites without which the next sum cannot begin."""
+        plan = self.plan()
+        return tuple(by_number(name for name in self._missing if plan.is_site(name) and plan.may_return(name)))
 
     async def total(
         self,
@@ -154,6 +162,7 @@ class SumRounds:
             plan, now, joined, present = self.plan(), monotonic(), self.joined(), self.present
             if eligible is not None:
                 joined, present = joined & eligible, present & eligible
+            self._missing = frozenset()
             if len(present) >= self._needed(question, least):
                 enough_at = now if enough_at is None else enough_at
                 expected = plan.expected_learners if eligible is None else len(eligible)
@@ -165,6 +174,8 @@ class SumRounds:
                 raise SumError(f"learners that answered an earlier query have not returned: {missing}")
             else:
                 enough_at = None
+                if eligible is not None:
+                    self._missing = eligible - present
             with suppress(TimeoutError):
                 async with asyncio.timeout(_POLL_SECONDS):
                     await self.streams.changed()
