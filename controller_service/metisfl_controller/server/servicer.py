@@ -73,6 +73,8 @@ class Servicer:
         terms = self._calls.terms(learner)
         if self._conductor.code_check.needs_whole_partition(request):
             terms.partition.CopyFrom(pb.Partition(index=0, count=1))
+        if not learner.evaluator:
+            self._conductor.code_check.check_partition(learner.id, request, terms.partition.count)
         return terms
 
     async def leave(self, request: pb.LeaveRequest, context: Context) -> pb.LeaveResponse:

@@ -53,6 +53,32 @@ class CodeCheck:
         known = (self._at_start, self._edited)
         return any(code.sha256 == request.code_sha256 and code.only_divides_tables for code in known)
 
+    def check_partition(self, learner: str, request: pb.JoinRequest, partitions: int) -> None:
+        """Warn if a site of an earlier release will use only a part of its own table, because it was told that there
+        are several `partitions`. Such a site cannot notice that itself."""
+        if request.only_to_leave:
+            return
+        warnings = self.committed.warnings
+        is_earlier_site = self._is_external(request.group) and not request.reads_source_partitions
+        if is_earlier_site and partitions > 1 and self._may_divide_tables:
+            warnings.add(
+                WarningReason.PARTITIONS_CHANGED,
+                f"if this site's code passes divide=True, its release uses only about one in {partitions} of the "
+                "site's rows; upgrade the site, or remove divide=True from its code",
+                learner=learner,
+            )
+        else:
+            warnings.withdraw(WarningReason.PARTITIONS_CHANGED, learner)
+
+    @property
+    def _may_divide_tables(self) -> bool:
+        """Code that the controller cannot read may do so too. Studies without a model run no such code."""
+        spec = self.spec()
+        if spec.table is None or not spec.kind.facts.has_model:
+            return False
+        latest = self._edited if self._edited.sha256 else self._at_start
+        return latest.divides_tables or not latest.sha256
+
     def refusal(self, request: pb.JoinRequest) -> str | None:
         """Why this learner may not join; None if it may."""
         if request.code_sha256 and not re.fullmatch("[0-9a-f]{64}", request.code_sha256):

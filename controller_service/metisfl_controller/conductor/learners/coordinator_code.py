@@ -18,8 +18,15 @@ class CoordinatorCode:
     """What the controller knows about one edition of the code. `sha256` is empty if the code cannot be read."""
 
     sha256: str = ""
-    only_divides_tables: bool = False
-    """The code passes `divide` to `context.table`, and makes no other use of `context.partition`."""
+    divides_tables: bool = False
+    """The code passes `divide` to `context.table`."""
+
+    reads_partition: bool = False
+    """The code uses `context.partition` itself."""
+
+    @property
+    def only_divides_tables(self) -> bool:
+        return self.divides_tables and not self.reads_partition
 
     @classmethod
     def read(cls, entrypoint: str, folders: Sequence[Path]) -> CoordinatorCode:
@@ -30,9 +37,9 @@ class CoordinatorCode:
                 text = b"\n".join(file.read_bytes() for file in code.files.values())
         except (OSError, zipfile.BadZipFile):
             return cls()
-        divides = re.search(rb"\bdivide\s*=", text) is not None
+        divides = re.search(rb"\bdivide\s*=(?!\s*False\b)", text) is not None
         reads_partition = re.search(rb"\.partition\b", text) is not None
-        return cls(code.sha256, only_divides_tables=divides and not reads_partition)
+        return cls(code.sha256, divides_tables=divides, reads_partition=reads_partition)
 
 
 def _unpacked(folder: Path, scratch: Path) -> Path:

@@ -22,10 +22,10 @@ NEW = "b" * 64
 class Study:
     """Three external sites train a model that already has a version."""
 
-    def __init__(self, expected, folders=()):
+    def __init__(self, expected, folders=(), **spec):
         groups = [{"name": name, "external": True, "maxLearners": 1} for name in "abc"]
         head = {"apiVersion": "metisfl.dev/v1alpha1", "kind": "Federation", "metadata": {"name": "test"}}
-        spec = {"learner": {"entrypoint": "learner:Mine"}, "learnerGroups": groups}
+        spec |= {"learner": {"entrypoint": "learner:Mine"}, "learnerGroups": groups}
         self.spec = parse_federation(head | {"spec": spec}).spec
         self.committed = Mock(warnings=WarningList(Mock()), code=CodeRecord(), latest=Mock(version=1))
         self.restart(expected, folders)
@@ -135,3 +135,27 @@ def test_a_site_of_an_earlier_release_uses_its_whole_table_if_nothing_else_depen
     (tmp_path / "learner.py").write_text(code)
     request = pb.JoinRequest(**{"group": "a", "code_sha256": code_of("learner:Mine", [tmp_path]).sha256} | fields)
     assert Study("", [tmp_path]).check.needs_whole_partition(request) == is_whole
+
+
+@pytest.mark.parametrize(
+    ("code", "fields", "partitions", "is_told"),
+    [
+        (DIVIDES, {}, 3, True),
+        (None, {}, 3, True),
+        (DIVIDES, {}, 1, False),
+        (DIVIDES, {"reads_source_partitions": True}, 3, False),
+        (DIVIDES, {"only_to_leave": True}, 3, False),
+        (DIVIDES.replace("True", "False"), {}, 3, False),
+    ],
+)
+def test_the_coordinator_is_told_until_a_site_of_an_earlier_release_uses_all_rows(
+    tmp_path, code, fields, partitions, is_told
+):
+    if code:
+        (tmp_path / "learner.py").write_text(code)
+    study = Study("", [tmp_path], table={"columns": [{"name": "age"}]})
+    study.check.check_partition("a-0", pb.JoinRequest(group="a", **fields), partitions)
+    told = [warning.learner for warning in study.committed.warnings if "one in 3 of" in warning.message]
+    assert told == (["a-0"] if is_told else [])
+    study.check.check_partition("a-0", pb.JoinRequest(group="a", reads_source_partitions=True), partitions)
+    assert list(study.committed.warnings) == []
