@@ -147,4 +147,4 @@ def test_the_final_model_is_that_of_all_rows_and_the_account_is_true(study, priv
         np.testing.assert_allclose(tensor, expected[name], rtol=0, atol=1e-5, err_msg=name)
     assert_account(study.read("out/summary.json")["document"], ROWS, version=4)
     assert re.search(r"^  data +600 examples at 4 of 4 sites$", study.log(), re.MULTILINE), study.log()
-    assert study.warnings().keys() - {"SettingsChanged"} == {"CodeChanged"}
+    assert study.warnings().keys() == {"CodeChanged"}

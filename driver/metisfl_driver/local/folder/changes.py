@@ -49,8 +49,17 @@ class SettingChanges:
 
 def _differences(earlier: FederationSpec, current: FederationSpec) -> list[str]:
     before, after = flat_fields(earlier), flat_fields(current)
-    changes = []
+    earlier_groups = {group.name for group in earlier.learner_groups}
+    current_groups = {group.name for group in current.learner_groups}
+    changes = [f"group {name} is removed" for name in sorted(earlier_groups - current_groups)]
+    for group in current.learner_groups:
+        # A study is expected to gain sites, and the table of learners shows them.
+        if group.name not in earlier_groups and not group.external:
+            changes.append(f"group {group.name} is added")
+    of_one_spec = tuple(f"learnerGroups.{name}." for name in earlier_groups ^ current_groups)
     for path in before | after:
+        if path.startswith(of_one_spec):
+            continue
         if _AFFECTS_ROUNDS.match(path) and before.get(path) != after.get(path):
             old, new = (shown_value(path, fields.get(path, "unset")) for fields in (before, after))
             changes.append(f"{path} is {new} instead of {old}")
