@@ -96,9 +96,13 @@ spec:
         summary: Learners are missing
       expr: count_over_time(group by (federation_namespace, federation) ( metisfl_operator_federation_condition{condition="LearnersReady",
         status="False", reason!~"ScaledDown|Starting|WaitingForSites"} and on (federation_namespace, federation) metisfl_operator_federation_condition{condition="ControllerAvailable",
-        status="True"} )[20m:1m]) > 15 or count_over_time(group by (federation_namespace, federation) ( metisfl_operator_federation_condition{condition=~"LearnersReady|Progressing",
+        status="True"} unless (metisfl_operator_federation_condition{reason=~"SitesAway"} and on (federation_namespace, federation)
+        label_replace(metisfl_awaited_sites > 0, "federation_namespace", "$1", "namespace", "(.*)")) )[20m:1m]) > 15 or count_over_time(group
+        by (federation_namespace, federation) ( metisfl_operator_federation_condition{condition=~"LearnersReady|Progressing",
         reason=~"Starting|WaitingForSites|LearnersMissing"} and on (federation_namespace, federation) metisfl_operator_federation_condition{condition="ControllerAvailable",
-        status="True"} )[65m:1m]) > 60
+        status="True"} unless (metisfl_operator_federation_condition{reason=~"WaitingForSites|LearnersMissing"} and on (federation_namespace,
+        federation) label_replace(metisfl_awaited_sites > 0, "federation_namespace", "$1", "namespace", "(.*)")) )[65m:1m])
+        > 60
       labels:
         namespace: '{{ $labels.federation_namespace }}'
         severity: warning

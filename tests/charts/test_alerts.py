@@ -63,6 +63,7 @@ def first_round(begins: int, lasts: int, deadline: int) -> dict[str, str]:
 
 FAILED = {"Failed": "True QuorumNotReached", "Progressing": "False Failed", "LearnersReady": "False ScaledDown"}
 STARTING = {"LearnersReady": "False Starting", "Progressing": "True LearnersMissing"}
+AWAITED = {f'metisfl_awaited_sites{{{FEDERATION}, group="west"}}': "1x200"}
 HEALTHY = {
     **conditions((200, {})),
     f"metisfl_operator_leader{{{OPERATOR}}}": "1x200",
@@ -212,6 +213,18 @@ HISTORIES: dict[str, tuple[dict[str, str], dict[str, int]]] = {
     "no replica is left": (
         {name: "1x9 stale" for name in HEALTHY if "_leader" in name},
         {"MetisflOperatorAbsent": 185},
+    ),
+    "a site that the study waits for": (
+        conditions((200, {"LearnersReady": "False SitesAway", "Progressing": "True LearnersMissing"})) | AWAITED,
+        {"MetisflSiteAwaited": 185},
+    ),
+    "a site that is away while rounds continue": (
+        conditions((200, {"LearnersReady": "False SitesAway"})),
+        {"MetisflLearnersMissing": 185},
+    ),
+    "a crashing pod while the study waits for a site": (
+        conditions((200, {"LearnersReady": "False OutOfMemory"})) | AWAITED,
+        {"MetisflSiteAwaited": 185, "MetisflLearnersMissing": 185},
     ),
     "learners that never start": (conditions((200, STARTING)), {"MetisflLearnersMissing": 140}),
     "a failure, and later an outage of the operator": (

@@ -67,16 +67,23 @@ groups:
           description: "`metisfl describe {{ $labels.federation }} -n {{ $labels.federation_namespace }}` gives the reason."
       - alert: MetisflLearnersMissing
         # Learners without a known problem get an hour, because large images and data sets take long to load.
+        # MetisflSiteAwaited reports the sites that a study waits for.
         expr: >-
           count_over_time(group by (federation_namespace, federation) (
           metisfl_operator_federation_condition{condition="LearnersReady", status="False", reason!~"ScaledDown|Starting|WaitingForSites"}
           and on (federation_namespace, federation)
           metisfl_operator_federation_condition{condition="ControllerAvailable", status="True"}
+          unless (metisfl_operator_federation_condition{reason=~"SitesAway"}
+          and on (federation_namespace, federation)
+          label_replace(metisfl_awaited_sites > 0, "federation_namespace", "$1", "namespace", "(.*)"))
           )[20m:1m]) > 15
           or count_over_time(group by (federation_namespace, federation) (
           metisfl_operator_federation_condition{condition=~"LearnersReady|Progressing", reason=~"Starting|WaitingForSites|LearnersMissing"}
           and on (federation_namespace, federation)
           metisfl_operator_federation_condition{condition="ControllerAvailable", status="True"}
+          unless (metisfl_operator_federation_condition{reason=~"WaitingForSites|LearnersMissing"}
+          and on (federation_namespace, federation)
+          label_replace(metisfl_awaited_sites > 0, "federation_namespace", "$1", "namespace", "(.*)"))
           )[65m:1m]) > 60
         labels: {severity: warning, namespace: "{{ $labels.federation_namespace }}"}
         annotations:
