@@ -4,6 +4,7 @@ import json
 import os
 import shutil
 from html.parser import HTMLParser
+from unittest.mock import Mock
 
 import pytest
 
@@ -17,6 +18,7 @@ from metisfl_site.offers import OfferError, review
 from metisfl_site.offers.accounts import sent_phrases
 from metisfl_site.offers.format.statement import statement_of
 from metisfl_site.offers.table_jobs.site_table import problems
+from metisfl_site.offers.text import leaving, pages
 from tests.unit.offers.staged import SITE
 
 MARKUP = "<script>alert(1)</script> & <img src=x>"
@@ -88,6 +90,16 @@ def test_the_approval_page_lists_the_names_of_classes(staged):
     for text in (plain, technical):
         assert "names of the model's classes" in text
         assert "before training" in text
+
+
+def test_both_lists_of_the_approval_page_refuse_a_kind_of_message_that_they_do_not_describe(staged, monkeypatch):
+    stage = staged()
+    stage.receive("one")
+    for module in (pages, leaving):
+        with monkeypatch.context() as patch:
+            patch.setattr(module, "Message", Mock(__iter__=lambda _: iter(["a new kind"])))
+            with pytest.raises(AssertionError, match="a new kind"):
+                stage.command("show", "one", "--html", stage.root / "show.html")
 
 
 def test_every_message_of_the_protocol_is_a_kind_that_the_approval_page_describes():

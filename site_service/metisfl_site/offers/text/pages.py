@@ -10,8 +10,10 @@ import html
 import re
 from collections.abc import Iterable, Iterator, Sequence
 from datetime import datetime
+from typing import assert_never
 
 from metisfl.schemes import Scheme
+from metisfl.sites.messages import Message
 from metisfl.sites.study_terms import StudyTerms
 from metisfl.spec.noise import noise_of
 from metisfl.text import plural
@@ -84,6 +86,12 @@ _TRUST_IN_REPORT = (
     "to the coordinator, and use the gaps that are named above. Any other program can read whatever its account on "
     "this computer can read, and can open connections of its own."
 )
+_NAMES = (
+    "The names of the model's classes and input columns, as readable text. If the program takes them from the data, "
+    "they can show that a rare diagnosis occurs here."
+)
+_INITIAL_MODEL = "If this site is asked: the model as the program creates it, before training. It is not protected."
+_TECHNICAL = "Technical messages: which software runs, when this site works, and the kinds of its warnings and errors."
 _DIGEST = (
     "A digest is a fingerprint of the program, the settings and the stated purpose. It changes if any of them does."
 )
@@ -168,7 +176,8 @@ def _study(account: StudyAccount) -> Iterator[_Markup]:
     for offer in account.approved or [account.study.offer]:
         version = ("Approved digest" if account.approved else "Offered digest", offer.short_digest)
         stated = [row for row in _stated(offer) if offer.statement or row[0] == "Purpose"]
-        protection = " ".join([*_contribution(offer.terms), *_metrics(offer.terms)])
+        terms = offer.terms
+        protection = " ".join([*_sums(terms), *_updates(terms), *_statistics(terms), *_metrics(terms)])
         yield _facts(
             [
                 version,
@@ -233,13 +242,19 @@ def _program(offer: Offer) -> str:
     return f"{plural(len(offer.files), 'file')} from the coordinator, for somebody here to read: {names}."
 
 
-def _contribution(terms: StudyTerms) -> Iterator[str]:
-    protection = _PROTECTION[terms.scheme].format(terms.min_contributors)
+def _protection(terms: StudyTerms) -> str:
+    return _PROTECTION[terms.scheme].format(terms.min_contributors)
+
+
+def _sums(terms: StudyTerms) -> Iterator[str]:
     if terms.analyses:
-        yield f"Exact counts and sums over rows. Some can describe few persons, or one. {protection}"
+        yield f"Exact counts and sums over rows. Some can describe few persons, or one. {_protection(terms)}"
         yield "The coordinator sees the exact totals, also those that results hide, and is trusted with them."
-    elif terms.trains:
-        yield f"Model updates: numbers learned from the data, which can reveal things about them. {protection}"
+
+
+def _updates(terms: StudyTerms) -> Iterator[str]:
+    if terms.trains and not terms.analyses:
+        yield f"Model updates: numbers learned from the data, which can reveal things about them. {_protection(terms)}"
         if terms.differential_privacy is None:
             yield "No noise is added to hide single persons."
         elif noise_of(terms.differential_privacy).facts.at_controller:
@@ -251,6 +266,9 @@ def _contribution(terms: StudyTerms) -> Iterator[str]:
                     "This site adds only a share of that noise. So ε holds only as long as the masks hide its updates, "
                     f"with at most {plural(colluders, 'participant')} colluding with the coordinator."
                 )
+
+
+def _statistics(terms: StudyTerms) -> Iterator[str]:
     if terms.has_statistics and terms.table is not None:
         how = "with random noise" if terms.table.is_private else "exact"
         yield f"Summaries of the columns, such as counts and averages ({how})."
@@ -266,21 +284,43 @@ def _metrics(terms: StudyTerms) -> Iterator[str]:
         yield f"{measures}. They are exact and not masked, and can show counts of a few persons."
 
 
-def _leaving(terms: StudyTerms, dataset: Dataset) -> Iterator[str]:
-    yield "The rows themselves stay here. The number of rows is sent."
-    if terms.kind.facts.has_model:
-        yield (
-            "The names of the model's classes and input columns, as readable text. If the program takes them from the "
-            "data, they can show that a rare diagnosis occurs here."
-        )
-    if sends_initial_model(terms, dataset):
-        yield "If this site is asked: the model as the program creates it, before training. It is not protected."
-    yield from _contribution(terms)
-    if dataset.policy.metrics != []:
-        yield from _metrics(terms)
-    yield "Technical messages: which software runs, when this site works, and the kinds of its warnings and errors."
-    if dataset.share_errors:
-        yield "The text of warnings and error messages, which can quote the data."
+def _leaving(terms: StudyTerms, dataset: Dataset) -> list[str]:
+    """Describe every kind of message in the ledger. Several kinds can share a sentence."""
+    sentences = ["The rows themselves stay here. The number of rows is sent."]
+    for kind in Message:
+        sentences.extend(_in_plain_words(kind, terms, dataset))
+    return list(dict.fromkeys(sentences))
+
+
+def _in_plain_words(kind: Message, terms: StudyTerms, dataset: Dataset) -> Iterator[str]:
+    """Yield nothing if the study does not send this kind of message."""
+    match kind:
+        case Message.SUMS:
+            yield from _sums(terms)
+        case Message.READY:
+            if terms.kind.facts.has_model:
+                yield _NAMES
+        case Message.STATISTICS:
+            yield from _statistics(terms)
+        case Message.FROZEN | Message.MODEL:
+            if sends_initial_model(terms, dataset):
+                yield _INITIAL_MODEL
+            if terms.trains and terms.scheme is Scheme.SWARM:
+                yield "If this site is asked: the encrypted average of several sites' model updates."
+        case Message.UPDATE:
+            yield from _updates(terms)
+        case Message.MASKING:
+            if terms.scheme.facts.masked:
+                yield "Keys for the masks. They contain no data."
+        case Message.EVALUATION:
+            if dataset.policy.metrics != []:
+                yield from _metrics(terms)
+        case Message.CODE | Message.WARNING | Message.LEAVE | Message.FAILURE:
+            yield _TECHNICAL
+            if dataset.share_errors:
+                yield "The text of warnings and error messages, which can quote the data."
+        case _:
+            assert_never(kind)
 
 
 def _history(entries: Sequence[Entry], *, named: bool) -> _Markup:
