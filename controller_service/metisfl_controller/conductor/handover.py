@@ -83,7 +83,8 @@ class Handover:
         deadline = time.monotonic() + BASE_SECONDS + size / SLOWEST_BYTES_PER_SECOND
         while self.awaited and not self._closed and time.monotonic() < deadline:  # noqa: ASYNC110 - leases also expire
             await asyncio.sleep(_POLL_SECONDS)
-        learners = self.registry.learners.values()
+        departed = self.committed.members.departed
+        learners = [each for each in self.registry.learners.values() if each.id not in departed]
         if missing := sorted(each.id for each in learners if each.wants_model and not each.has_model):
             message = f"the final model has not reached {', '.join(missing)}: send them the file"
             self.committed.warnings.add(WarningReason.MODEL_NOT_RECEIVED, message)

@@ -37,6 +37,9 @@ class CodeCheck:
     _edited: CoordinatorCode = field(default_factory=CoordinatorCode, init=False)
     """The coordinator's copy when it was last read. New code can be offered without a restart."""
 
+    _divides_since: dict[str, int] = field(default_factory=dict, init=False)
+    """For each site that `check_partition` has warned of: the newest version at that time."""
+
     def __post_init__(self) -> None:
         if self.folders:
             self._at_start = CoordinatorCode.read(self.spec().learner.entrypoint, self.folders)
@@ -58,16 +61,21 @@ class CodeCheck:
         are several `partitions`. Such a site cannot notice that itself."""
         if request.only_to_leave:
             return
-        warnings = self.committed.warnings
+        warnings, latest = self.committed.warnings, self.committed.latest
+        version = 0 if latest is None else latest.version
         is_earlier_site = self._is_external(request.group) and not request.reads_source_partitions
         if is_earlier_site and partitions > 1 and self._may_divide_tables:
+            if warnings.get(WarningReason.PARTITIONS_CHANGED, learner) is not None:
+                return
+            self._divides_since[learner] = version
             warnings.add(
                 WarningReason.PARTITIONS_CHANGED,
-                f"if this site's code passes divide=True, its release uses only about one in {partitions} of the "
-                "site's rows; upgrade the site, or remove divide=True from its code",
+                f"in round {version + 1}, it has joined with a release that uses only about one in {partitions} of the "
+                "site's rows if its code passes divide=True; upgrade the site, or remove divide=True from its code",
                 learner=learner,
             )
-        else:
+        elif self._divides_since.pop(learner, None) == version:
+            # No version was trained on a part of its rows.
             warnings.withdraw(WarningReason.PARTITIONS_CHANGED, learner)
 
     @property

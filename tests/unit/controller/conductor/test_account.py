@@ -59,6 +59,12 @@ def test_a_selection_does_not_hide_a_learner_that_has_gone_or_has_missed_its_rou
     assert left_out(turns([0, 2, 1], 2), SELECTING, lost=[2]) == ["a-2"]
 
 
+def test_another_round_is_not_advised_for_a_site_that_has_left():
+    found = account([[0, 1, 2], [0, 1]])
+    assert "continue the run" in found.examples_left_out()
+    assert "a-2; further rounds cannot include" in replace(found, departed=frozenset({"a-2"})).examples_left_out()
+
+
 def test_a_learner_that_was_removed_is_not_left_out():
     found = account([[0, 1, 2], [0, 1]], replace(ROUNDS, group_sizes={"a": 2}))
     assert (sorted(found.entries), found.members, found.examples_left_out()) == (["a-0", "a-1"], 2, "")

@@ -159,3 +159,12 @@ def test_the_coordinator_is_told_until_a_site_of_an_earlier_release_uses_all_row
     assert told == (["a-0"] if is_told else [])
     study.check.check_partition("a-0", pb.JoinRequest(group="a", reads_source_partitions=True), partitions)
     assert list(study.committed.warnings) == []
+
+
+def test_that_warning_stays_if_a_round_was_trained_on_a_part_of_the_rows():
+    study = Study("", table={"columns": [{"name": "age"}]})
+    study.check.check_partition("a-0", pb.JoinRequest(group="a"), 3)
+    study.committed.latest.version += 1
+    study.check.check_partition("a-0", pb.JoinRequest(group="a"), 3)
+    study.check.check_partition("a-0", pb.JoinRequest(group="a"), 1)
+    assert study.committed.warnings.get("PartitionsChanged", "a-0").message.startswith("in round 2, ")

@@ -69,6 +69,8 @@ class Account:
     """The examples of all entries; None if these are only a sample of the learners."""
 
     keeps_earlier_updates: bool
+    departed: frozenset[str] = frozenset()
+    """The learners whose sites have left for good."""
 
     def example_share(self, learner: str) -> float | None:
         entry = self.entries[learner]
@@ -83,14 +85,20 @@ class Account:
         missing = sum(entry.missing_examples for entry in self.entries.values())
         whole = "training examples" if len(self.entries) == self.members else "known training examples"
         part = f"{100 * missing / self.examples:.3g} % of the {whole} ({missing:,} of {self.examples:,})"
+        if self.departed.issuperset(names):
+            advice = "further rounds cannot include a site that has left, unless it joins again"
+        elif self.keeps_earlier_updates:
+            advice = "check whether these learners are away or slow"
+        else:
+            advice = "to include them, continue the run for another round"
         if self.keeps_earlier_updates:
             return (
                 f"the final version {self.version} was made with little or no recent training on {part}, which are at "
-                f"{listed(map(self._described, names), _NAMED_LEARNERS)}; check whether these learners are away or slow"
+                f"{listed(map(self._described, names), _NAMED_LEARNERS)}; {advice}"
             )
         return (
             f"the final version {self.version} was made without {part}, which are at {listed(names, _NAMED_LEARNERS)}; "
-            "to include them, continue the run for another round"
+            f"{advice}"
         )
 
     def _described(self, learner: str) -> str:
@@ -141,6 +149,7 @@ def account_of(
         members=_number_of_members(plan, names),
         examples=sum(entry.examples for entry in entries.values()) if population.is_known else None,
         keeps_earlier_updates=weights.weighing.blend is not Blend.ROUND,
+        departed=members.departed,
     )
 
 
