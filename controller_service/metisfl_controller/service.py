@@ -32,7 +32,7 @@ from metisfl.variables import ControllerVariable
 from metisfl.wire import rpc
 from metisfl_controller.aggregation.compiler_process import CompilerProcess
 from metisfl_controller.aggregation.engine import Engine
-from metisfl_controller.aggregation.memory import ModelMemory, default_budget
+from metisfl_controller.aggregation.memory import ModelMemory, default_budget, streams_that_fit
 from metisfl_controller.aggregation.registry import kept_bytes, learner_state, maker_of_state, max_slots, stored_updates
 from metisfl_controller.clock import Clock, steady_clock
 from metisfl_controller.conductor.conductor import Conductor
@@ -179,14 +179,16 @@ async def create_conductor(
         configuration = configuration.with_earlier_defaults()
     spec = configuration.federation.spec
     transport = transport_of(spec)
+    budget = _budget(federation, log)
     memory = ModelMemory(
-        budget=_budget(federation, log),
+        budget=budget,
         directory=settings.state_dir / "staging",
         kept_bytes=lambda layout: kept_bytes(aggregation, layout, spec.total_learners, transport),
         max_slots=max_slots(aggregation),
         travelling=travelling_models(transport, spec.protocol),
         stored=transport.stored,
         stored_updates=stored_updates(aggregation, spec.total_learners),
+        streams=streams_that_fit(available_memory(), budget),
     )
     committed = CommittedState(store, memory, transport, Weighing.of(spec))
     try:

@@ -12,12 +12,15 @@ In addition to its upload slots, a controller needs at most the following while 
 If this and one slot fit the budget, everything is in memory, with as many slots as fit. Further uploads wait, or are
 written to files. Otherwise, everything of the size of a model is a file in the state directory, and is processed in
 tiles.
+
+gRPC holds a few MiB for each transfer of a large model. The number of transfers is limited so that these buffers fit
+into the rest of the budget, and into the memory that the budget and the process itself leave (`streams_that_fit`).
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 
 from metisfl.wire.layout import Buffer, Layout, aligned_zeros
@@ -25,7 +28,15 @@ from metisfl.wire.limits import CHUNK_BYTES
 from metisfl_controller.aggregation.mapped import mapped_zeros
 
 DEFAULT_SHARE = 0.6
-"""Of the available memory. The rest is for the process itself, messages, and the disk cache."""
+"""The default budget's share of the available memory. The rest is for the process, transfers and the disk cache."""
+
+PROCESS_BYTES = 300 << 20
+"""The memory that a controller needs without models and transfers."""
+
+FEWEST_STREAMS = 16
+"""This number of uploads and of downloads is allowed even if the budget leaves no memory for their buffers."""
+
+MOST_STREAMS = 1 << 16
 
 SLOTS = 4
 """Number of slots for large models. This is enough to fold some while others arrive."""
@@ -58,6 +69,15 @@ def default_budget(available: int) -> int:
     return int(available * DEFAULT_SHARE)
 
 
+def streams_that_fit(available: int, budget: int) -> int:
+    """The number of downloads, and of uploads to files, that may use gRPC's buffers at once. The sizes are in bytes.
+
+    Half of the memory that is left goes to these buffers. The kernel needs the other half for the same connections.
+    """
+    for_buffers = (available - budget - PROCESS_BYTES) // 2
+    return max(FEWEST_STREAMS, for_buffers // 2 // STREAM_BYTES)
+
+
 @dataclass(frozen=True)
 class MemoryPlan:
     """`slots` uploads of `slot_bytes` are received at the same time, which keeps the controller busy on a fast network.
@@ -72,6 +92,10 @@ class MemoryPlan:
     """Disk space that is kept free for the next version, the rule's state, and the updates that a round stores."""
     advance_grants: int = 0
     """Number of uploads that may be sent before they have a slot."""
+    streams: int = MOST_STREAMS
+    """Number of uploads that may arrive at once, beyond one for each slot."""
+    downloads: int = 0
+    """Number of downloads whose buffers the budget covers."""
 
     @classmethod
     def of(
@@ -101,8 +125,12 @@ class MemoryPlan:
         grants = min(slots, rest // stream)
         if max(upload_bytes, layout.nbytes) <= TINY_BYTES and max_slots == MAX_SLOTS:
             grants = max(grants, rest // 2 // stream)
-        spare = min(max_slots - slots, (rest - grants * stream) // (upload_bytes + stream))
-        return cls(upload_bytes, slots, False, spare, commit_bytes, grants)
+        rest -= grants * stream
+        # Uploads that get no spare slot can arrive in files, but downloads have no such alternative.
+        downloads = rest // 2 // stream
+        rest -= downloads * stream
+        spare = min(max_slots - slots, rest // (upload_bytes + stream))
+        return cls(upload_bytes, slots, False, spare, commit_bytes, grants, downloads=downloads)
 
 
 @dataclass(frozen=True)
@@ -111,7 +139,8 @@ class ModelMemory:
 
     `kept_bytes`: memory that the aggregation rule needs for a layout. `max_slots`: maximum number of uploads in memory.
     `travelling`: number of versions that are kept in encoded form. `stored`: the layout of a model's versions as the
-    controller has them, which differs if they are encrypted. `stored_updates`: see `MemoryPlan.of`.
+    controller has them, which differs if they are encrypted. `stored_updates`: see `MemoryPlan.of`. `streams`: see
+    `streams_that_fit`.
     """
 
     budget: int
@@ -121,12 +150,18 @@ class ModelMemory:
     travelling: int = 1
     stored: Callable[[Layout], Layout] = lambda layout: layout
     stored_updates: int = 0
+    streams: int = MOST_STREAMS
 
     def plan(self, layout: Layout, upload_bytes: int | None = None) -> MemoryPlan:
         """By default, encoded uploads have the size of the model."""
         stored, kept = self.stored(layout), self.kept_bytes(layout)
         nbytes = stored.nbytes if upload_bytes is None else upload_bytes
-        return MemoryPlan.of(self.budget, stored, nbytes, kept, self.max_slots, self.travelling, self.stored_updates)
+        plan = MemoryPlan.of(self.budget, stored, nbytes, kept, self.max_slots, self.travelling, self.stored_updates)
+        return replace(plan, streams=self.streams)
+
+    def downloads(self, layout: Layout | None) -> int:
+        """The number of downloads that may use gRPC's buffers at once. `layout` is None before there is a model."""
+        return self.streams if layout is None else self.streams + self.plan(layout).downloads
 
     def allocator(self, layout: Layout) -> Callable[[int], Buffer]:
         """A function that allocates zeroed, aligned buffers for models with this layout and their sums. It raises

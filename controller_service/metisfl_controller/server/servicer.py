@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator
+from functools import cached_property
 
 import grpc
 from google.protobuf.message import DecodeError
@@ -18,6 +19,7 @@ from metisfl.wire.input_names import InputNames
 from metisfl.wire.layout import Layout, LayoutError
 from metisfl.wire.limits import MAX_HELD_TASKS, PROTOCOL_VERSION
 from metisfl.wire.unsent import UnsentTensors
+from metisfl_controller.aggregation.memory import TINY_BYTES
 from metisfl_controller.conductor.conductor import Conductor
 from metisfl_controller.conductor.learner_calls import LearnerCalls
 from metisfl_controller.conductor.learners.connections import StreamRefusedError, TaskStream
@@ -25,6 +27,7 @@ from metisfl_controller.security.audit import Action, Audit
 from metisfl_controller.security.authorization import Authorizer, NotAdmittedError
 from metisfl_controller.server.attachments import AT_A_TIME, Attachments
 from metisfl_controller.server.calls import Context, abort, admitted, first_message, holder, next_message
+from metisfl_controller.server.download_turns import DownloadTurns
 from metisfl_controller.server.outbox import Outbox
 from metisfl_controller.state.records import DiskFailedError, StateError
 from metisfl_controller.state.registry import JoinRefusedError, Learner, UnknownLeaseError
@@ -224,6 +227,12 @@ class Servicer:
                 await abort(context, grpc.StatusCode.NOT_FOUND, "this learner has no task to merge such an update")
             await self._stream(update, learner, request, context)
 
+    @cached_property
+    def _download_turns(self) -> DownloadTurns:
+        """It is created for the first download, when the model's size is known."""
+        committed = self._conductor.committed
+        return DownloadTurns(committed.memory.downloads(committed.layout))
+
     async def _stream(self, model: Download, learner: Learner, request: pb.DownloadRequest, context: Context) -> None:
         if problem := model.problem(request.offsets):
             await abort(context, grpc.StatusCode.OUT_OF_RANGE, problem)
@@ -232,7 +241,10 @@ class Servicer:
                 if learner.lease != request.lease_id:
                     # The learner may have been revoked in the meantime.
                     await abort(context, grpc.StatusCode.UNAUTHENTICATED, "the lease has ended: join again")
-                await context.write(message)
+                if model.nbytes <= TINY_BYTES:
+                    await context.write(message)
+                else:
+                    await self._download_turns.write(context, message)
                 if request.published_sha256:
                     # After STOP, the learner sends no heartbeats.
                     learner.last_seen = self._conductor.clock()

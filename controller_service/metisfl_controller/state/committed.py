@@ -52,7 +52,7 @@ class CommittedState:
     ) -> None:
         self.store = store
         self.transport = transport
-        self._memory = memory
+        self.memory = memory
         store.encryption = StoredEncryption(transport.scheme) if transport.scheme.facts.encrypted else None
         self.incarnation = 0
         self.layout: Layout | None = None
@@ -209,13 +209,13 @@ class CommittedState:
 
     def allocate_mapped(self, nbytes: int) -> Buffer:
         """A mapped file. Raises OSError if there is not enough disk space."""
-        return mapped_zeros(self._memory.directory, nbytes)
+        return mapped_zeros(self.memory.directory, nbytes)
 
     def allocate(self, nbytes: int) -> Buffer:
         """A buffer for data of the size of a model, in memory if the budget allows. Raises OSError if there is not
         enough disk space."""
         assert self.layout is not None
-        return self._memory.allocator(self.layout)(nbytes)
+        return self.memory.allocator(self.layout)(nbytes)
 
     @property
     def wrapped_name(self) -> str:

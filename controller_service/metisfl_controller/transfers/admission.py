@@ -5,7 +5,8 @@ A few *slots* in memory keep the controller busy on a fast network. If none is f
 of arrival. Their streams are not read, but nothing fails. A slot is freed after its upload has been folded.
 
 Sites' lines are usually slower than the controller. So whenever it has time left, the number of uploads is doubled
-(`widen`): in *spare* slots as far as the budget allows, and then in files.
+(`widen`): in *spare* slots as far as the budget allows, and then in files. Beyond UNMEASURED_BYTES, the number only
+grows while that raises the throughput (`width`). The memory for gRPC's buffers limits the uploads that arrive in files.
 
 If all slots are used and others are waiting, uploads that would keep their slot for long are moved to a file:
 
@@ -26,6 +27,9 @@ from enum import Enum, auto
 from itertools import islice
 from typing import Generic, TypeAlias, TypeVar
 
+from metisfl_controller.aggregation.memory import MOST_STREAMS
+from metisfl_controller.transfers.width import Width
+
 Key = TypeVar("Key", bound=Hashable)
 
 WATCH_SECONDS = 1.0
@@ -37,6 +41,9 @@ SLOW_SECONDS = 30.0
 
 SLOW_BYTES_PER_SECOND = 4 << 20
 """… unless it is faster than this, because some models are large."""
+
+UNMEASURED_BYTES = 384 << 20
+"""Uploads of this total size are admitted without measuring whether they raise the throughput, which takes time."""
 
 FULL_DISK_SECONDS = 5.0
 """Delay before the next attempt if a file could not be created."""
@@ -91,8 +98,18 @@ class Admission(Generic[Key]):
     Small models have thousands of slots, so all of them are only checked a few times per second.
     """
 
-    def __init__(self, slots: int, nbytes: int, received: Callable[[Key], int], spare_slots: int = 0) -> None:
-        """`received`: returns how many of an upload's `nbytes` bytes have been received."""
+    def __init__(
+        self, slots: int, nbytes: int, received: Callable[[Key], int], spare_slots: int = 0, streams: int = MOST_STREAMS
+    ) -> None:
+        """`received`: returns how many of an upload's `nbytes` bytes have been received. `streams`: how many uploads
+        may arrive at once, beyond one for each slot."""
+        self._streams = streams
+        self._width = Width(max(slots, UNMEASURED_BYTES // max(1, nbytes)))
+        self._arriving: dict[Key, int] = {}
+        """The uploads that were admitted and are being received, with the bytes that they had when that began."""
+        self._arriving_slowly: set[Key] = set()
+        self._arrived_bytes = 0
+        """What was received of the uploads that are no longer in `_arriving`."""
         self._usual = slots
         self._slots = slots + spare_slots
         self._slow_pace = min(nbytes / SLOW_SECONDS, SLOW_BYTES_PER_SECOND)
@@ -124,6 +141,7 @@ class Admission(Generic[Key]):
     def leave(self, key: Key) -> None:
         """The upload has been folded, was refused, or has been cancelled. Can be called repeatedly."""
         self._waiting.pop(key, None)
+        self._stop_arriving(key)
         self._in_files.discard(key)
         self._in_use.discard(key)
         if key in self._moving:
@@ -133,7 +151,11 @@ class Admission(Generic[Key]):
 
     def set_use(self, key: Key, use: Use, now: float) -> None:
         """Change the use of an upload. One that is being moved or is in a file stays there."""
-        if use is Use.IN_USE and (key in self._held or key in self._in_files):
+        is_admitted = key in self._held or key in self._in_files
+        self._stop_arriving(key)
+        if use is Use.FILLING and is_admitted:
+            self._arriving[key] = self._received(key)
+        if use is Use.IN_USE and is_admitted:
             self._in_use.add(key)
         else:
             self._in_use.discard(key)
@@ -172,6 +194,7 @@ class Admission(Generic[Key]):
         if key in self._held:
             self._free_slot(key)
             self._closed_until = now + FULL_DISK_SECONDS
+        self._stop_arriving(key)
         self._in_files.discard(key)
         self._no_files_until = now + FULL_DISK_SECONDS
         self._waiting = {key: now, **self._waiting}
@@ -211,11 +234,15 @@ class Admission(Generic[Key]):
 
     def widen(self, now: float) -> list[Decision[Key]]:
         """The controller could receive more than it does: admit more uploads to spare slots."""
-        return self._admit_to_slots(self._step, now)
+        if self._step > self._free_width:
+            self._width.observe(now, self._all_received())
+        return self._admit_to_slots(self._step_within_width, now)
 
     def wants_files(self, now: float) -> bool:
         """Whether more uploads can only be admitted to files."""
-        return len(self._waiting) > len(self._moving) and self._full(now) and now >= self._no_files_until
+        if len(self._waiting) <= len(self._moving) or not self._full(now) or now < self._no_files_until:
+            return False
+        return self._free_width > 0 and self._free_streams > 0
 
     def widen_in_files(self, now: float, room: int) -> list[Decision[Key]]:
         """The disk could take more, too, and has `room` for this number of uploads."""
@@ -223,7 +250,8 @@ class Admission(Generic[Key]):
             return []
         # The first ones get the slots of uploads that are being moved.
         first = len(self._moving)
-        keys = list(islice(self._waiting, first, first + max(0, min(room, self._step))))
+        count = min(room, self._step_within_width, self._free_streams)
+        keys = list(islice(self._waiting, first, first + max(0, count)))
         return [self._admit(key, True, now) for key in keys]
 
     @property
@@ -231,17 +259,46 @@ class Admission(Generic[Key]):
         """As many uploads as there are, or none if they arrive faster than they are folded."""
         return 0 if len(self._in_use) >= self._usual else max(self._usual, len(self._held) + len(self._in_files))
 
+    @property
+    def _step_within_width(self) -> int:
+        return min(self._step, self._free_width)
+
+    @property
+    def _free_width(self) -> int:
+        """Slow uploads do not count, because they would keep faster ones from being admitted."""
+        return self._width.uploads - (len(self._arriving) - len(self._arriving_slowly))
+
+    @property
+    def _free_streams(self) -> int:
+        """How many more uploads may arrive. The budget covers the buffers of one upload for each slot."""
+        return max(0, self._slots + self._streams - len(self._arriving))
+
+    def _all_received(self) -> int:
+        """The number of bytes of all uploads so far."""
+        return self._arrived_bytes + sum(map(self._received_since_start, self._arriving))
+
+    def _received_since_start(self, key: Key) -> int:
+        # An upload that has started again can have fewer bytes than before.
+        return max(0, self._received(key) - self._arriving[key])
+
+    def _stop_arriving(self, key: Key) -> None:
+        if key in self._arriving:
+            self._arrived_bytes += self._received_since_start(key)
+            del self._arriving[key]
+            self._arriving_slowly.discard(key)
+
     def _full(self, now: float) -> bool:
         return len(self._held) >= self._slots or now < self._closed_until
 
     def _admit_to_slots(self, count: int, now: float) -> list[Decision[Key]]:
         decisions: list[Decision[Key]] = []
-        while self._waiting and len(decisions) < count and not self._full(now):
+        while self._waiting and len(decisions) < count and not self._full(now) and self._free_streams:
             decisions.append(self._admit(next(iter(self._waiting)), False, now))
         return decisions
 
     def _admit(self, key: Key, to_file: bool, now: float) -> Admit[Key]:
         del self._waiting[key]
+        self._arriving[key] = self._received(key)
         if to_file:
             self._in_files.add(key)
         else:
@@ -274,12 +331,13 @@ class Admission(Generic[Key]):
                 self._watch(key, held, now)
                 if arrived < self._slow_pace * seconds:
                     self._slow.add(key)
+                    self._arriving_slowly.add(key)
                     self._movable[key] = None
 
     def _make_room(self) -> list[Decision[Key]]:
         """Move uploads that would keep their slots for long, as many as are waiting."""
         decisions: list[Decision[Key]] = []
-        while self._movable and len(self._moving) < len(self._waiting):
+        while self._movable and len(self._moving) < min(len(self._waiting), self._free_streams):
             key = next(iter(self._movable))
             del self._movable[key]
             self._moving.add(key)
@@ -292,4 +350,7 @@ class Admission(Generic[Key]):
         if len(self._slow) < len(self._held):
             return []
         patient = [key for key, since in self._waiting.items() if now - since >= WATCH_SECONDS]
-        return [self._admit(key, True, now) for key in patient[len(self._held) :]]
+        without_slot = patient[len(self._held) :]
+        admitted = without_slot[: self._free_streams]
+        self._arriving_slowly.update(admitted)
+        return [self._admit(key, True, now) for key in admitted]

@@ -135,7 +135,7 @@ class StagingPool:
         self._directory = directory
         self._log = log
         self._admission: Admission[Slot] = Admission(
-            plan.slots, plan.slot_bytes, lambda slot: slot.received(), plan.spare_slots
+            plan.slots, plan.slot_bytes, lambda slot: slot.received(), plan.spare_slots, plan.streams
         )
         self._load = LoadMeter()
         self._disk_calls = 0

@@ -77,7 +77,7 @@ def test_what_lies_in_memory_fits_the_budget(parameters: int, budget: int, share
         assert beside_slots + upload > budget
         assert (found.spare_slots, found.advance_grants) == (0, 0)
     else:
-        in_streams = (found.spare_slots + found.advance_grants) * min(2 * layout.nbytes, STREAM_BYTES)
+        in_streams = (found.spare_slots + found.advance_grants + found.downloads) * min(2 * layout.nbytes, STREAM_BYTES)
         assert beside_slots + (found.slots + found.spare_slots) * upload + in_streams <= budget
 
 

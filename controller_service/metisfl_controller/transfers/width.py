@@ -1,0 +1,77 @@
+"""Finds out how many uploads are worth receiving at once. Pure: the time is an argument.
+
+If each site has its own slow link, twice as many uploads bring twice as many bytes. If they share a bottleneck, such as
+the controller's own link, more uploads only occupy more memory. The controller cannot tell these cases apart without
+trying. So it measures the throughput, doubles the number of uploads, and keeps that number only if the throughput has
+risen. It tries again from time to time, because other sites have other links.
+"""
+
+from __future__ import annotations
+
+import math
+
+from metisfl.wire.limits import CHUNK_BYTES
+
+GAIN = 1.5
+"""The factor by which twice as many uploads must raise the throughput."""
+
+SHORTEST_SECONDS = 0.5
+"""The least duration of a measurement. A measurement also lasts until each upload could have delivered a chunk."""
+
+LONGEST_SECONDS = 2.0
+"""A measurement ends after this time, however little has arrived."""
+
+TRIAL_SECONDS = 1.0
+"""The least time that additional uploads get to raise the throughput. They start only after a round trip."""
+
+REST_SECONDS = 3.0
+"""The pause after additional uploads have brought no gain."""
+
+
+class Width:
+    """`uploads` is the number of uploads that may be received at once. It is never less than at the start."""
+
+    def __init__(self, uploads: int) -> None:
+        self.uploads = uploads
+        self._started_at = 0.0
+        self._received_at_start = 0
+        self._observed_at = -math.inf
+        self._rests_until = -math.inf
+        self._throughput_before: float | None = None
+        """During a trial, the bytes per second with half as many uploads."""
+
+    def observe(self, now: float, received: int) -> None:
+        """Call this several times per second while all permitted uploads are arriving and others wait. `received` is
+        the number of bytes of all uploads so far."""
+        was_interrupted = now - self._observed_at > LONGEST_SECONDS
+        self._observed_at = now
+        if was_interrupted or now < self._rests_until:
+            self._start_measuring(now, received)
+            return
+        seconds = now - self._started_at
+        arrived = received - self._received_at_start
+        if not self._is_enough(seconds, arrived, SHORTEST_SECONDS, chunks=1):
+            return
+        throughput = arrived / seconds
+        if self._throughput_before is None:
+            self._throughput_before = throughput
+            self.uploads *= 2
+        elif throughput >= GAIN * self._throughput_before:
+            self._throughput_before = None
+        elif self._is_enough(seconds, arrived, TRIAL_SECONDS, chunks=4):
+            self._throughput_before = None
+            self.uploads //= 2
+            self._rests_until = now + REST_SECONDS
+        else:
+            return
+        self._start_measuring(now, received)
+
+    def _is_enough(self, seconds: float, arrived: int, least_seconds: float, chunks: int) -> bool:
+        """Whether a measurement has lasted `least_seconds`, and covers this number of chunks of each upload."""
+        if seconds >= LONGEST_SECONDS:
+            return True
+        return seconds >= least_seconds and arrived >= chunks * self.uploads * CHUNK_BYTES
+
+    def _start_measuring(self, now: float, received: int) -> None:
+        self._started_at = now
+        self._received_at_start = received
