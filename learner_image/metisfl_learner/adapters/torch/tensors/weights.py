@@ -13,6 +13,7 @@ from torch import Tensor, nn
 
 from metisfl_learner.adapters.torch.tensors.buffers import is_expanded, unexpanded
 from metisfl_learner.adapters.torch.tensors.parameter_names import memory_of
+from metisfl_learner.adapters.torch.tensors.plain_state import plain_state
 from metisfl_learner.adapters.torch.tensors.quantized import load_scales, scale_names
 from metisfl_learner.learner import Weights
 
@@ -25,7 +26,7 @@ def weights_of(module: nn.Module, names: Iterable[str]) -> Weights:
 
 def views_of(module: nn.Module, names: Iterable[str]) -> Weights:
     """The same in the module's own memory, unless that is on a GPU."""
-    state = module.state_dict()
+    state = plain_state(module) or module.state_dict()
     return {name: array_of(name, state[name]) for name in names}
 
 
@@ -35,6 +36,22 @@ def load(module: nn.Module, weights: Weights) -> list[str]:
     Returns the names of the tensors that the module's own code for loading has given other values. Raises ValueError if
     the module does not accept a name of its own state, and the tensor cannot be found either.
     """
+    state = plain_state(module)
+    if state is None or not _has_place_for(state, weights):
+        return _load_through_module(module, weights)
+    with torch.no_grad():
+        for name, tensor in state.items():
+            if name in weights:
+                tensor.copy_(tensor_of(weights[name]))
+    return []
+
+
+def _has_place_for(state: Mapping[str, Tensor], weights: Weights) -> bool:
+    return all(name in state and state[name].shape == np.shape(array) for name, array in weights.items())
+
+
+def _load_through_module(module: nn.Module, weights: Weights) -> list[str]:
+    """Do what `load` does, with the module's `load_state_dict()`."""
     only_copies = all(map(_only_copies, module.modules()))
     prepare = _writable if only_copies else np.copy
     tensors = {name: _tensor(prepare(np.asarray(array))) for name, array in weights.items()}

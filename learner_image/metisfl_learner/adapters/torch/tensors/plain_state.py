@@ -1,0 +1,65 @@
+"""Finds the tensors of a module whose state is exactly its parameters and buffers.
+
+Reading and writing these tensors has the same effect as `state_dict()` and `load_state_dict()`, and is much faster for
+a model with many layers, because `load_state_dict()` compares every name with the prefix of every layer. The module is
+examined on each call, so it may gain hooks or layers at any time.
+"""
+
+from __future__ import annotations
+
+import torch
+from torch import Tensor, nn
+from torch.nn.modules.batchnorm import _NormBase
+
+from metisfl_learner.adapters.torch.tensors.buffers import is_expanded
+
+_METHODS = frozenset({"state_dict", "load_state_dict", "_save_to_state_dict", "get_extra_state", "set_extra_state"})
+_LOADER = "_load_from_state_dict"
+_HOOKS = ("_state_dict_hooks", "_state_dict_pre_hooks", "_load_state_dict_pre_hooks", "_load_state_dict_post_hooks")
+
+# The loader of BatchNorm only adds a counter that old checkpoints lack.
+_PLAIN_LOADERS = (nn.Module._load_from_state_dict, _NormBase._load_from_state_dict)
+
+
+def plain_state(module: nn.Module) -> dict[str, Tensor] | None:
+    """Return the module's parameters and buffers, with the names and in the order of its `state_dict()`.
+
+    Return None if a layer has its own code or hooks for its state, or has a tensor that is not an ordinary one.
+    """
+    layers = dict(module.named_modules(remove_duplicate=False))
+    if not all(map(_is_plain_class, set(map(type, layers.values())))):
+        return None
+    state = {}
+    for path, layer in layers.items():
+        if not _is_plain_instance(layer):
+            return None
+        prefix = f"{path}." if path else ""
+        for name, parameter in layer._parameters.items():
+            if parameter is not None:
+                state[prefix + name] = parameter
+        for name, buffer in layer._buffers.items():
+            if buffer is None or name in layer._non_persistent_buffers_set:
+                continue
+            if is_expanded(buffer):
+                return None
+            state[prefix + name] = buffer
+    return state if all(map(_is_ordinary, state.values())) else None
+
+
+def _is_plain_class(kind: type[nn.Module]) -> bool:
+    has_plain_methods = all(getattr(kind, name) is getattr(nn.Module, name) for name in _METHODS)
+    return has_plain_methods and getattr(kind, _LOADER) in _PLAIN_LOADERS
+
+
+def _is_plain_instance(layer: nn.Module) -> bool:
+    attributes = vars(layer)
+    if _LOADER in attributes or not attributes.keys().isdisjoint(_METHODS):
+        return False
+    # A wrapper that lacks these attributes may take them from the module that it wraps.
+    return not any(attributes.get(name, True) for name in _HOOKS)
+
+
+def _is_ordinary(tensor: Tensor) -> bool:
+    if type(tensor) not in (Tensor, nn.Parameter):
+        return False
+    return tensor.layout is torch.strided and not (tensor.is_meta or tensor.is_quantized)
