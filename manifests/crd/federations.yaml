@@ -2304,8 +2304,8 @@ spec:
                       that are sent with tasks. Sums take 8 bytes per parameter. For models larger than the budget, the process
                       needs 512Mi in addition, because the page cache counts towards its limit. The volume then needs room
                       for 8 bytes per parameter and ten models, and one more model for each slow upload. An upload fails for
-                      lack of disk space only if no other upload will free any. gRPC''s buffers are not part of the budget,
-                      and take up to 3Mi for each site that transfers a large model.'
+                      lack of disk space only if no other upload will free any. gRPC''s buffers take up to 3Mi for each transfer
+                      of a large model. If the memory that is left cannot hold them for all sites, transfers take turns.'
                 type: object
                 default:
                   protectFromEviction: false
