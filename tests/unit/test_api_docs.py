@@ -40,7 +40,7 @@ def test_the_controller_uses_every_documented_reason() -> None:
 
 
 def test_the_controller_gives_no_reason_as_a_plain_string() -> None:
-    """Only members of RunReason reach the page. The only other CamelCase string here is the activity `Lost`."""
+    """Only members of RunReason reach the page. The only other CamelCase strings here are two activities."""
     paths = [
         *(CONTROLLER / "rounds").rglob("*.py"),
         *(CONTROLLER / "conductor" / "summation").glob("*.py"),
@@ -52,7 +52,7 @@ def test_the_controller_gives_no_reason_as_a_plain_string() -> None:
         for path in paths
         for node in ast.walk(ast.parse(path.read_text()))
         if isinstance(node, ast.Constant) and isinstance(node.value, str) and re.fullmatch("([A-Z][a-z]+)+", node.value)
-        if node.value != "Lost"
+        if node.value not in ("Left", "Lost")
     ]
     assert undocumented == []
 

@@ -30,7 +30,7 @@ def test_names_of_model_metrics_are_bounded_and_the_log_says_so_once(caplog: pyt
 
 def test_nobody_is_ready_once_the_federation_has_ended() -> None:
     metrics = ControllerMetrics(CollectorRegistry(), "test", logger("test"))
-    connections, machine = Mock(), Mock(round=None, version=3, ready=["a-0", "a-1"])
+    connections, machine = Mock(), Mock(round=None, version=3, ready=["a-0", "a-1"], awaited=[])
     connections.registry.desired = connections.registry.desired_evaluators = connections.connected.return_value = 2
     machine.evaluators.present = {"judge-0": Mock(task="t")}
     for ended, ready, working in ((False, 2, 1), (True, 0, 0)):

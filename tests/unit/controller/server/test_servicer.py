@@ -56,6 +56,7 @@ async def test_a_download_under_way_ends_with_the_lease() -> None:
     conductor: Any = SimpleNamespace(
         registry=SimpleNamespace(holder=lambda lease, now: learner),
         clock=lambda: 0.0,
+        committed=SimpleNamespace(layout=LAYOUT, memory=SimpleNamespace(downloads=lambda layout: 1)),
         served=SimpleNamespace(of=served),
         metrics=SimpleNamespace(sent=lambda count: None),
     )

@@ -11,6 +11,7 @@ import pytest
 from metisfl import logs
 from metisfl.federation.partitions import PartitionPlan
 from metisfl.federation.terms import required_capabilities
+from metisfl.logs import logger
 from metisfl.spec import parse_federation
 from metisfl.spec.table import TableSpec
 from metisfl.wire.capabilities import TABLES, refusal
@@ -18,6 +19,7 @@ from metisfl_learner.learner import LearnerContext, PartitionPlace
 from metisfl_learner.tables.access import TableAccess
 from metisfl_learner.tables.contribution import StatisticsNeeded
 from metisfl_learner.tables.splitting import Splitting
+from metisfl_learner.tasks.execution import context_of
 from metisfl_learner.tasks.local import LocalTerms, local_context
 
 N = {"name": "n"}
@@ -215,7 +217,8 @@ def test_the_rows_of_an_evaluator(group, site, arguments, uses_all, warns, tmp_p
         patients().to_csv(name)
     federation = federation_of(group)
     terms = LocalTerms(federation, PartitionPlan.of(federation.spec)).of("e", 0)
-    context = local_context(terms, site)
+    tables = TableAccess(terms.table, evaluator=True, alone=True)
+    context = context_of(terms, logger("test"), tables, state_dir=None, fixed_seeds=True, parameters=site)
     used = held_out(context.parameters.get("data", "e.csv"), context, **arguments)
     assert used == (set(range(400)) if uses_all else held_out(patients()))
     assert reasons(context) == ["EvaluatorRows"] * warns
