@@ -429,3 +429,20 @@ def test_a_failed_task_leaves_no_optimizer_and_no_gradients():
     free_memory_of(raised.value)
     assert learner.model.used() is None
     assert all(parameter.grad is None for parameter in learner.model.parameters())
+
+
+@pytest.mark.parametrize("restarts", [False, True])
+def test_the_global_and_personal_tensors_have_the_reported_loss(tmp_path, restarts):
+    learners = []
+
+    def create(context):
+        learners.append(LightningLearner(context, Plain(), DATA, DATA, send=["network.0.*"]))
+        return learners[-1]
+
+    run = federate(create, tmp_path, restarts=restarts)
+    complete = {**run.final, **create(context(tmp_path / "state")).personal_weights()}
+    np.testing.assert_equal(complete, {**run.final, **learners[-2].personal_weights()})
+    model = Plain()
+    model.load_state_dict({name: torch.tensor(array) for name, array in complete.items()})
+    assert not torch.equal(model.network[2].weight, Plain().network[2].weight)
+    assert cross_entropy(model(INPUTS), LABELS).item() == pytest.approx(run.evaluation.metrics["loss"], rel=1e-5)

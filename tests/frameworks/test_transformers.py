@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from pathlib import Path
 from typing import Any
 
 import numpy as np
@@ -18,6 +19,7 @@ from transformers import (
 from metisfl_learner import LearnerContext
 from metisfl_learner.adapters.transformers import TransformersLearner
 from metisfl_learner.adapters.transformers.padding import padded
+from tests.conformance.rounds import context, federate
 from tests.frameworks.transformers_samples import classifier, language_model, texts
 from tests.support.torch_samples import arrays, task
 
@@ -149,3 +151,26 @@ def test_labels_and_vocabulary_are_compared_between_sites(make_context):
     expected = {"classes": ["fine", "broken"], "vocabulary": tokenizer.convert_ids_to_tokens(range(len(tokenizer)))}
     for options in ({"tokenizer": tokenizer}, {"collator": DataCollatorWithPadding(tokenizer)}):
         assert TransformersLearner(make_context(), model, texts(9), **options).input_names == expected
+
+
+@pytest.mark.parametrize("has_adapter", [False, True])
+def test_a_model_with_a_personal_head_is_exported_with_the_reported_loss(tmp_path: Path, has_adapter: bool) -> None:
+    examples = [text | {"labels": number % 2} for number, text in enumerate(texts(8))]
+
+    def create(context: LearnerContext) -> TransformersLearner:
+        model = classifier()
+        if has_adapter:
+            model = get_peft_model(model, LoraConfig(task_type="SEQ_CLS", r=2))
+        send = ["*lora_*"] if has_adapter else ["bert.*"]
+        return TransformersLearner(context, model, {"train": examples, "test": examples}, send=send)
+
+    run = federate(create, tmp_path)
+    personal = create(context(tmp_path / "state")).personal_weights()
+    assert len(personal) == 2
+    create(context()).export_model({**run.final, **personal}, tmp_path / "exported", merge=has_adapter)
+
+    exported = type(classifier()).from_pretrained(tmp_path / "exported")
+    losses = [
+        exported(torch.tensor([each["input_ids"]]), labels=torch.tensor([each["labels"]])).loss for each in examples
+    ]
+    assert torch.stack(losses).mean().item() == pytest.approx(run.evaluation.metrics["loss"], rel=1e-4)
