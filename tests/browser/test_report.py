@@ -147,6 +147,11 @@ def test_the_figures_are_those_of_the_best_version(browser: Browser, show: Shown
     assert browser.text("#figures").splitlines()[:6] == ["accuracy", "0.97", remark, "loss", "0.25", remark]
 
 
+def test_with_personal_tensors_the_figures_are_those_of_the_last_version(browser: Browser, show: Shown) -> None:
+    show(overfitted(has_personal_tensors=True))
+    assert browser.text("#figures").splitlines()[3:6] == ["loss", "0.555", "version 4, mean over sites"]
+
+
 def test_the_first_thing_to_see_is_how_good_the_model_is(browser: Browser, show: Shown) -> None:
     show(record(12))
     figures, remark = browser.text("#figures").splitlines(), "version 12, mean over sites"

@@ -131,13 +131,14 @@ def record(count: int = 12, state: FederationState = FederationState.COMPLETE, m
     )
 
 
-def overfitted() -> RunRecord:
+def overfitted(*, has_personal_tensors: bool = False) -> RunRecord:
     """Four rounds, of which the second has created the best version."""
     plain = record(4)
     metrics = round_document(2, {"accuracy": 0.97, "loss": 0.25}, {}).metrics
     stored = ModelDocument(version=2, sha256="ef" * 32, bytes=36_000, created_at=START, metrics=metrics)
     best = BestVersion(version=2, metric="loss", source="Learners", value=0.25)
-    return plain.model_copy(update={"models": [stored], "document": plain.document.model_copy(update={"best": best})})
+    document = plain.document.model_copy(update={"best": best, "has_personal_tensors": has_personal_tensors})
+    return plain.model_copy(update={"models": [stored], "document": document})
 
 
 def judged() -> RunRecord:

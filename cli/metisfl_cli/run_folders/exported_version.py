@@ -38,7 +38,7 @@ def version_lines(file: Path) -> list[str]:
     if file != folder.model or last is None:
         return [f"exporting {file}"]
     lines = [f"exporting {file}, the last version (version {last.version})"]
-    if best is not None and best.version != last.version:
+    if best is not None and best.version != last.version and not document.has_personal_tensors:
         option = f"{folder.root} --version best"
         lines.append(f"the run has a better version ({best_text(best)}); to export it, use {option}")
     return lines

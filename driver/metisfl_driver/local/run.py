@@ -205,7 +205,7 @@ def conclude(
         model_version=document.global_model.version if document.global_model else None,
         best=document.best,
         best_model=findings.best,
-        best_metrics=by_shown_name(record.result) if record.best_model else {},
+        best_metrics=by_shown_name(record.with_best_metrics) if record.best_model else {},
         baseline=trivial_baseline(record),
         output=document.output.url if document.output and document.output.delivered is not None else None,
         analyses=findings.analyses,

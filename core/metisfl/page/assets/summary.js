@@ -84,8 +84,9 @@ function statusText({ federation, learners }) {
   return `${arrived}, waiting for ${busy.map((learner) => `${learner.id} (${activityText(learner)})`).join(", ")}`;
 }
 
-/** The newest metrics. After the end, those of the best version, which is the run's result. */
+/** The newest metrics. After the end, those of the run's result, as in `RunRecord.result`. */
 function shownMetrics({ federation, models, final, run }, key) {
+  if (federation.hasPersonalTensors) return federation[key] ?? [];
   const best = models.find(({ version }) => version === federation.best?.version);
   if ((final || run) && best?.[key]?.length) return best[key];
   return federation[key] ?? [];

@@ -69,7 +69,13 @@ class RunRecord(BaseModel):
 
     @property
     def result(self) -> FederationDocument:
-        """The document with the metrics of the run's result: the best version if one is kept, or else the last.
+        """The document with the metrics of the run's result: the best version if one is kept, or else the last."""
+        # Sites keep personal tensors only for the last version, so no file would have the metrics of the best one.
+        return self.document if self.document.has_personal_tensors else self.with_best_metrics
+
+    @property
+    def with_best_metrics(self) -> FederationDocument:
+        """The document with the metrics of the best version, if one is kept.
 
         Learners or evaluators that have not evaluated the best version keep their newest metrics.
         """

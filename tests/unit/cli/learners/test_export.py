@@ -148,6 +148,13 @@ def test_the_last_version_is_named_and_the_best_one_can_be_chosen(export):
     assert "is not a folder" in export("Tuned", "--version", "best", "-o", "x", model="run/model.safetensors").output
 
 
+def test_an_incomplete_best_version_is_not_recommended(export):
+    Path("run/summary.json").write_text(overfitted(has_personal_tensors=True).model_dump_json(by_alias=True))
+    told = export().output
+    assert "the last version (version 4)" in told
+    assert "--version best" not in told
+
+
 def test_a_state_dict_that_is_not_read_back_as_it_was_written_is_refused(export, monkeypatch):
     save = torch.save
     monkeypatch.setattr(torch, "save", lambda state, file: save(state | {"1.bias": torch.zeros(2)}, file))

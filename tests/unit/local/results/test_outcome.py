@@ -120,3 +120,13 @@ def test_the_best_version_is_the_result(tmp_path: Path, monkeypatch: pytest.Monk
     assert find_model(tmp_path) == folder.model
     with pytest.raises(FileNotFoundError, match="neither a model file nor"):
         find_model(tmp_path / "absent")
+
+
+def test_with_personal_tensors_the_last_version_is_the_result(tmp_path: Path) -> None:
+    """No site has a complete model of the best version."""
+    run = overfitted(has_personal_tensors=True)
+    folder = RunFolder(tmp_path)
+    outcome = concluded(folder, run)
+    assert "  loss     0.555 (version 4), mean over sites" in result_lines(outcome, folder, "")
+    assert compare(["run"], [run]).results["loss (mean over sites)"] == ["0.555"]
+    assert outcome.best_metrics["loss"].value == 0.25
