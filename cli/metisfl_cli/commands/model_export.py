@@ -14,6 +14,7 @@ from metisfl_cli.extras import require
 from metisfl_cli.parameters import parameters_option
 
 if TYPE_CHECKING:
+    from metisfl.spec.table import TableSpec
     from metisfl_learner.terms import Terms
 
 _SHOWN_CLASSES = 10
@@ -116,6 +117,13 @@ def export(
                 written.rename(output / written.name)
     except OSError as error:
         raise click.ClickException(f"{output} cannot be written: {error.strerror or error}") from error
+    except click.ClickException as error:
+        if preparation and _has_other_columns(preparation, federation.spec.derived_table):
+            error.message += (
+                f"\n{model} was trained with another target or other columns than spec.table now declares. Restore "
+                "them for the export; the run's folder has them in its federation.yaml"
+            )
+        raise
     for written in sorted(filter(Path.is_file, output.rglob("*"))):
         click.echo(f"{written}: {size(written.stat().st_size)}")
     if preparation:
@@ -126,6 +134,14 @@ def export(
             "that the federation has saved",
             err=True,
         )
+
+
+def _has_other_columns(preparation: str, declared: TableSpec | None) -> bool:
+    """Whether the model was trained with another target or other columns than the `declared` ones."""
+    from metisfl.tables.preparation import Preparation
+
+    trained = Preparation.model_validate_json(preparation).table
+    return declared is None or trained.target != declared.target or trained.columns != declared.columns
 
 
 def _how_to_predict(output: Path, preparation: str, parameters: dict[str, str]) -> str:

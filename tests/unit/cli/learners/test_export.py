@@ -207,6 +207,18 @@ def test_the_printed_program_predicts_from_a_table_with_the_federations_scaling(
         read_inputs("exported", "new-rows.csv")
 
 
+@pytest.mark.parametrize("target", ["ill", "age"])
+def test_a_target_that_has_changed_since_the_run_is_named_as_the_cause(export, target):
+    Path("tuned.py").write_text(TABLE_LEARNER)
+    Path("site.csv").write_text("age,ill\n" + "".join(f"{age},{'yes' if age % 2 else 'no'}\n" for age in range(40)))
+    Path("table.yaml").write_text(FEDERATION.replace("spec: {", f"spec: {{table: {json.dumps(TABLE)}, ") % "Site")
+    preparation = json.dumps({"table": TABLE | {"target": target}, "numbers": {}})
+    save_file(TRAINED, "run/model.safetensors", {"metisfl.preparation": preparation})
+    told = CliRunner().invoke(main, ["model", "export", "table.yaml", "run"]).output
+    assert "does not fit" in told
+    assert ("was trained with another target" in told) == (target == "age")
+
+
 def initial_arrays(file):
     federation = read_federation(click.Context(main), Path(file))
     return trial.prepare(federation, chosen_learner(federation, None), {}).learner.initial_weights()
