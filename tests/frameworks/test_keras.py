@@ -638,3 +638,29 @@ def test_batches_of_different_sizes_are_all_counted(make_context: Context) -> No
 def test_a_policy_finds_a_short_batch_that_the_start_has_not_read() -> None:
     sizes = [8, 1, *[8] * 98]
     assert TrainingData(Recorded(sizes)).without_short_batches(8).size.batch_sizes == (8,) * 99
+
+
+PIPELINES = {
+    "batches": (lambda rows: rows.batch(8), True),
+    "usual": (lambda rows: rows.shuffle(50).batch(8).map(lambda x, y: (x / 2, y)).prefetch(2), True),
+    "drop_remainder": (lambda rows: rows.batch(8, drop_remainder=True), True),
+    "single examples": (lambda rows: rows.batch(1), True),
+    "repeated examples": (lambda rows: rows.repeat(2).batch(8), True),
+    "repeated batches": (lambda rows: rows.batch(8).repeat(2), False),
+    "first batches": (lambda rows: rows.batch(8).take(20), False),
+    "later batches": (lambda rows: rows.batch(8).skip(1), False),
+    "unknown length": (lambda rows: rows.filter(lambda x, y: y > 9).batch(8), False),
+    "doubled batches": (lambda rows: rows.batch(8).map(lambda x, y: (keras.ops.tile(x, [2, 1]), y)), False),
+}
+"""Each builds a tf.data.Dataset, and says whether a few batches show its size."""
+
+
+@pytest.mark.skipif(keras.backend.backend() != "tensorflow", reason="needs TensorFlow")
+@pytest.mark.parametrize("name", PIPELINES)
+def test_the_size_of_a_tf_dataset_is_that_of_a_whole_pass(name: str) -> None:
+    build, is_inferred = PIPELINES[name]
+    rows = pytest.importorskip("tensorflow").data.Dataset.from_tensor_slices((np.ones((203, 4)), np.arange(203)))
+    dataset = build(rows)
+    size = TrainingData(dataset).size
+    assert size.batch_sizes == tuple(len(x) for x, _ in dataset)
+    assert size.is_counted != is_inferred
