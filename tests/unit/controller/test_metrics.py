@@ -32,6 +32,8 @@ def test_nobody_is_ready_once_the_federation_has_ended() -> None:
     metrics = ControllerMetrics(CollectorRegistry(), "test", logger("test"))
     connections, machine = Mock(), Mock(round=None, version=3, ready=["a-0", "a-1"], awaited=[])
     connections.registry.desired = connections.registry.desired_evaluators = connections.connected.return_value = 2
+    connections.registry.learners = {}
+    machine.plan.external_groups = ()
     machine.evaluators.present = {"judge-0": Mock(task="t")}
     for ended, ready, working in ((False, 2, 1), (True, 0, 0)):
         update_gauges(metrics, machine, connections, ended=ended)

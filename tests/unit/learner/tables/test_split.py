@@ -19,7 +19,7 @@ from metisfl_learner.learner import LearnerContext, PartitionPlace
 from metisfl_learner.tables.access import TableAccess
 from metisfl_learner.tables.contribution import StatisticsNeeded
 from metisfl_learner.tables.splitting import Splitting
-from metisfl_learner.tasks.execution import context_of
+from metisfl_learner.tasks import execution
 from metisfl_learner.tasks.local import LocalTerms, local_context
 
 N = {"name": "n"}
@@ -218,7 +218,7 @@ def test_the_rows_of_an_evaluator(group, site, arguments, uses_all, warns, tmp_p
     federation = federation_of(group)
     terms = LocalTerms(federation, PartitionPlan.of(federation.spec)).of("e", 0)
     tables = TableAccess(terms.table, evaluator=True, alone=True)
-    context = context_of(terms, logger("test"), tables, state_dir=None, fixed_seeds=True, parameters=site)
+    context = execution.context_of(terms, logger("test"), tables, state_dir=None, fixed_seeds=True, parameters=site)
     used = held_out(context.parameters.get("data", "e.csv"), context, **arguments)
     assert used == (set(range(400)) if uses_all else held_out(patients()))
     assert reasons(context) == ["EvaluatorRows"] * warns
