@@ -282,7 +282,7 @@ class Session:
         self._retries.contact()
         self._on_contact(True)
         self._log = self._log.bind(learner=response.learner_id, federation=response.federation)
-        self._log.info("joined, share %d of %d", response.partition.index + 1, response.partition.count)
+        self._log.info("joined as learner %d of %d", response.partition.index + 1, response.partition.count)
         self.lease.renew(response.lease)
         self._joined = response
         if self.output is not None:
