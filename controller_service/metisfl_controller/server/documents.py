@@ -128,7 +128,7 @@ def federation_document(
         bytes_sent=conductor.metrics.bytes_sent,
         bytes_received=conductor.metrics.bytes_received,
         warnings=list(committed.warnings),
-        not_joined=_not_joined(conductor),
+        not_joined=_not_joined(conductor, account),
         awaited=list(machine.awaited),
         start_time=_time(machine.started_at),
         completion_time=_time(outcome.completed_at) if outcome else None,
@@ -205,11 +205,13 @@ def _away(conductor: Conductor) -> str:
     return f"; {listed(away, _MAX_NAMES)}; selection.minLearners and the quorum set how many are needed" if away else ""
 
 
-def _not_joined(conductor: Conductor) -> list[str]:
+def _not_joined(conductor: Conductor, account: Account | None) -> list[str]:
     registry = conductor.registry
     if not (external := [group.name for group in conductor.federation.spec.learner_groups if group.external]):
         return []
-    seen = {name.rpartition("-")[0] for name in (*registry.learners, *registry.refusals)}
+    # The registry starts empty after a restart, so only the account knows the sites that have joined earlier.
+    earlier = account.entries if account else {}
+    seen = {name.rpartition("-")[0] for name in (*earlier, *registry.learners, *registry.refusals)}
     return [name for name in external if name not in seen]
 
 

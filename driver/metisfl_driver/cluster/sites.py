@@ -46,7 +46,7 @@ def site_states(document: FederationDocument) -> list[str]:
         return []
     lines = [f"{group}: not yet joined" for group in document.not_joined]
     for learner in (*document.learners, *document.evaluators):
-        if learner.state and (learner.message or not learner.connected):
+        if learner.message or not learner.connected:
             message = "".join(each if each.isprintable() else " " for each in learner.message)
             lines.append(": ".join(filter(None, [learner.id, state_name(learner), message])))
     return lines

@@ -8,9 +8,11 @@ import numpy as np
 import pytest
 import safetensors.numpy
 
+from metisfl.api import FederationDocument
+from metisfl_driver.cluster.sites import site_states
 from metisfl_learner import Evaluation, Learner, TrainingResult
 from tests.support.controller_rest import get
-from tests.support.in_process import controller, federation, learn
+from tests.support.in_process import SECONDS, controller, federation, learn
 
 EXAMPLES = (600, 300, 100)
 FIELDS = ("id", "trainExamples", "exampleShare", "weightShare", "lastVersion")
@@ -112,6 +114,22 @@ async def test_the_shares_of_balanced_steps_are_those_of_the_model(tmp_path, buf
     done, worth = status["message"].split("; the training is worth about ")
     assert done == "all 9 versions are done"
     assert float(worth.removesuffix(" synchronous rounds")) == pytest.approx(model.sum(), abs=0.051)
+
+
+async def test_after_a_restart_only_a_new_site_has_not_yet_joined(tmp_path):
+    groups = [{"name": "site", "external": True, "maxLearners": 1}]
+    async with controller(tmp_path, federation(1, 100_000, learnerGroups=groups)) as addresses:
+        learner = asyncio.create_task(learn(addresses["grpc"], 0, site(0), tmp_path))
+        async with asyncio.timeout(SECONDS):
+            while not (await get(addresses, "/v1/rounds")).json():
+                assert not learner.done()
+    learner.cancel()
+    await asyncio.wait([learner])
+
+    groups.append({"name": "new", "external": True, "maxLearners": 1})
+    status = await after_restart(tmp_path, federation(2, 100_000, learnerGroups=groups))
+    assert status["notJoined"] == ["new"]
+    assert site_states(FederationDocument.model_validate(status)) == ["new: not yet joined", "site-0: lost"]
 
 
 async def test_a_robust_rule_has_no_shares_of_the_weight(tmp_path):
