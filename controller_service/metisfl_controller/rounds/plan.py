@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 import sys
 from collections import Counter
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field, replace
 from decimal import Decimal
 
@@ -238,6 +238,17 @@ class Plan:
     def may_return(self, learner: str) -> bool:
         """Whether a learner that is not connected is still expected."""
         return self.is_member(learner) and learner not in self.departed
+
+    def unjoined_sites(self, joined: Iterable[str]) -> set[str]:
+        """The first learner of each external group that has none among `joined`, if that learner is expected."""
+        groups = self.external_groups - {learner.rpartition("-")[0] for learner in joined}
+        return set(filter(self.may_return, (f"{group}-0" for group in groups)))
+
+    def attendance(self, present: int) -> str:
+        """For the status of a run that waits: how many learners are there, and how many it needs or still expects."""
+        if present < self.min_learners:
+            return f"{present} of at least {self.min_learners} learners"
+        return f"{present} of {max(present, self.expected_learners)} learners"
 
     def evaluates(self, version: int) -> bool:
         """Whether learners evaluate this version when they download it to train on."""

@@ -171,7 +171,7 @@ def _state(conductor: Conductor) -> tuple[FederationState, str, str]:
         told = f"no round begins after round {machine.version} until the run is resumed"
         return FederationState.TRAINING, RunReason.PAUSED, told
     if machine.phase in (Phase.GATHERING, Phase.BETWEEN):
-        told = f"{len(machine.ready)} of at least {machine.plan.min_learners} learners are ready"
+        told = f"{machine.plan.attendance(len(machine.ready))} are ready"
         return _waiting(conductor, told)
     if machine.round is not None and machine.awaited:
         return _waiting(conductor, f"{conductor.federation.spec.protocol.type.unit} {machine.round.number} is on hold")

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import sqlite3
 from contextlib import closing
+from dataclasses import replace
 from unittest.mock import Mock
 
 import numpy as np
@@ -24,6 +25,7 @@ from metisfl.tables.questions import Moments, Presence, ValuePresence
 from metisfl.wire.sums import Summands
 from metisfl_controller.conductor.tables.statistics import Statistics
 from metisfl_controller.conductor.tables.sums.attempt import MaskedAttempt
+from metisfl_controller.rounds.plan import Plan
 from metisfl_learner import Evaluation, Learner
 from metisfl_learner.aggregator.learner import Aggregator
 from metisfl_learner.aggregator.sums import GroupStatistics
@@ -246,6 +248,19 @@ async def test_a_restarted_controller_repeats_a_sum_only_with_its_contributors(t
         assert_statistics(document, range(3))
     async with federation_of(tmp_path, 4, **spec) as (start, get):
         assert await get("statistics") == document
+
+
+async def test_the_statistics_of_an_asynchronous_run_wait_for_a_late_site(tmp_path, monkeypatch):
+    of = Plan.of
+    monkeypatch.setattr(Plan, "of", lambda *arguments: replace(of(*arguments), gather_grace=0.0))
+    groups = [{"name": "site", "replicas": 1}, {"name": "late", "external": True, "maxLearners": 2}]
+    spec = {"protocol": {"type": "Asynchronous"}, "learnerGroups": groups}
+    async with federation_of(tmp_path, 2, TABLE, **spec) as (start, get):
+        first = start(0)
+        waiting = "collecting statistics: 1 of 2 learners have read their tables; waiting for late-0"
+        await until(lambda: get("federation"), accept=lambda status: status["message"] == waiting)
+        await asyncio.gather(first, start(1, group="late"))
+        assert_statistics(await get("statistics"), range(2))
 
 
 async def test_a_late_learner_is_scaled_like_the_others(tmp_path):

@@ -207,7 +207,7 @@ class Statistics(SumsHost[Question]):
 
     def _plan_of_upgraded(self) -> Plan:
         plan = self._plan()
-        return replace(plan, min_learners=plan.min_contributors or 0, gather_grace=0.0)
+        return replace(plan, min_learners=plan.min_contributors or 0, gather_grace=0.0, starts_with_all_sites=False)
 
     def _is_upgraded(self, learner: str) -> bool:
         return self._connections.registry.learners[learner].column_sums

@@ -51,6 +51,5 @@ class Sites:
 
     def awaited(self) -> list[str]:
         """All absent sites that may return. The first learner of a group stands for it until one has joined."""
-        joined = {name.rpartition("-")[0] for name in self._known}
-        expected = {f"{group}-0" for group in self._plan.external_groups if group not in joined}
+        expected = self._plan.unjoined_sites(self._known)
         return self.absent_of((self._known | expected) - self._plan.departed)

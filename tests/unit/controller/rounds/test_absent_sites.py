@@ -152,3 +152,9 @@ def test_asynchronous_training_does_not_start_with_the_first_site_alone(script):
 def test_min_learners_lets_asynchronous_training_start_without_some_sites(selection, waits):
     document = federation(3, 1, protocol={"type": "Asynchronous"}, selection=selection)
     assert Plan.of(parse_federation(document).spec).starts_with_all_sites is waits
+
+
+@pytest.mark.parametrize(("present", "text"), [(1, "1 of at least 2"), (2, "2 of 3"), (4, "4 of 4")])
+def test_the_status_does_not_ask_for_fewer_learners_than_are_there(present, text):
+    document = federation(3, 1, selection={"minLearners": 2})
+    assert Plan.of(parse_federation(document).spec).attendance(present) == f"{text} learners"

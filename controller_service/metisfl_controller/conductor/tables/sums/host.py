@@ -99,7 +99,7 @@ class SumsHost(ABC, Generic[Q]):
 
     @property
     def _attendance(self) -> str:
-        return f"{len(self.rounds.present)} of at least {self._plan().min_learners} learners have read their tables"
+        return f"{self._plan().attendance(len(self.rounds.present))} have read their tables"
 
     def _joined(self) -> set[str]:
         return {learner.id for learner in self._connections.registry.present() if not learner.evaluator}

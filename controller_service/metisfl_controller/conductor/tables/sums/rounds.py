@@ -79,6 +79,14 @@ class SumRounds:
         plan = self.plan()
         return tuple(by_number(name for name in self._missing if plan.is_site(name) and plan.may_return(name)))
 
+    @property
+    def _unjoined(self) -> Set[str]:
+        """The sites that the first sum waits for although there are enough learners, as training does."""
+        plan = self.plan()
+        if self.sums or not plan.starts_with_all_sites:
+            return frozenset()
+        return plan.unjoined_sites(self.joined())
+
     async def total(
         self,
         question: str,
@@ -163,7 +171,7 @@ class SumRounds:
             if eligible is not None:
                 joined, present = joined & eligible, present & eligible
             self._missing = frozenset()
-            if len(present) >= self._needed(question, least):
+            if len(present) >= self._needed(question, least) and not self._unjoined:
                 enough_at = now if enough_at is None else enough_at
                 expected = plan.expected_learners if eligible is None else len(eligible)
                 patience = plan.gather_grace if len(present) < expected else 0.0
