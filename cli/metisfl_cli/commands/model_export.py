@@ -119,10 +119,10 @@ def export(
         raise click.ClickException(f"{output} cannot be written: {error.strerror or error}") from error
     except click.ClickException as error:
         if preparation and _has_other_columns(preparation, federation.spec.derived_table):
-            error.message += (
-                f"\n{model} was trained with another target or other columns than spec.table now declares. Restore "
-                "them for the export; the run's folder has them in its federation.yaml"
-            )
+            raise click.ClickException(
+                f"{error.message}\n{model} was trained with another target or other columns than spec.table now "
+                "declares. Restore them for the export; the run's folder has them in its federation.yaml"
+            ) from error
         raise
     for written in sorted(filter(Path.is_file, output.rglob("*"))):
         click.echo(f"{written}: {size(written.stat().st_size)}")
