@@ -34,7 +34,7 @@ from metisfl_learner.session.task_tracker import Continue, Start, TaskTracker
 from metisfl_learner.updates.share import Share
 from metisfl_learner.user_code.checks import LearnerError
 from metisfl_learner.user_code.loading import EntrypointError
-from metisfl_site.offers.text.pages import _contribution
+from metisfl_site.offers.text.pages import _updates
 from tests.support.masking_sessions import identities
 from tests.support.shared_noise import PERSONS, ROWS, check_share, shared_terms, trained
 from tests.unit.learner.privacy.identity_stories import LOG, NOISE, Controller, Story, with_earlier, with_layout
@@ -237,7 +237,7 @@ def test_the_ledger_and_the_stewards_page_say_that_epsilon_rests_on_the_masks():
         noise = DifferentialPrivacySpec.model_validate({"epsilon": "1", "sharedNoise": shared})
         terms = Mock(scheme=Scheme.MASKS, min_contributors=7, analyses=None, differential_privacy=noise)
         assert ("if the masks hold" in " ".join(ledger_lines([entry]))) == (shared is not None)
-        assert ("only a share" in " ".join(_contribution(terms))) == (shared is not None)
+        assert ("only a share" in " ".join(_updates(terms))) == (shared is not None)
 
 
 def share(step=STEP):
