@@ -66,7 +66,10 @@ def test_every_site_stores_the_coordinators_model(study: Study, spec: dict, code
     assert digests == {code_of("learner:Mean", [study.root]).sha256}
     for site, process in sites.items():
         assert process.wait(90) == 0, study.log(site)
-        assert [sha256(file) for file in (study.root / site / "results").iterdir()] == [sha256(expected)]
+        stored = {file.name: sha256(file) for file in (study.root / site / "results").iterdir()}
+        # A target metric also selects the best version, which is then the last one.
+        files = ["model.safetensors", "best.safetensors"] if spec is LOSSY else ["model.safetensors"]
+        assert stored == dict.fromkeys(files, sha256(expected))
         assert study.ledger(site, "published")[0]["sha256"] == sha256(expected)
         assert study.read(f"{site}/state/outcome.json")["outcome"] == "Complete"
 
