@@ -17,7 +17,7 @@ PYTHON = "3.11"
 TORCH = "2.13.0"
 """In its CPU build."""
 
-EXTRAS = ("learner", "tables", "ckks", "torch", "privacy", "sklearn", "controller")
+EXTRAS = ("learner", "tables", "ckks", "torch", "images", "privacy", "sklearn", "controller")
 _NOT_FOR_LEARNERS = ("cluster", "dev", "local", "operator", "output", "ray")
 _BUILT_FOR_TORCH = ("torchvision", "torchaudio")
 _CPU_INDEX = "--extra-index-url https://download.pytorch.org/whl/cpu"
