@@ -447,9 +447,9 @@ async def test_a_site_that_is_stopped_while_it_waits_for_others_has_left(tmp_pat
 
 
 async def test_sums_pass_through_an_aggregator_whose_policy_judges_the_group(tmp_path, monkeypatch):
-    def with_policy(address, ordinal, kind, folder):
+    def with_policy(address, ordinal, kind, folder, **options):
         gate = policy(tmp_path / "gate", analyses=[SPREAD], minExamples=700) if issubclass(kind, Aggregator) else None
-        return learn(address, ordinal, kind, folder, gate=gate)
+        return learn(address, ordinal, kind, folder, gate=gate, **options)
 
     monkeypatch.setattr("tests.support.steppers.learn", with_policy)
     sites = [site(tmp_path, number) for number in range(3)]
