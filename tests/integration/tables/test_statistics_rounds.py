@@ -315,9 +315,9 @@ async def test_a_site_policy_refuses_statistics_and_the_ledger_lists_them(tmp_pa
 
 
 async def test_min_examples_applies_to_the_rows_of_an_aggregators_group(tmp_path, monkeypatch):
-    def with_policy(address, ordinal, kind, folder, **options):
+    def with_policy(address, ordinal, kind, folder, **more):
         options = {"gate": policy(tmp_path / "site", minExamples=901)} if issubclass(kind, Aggregator) else {}
-        return learn(address, ordinal, kind, folder, **options)
+        return learn(address, ordinal, kind, folder, **options, **more)
 
     monkeypatch.setattr("tests.support.steppers.learn", with_policy)
     with pytest.raises(ExceptionGroup) as raised:
