@@ -103,11 +103,6 @@ def test_the_time_to_the_target_is_that_of_its_version(tmp_path: Path) -> None:
     ("parameters", "status", "text"),
     [
         ({"quirk": "raise"}, 1, "a-1 ended: train() raised ValueError: no luck (clients.py, line"),
-        (
-            {"quirk": "flaky"},
-            0,
-            "TaskFailed (a-1, 3 rounds): train() raised ValueError: no luck (clients.py, line",
-        ),
         ({"quirk": "attribute", "quirky": "0"}, 0, "LearnerNotRepeatable"),
         ({"quirk": "size"}, 0, "reports 2 batches, but its simulated time is that of 1"),
         ({"quirk": "shape"}, 1, "a-1: "),
@@ -115,6 +110,14 @@ def test_the_time_to_the_target_is_that_of_its_version(tmp_path: Path) -> None:
 )
 def test_problems_of_the_learner_are_named(tmp_path: Path, parameters: dict[str, str], status: int, text: str) -> None:
     assert text in Project.create(tmp_path, parameters=parameters).simulate("out", status=status)["text"]
+
+
+def test_a_task_that_fails_in_several_rounds_is_printed_once_and_counted(tmp_path: Path) -> None:
+    result = Project.create(tmp_path, parameters={"quirk": "flaky"}).simulate("out")
+    (line,) = [line for line in result["text"].splitlines() if "warning: TaskFailed (a-1" in line]
+    assert "train() raised ValueError: no luck (clients.py, line" in line
+    (warning,) = [each for each in result["warnings"] if each["reason"] == "TaskFailed"]
+    assert (warning["learner"], warning["rounds"]) == ("a-1", 3)
 
 
 def test_too_few_available_clients_end_the_simulation(tmp_path: Path) -> None:
