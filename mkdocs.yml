@@ -5,7 +5,6 @@ docs_dir: docs
 site_dir: build/docs
 exclude_docs: |
   /README.md
-  /moved.md
 hooks: [hack/docs_links.py]
 theme:
   name: material

@@ -3,7 +3,7 @@
 `GITHUB_SERVER_URL` and `GITHUB_REPOSITORY`, which GitHub's workflows have, say where that is. Without them such links
 become plain text.
 
-The addresses that docs/moved.md lists redirect.
+The addresses that moved-pages.yaml lists redirect.
 """
 
 from __future__ import annotations
@@ -13,6 +13,7 @@ import os
 import re
 from pathlib import Path, PurePosixPath
 
+import yaml
 from jinja2 import Environment
 from mkdocs.config.defaults import MkDocsConfig
 from mkdocs.structure.files import File, Files
@@ -54,10 +55,10 @@ def on_page_markdown(markdown: str, page: Page, config: MkDocsConfig, files: Fil
 
 def on_env(env: Environment, config: MkDocsConfig, files: Files) -> Environment:
     """Write the redirects. A page that was split leads to the part with the requested heading, or else to the first."""
-    table = (ROOT / "docs" / "moved.md").read_text(encoding="utf-8")
+    moved = yaml.safe_load((ROOT / "hack" / "moved-pages.yaml").read_text(encoding="utf-8"))
     pages = {file.src_uri: file.page for file in files if file.page}
-    for old, links in re.findall(r"^\| `(\S+)\.md` \|(.*)", table, re.MULTILINE):
-        parts = [pages[target] for target in re.findall(r"\]\((\S+?)\)", links)]
+    for old, replacements in moved.items():
+        parts = [pages[f"{name}.md"] for name in replacements]
         homes = {f"#{anchor}": page.url for page in reversed(parts) for anchor in page.present_anchor_ids or ()}
         file = Path(config.site_dir, old, "index.html")
         file.parent.mkdir(parents=True, exist_ok=True)

@@ -119,10 +119,11 @@ def test_every_page_is_in_the_navigation() -> None:
     assert sorted(listed) == sorted(str(page.relative_to(ROOT / "docs")) for page in ROOT.glob("docs/*/*.md"))
 
 
-def test_the_table_of_contents_links_every_page() -> None:
-    docs = ROOT / "docs"
-    linked = set(re.findall(r"\]\(([^)#\s]+)", (docs / "README.md").read_text()))
-    assert {str(page.relative_to(docs)) for page in docs.rglob("*.md")} - linked - {"README.md"} == set()
+def test_redirects_lead_from_removed_pages_to_existing_ones() -> None:
+    moved = yaml.safe_load((ROOT / "hack" / "moved-pages.yaml").read_text())
+    existing = {str(page.relative_to(ROOT / "docs").with_suffix("")) for page in ROOT.glob("docs/*/*.md")}
+    assert existing.isdisjoint(moved)
+    assert {name for replacements in moved.values() for name in replacements} <= existing
 
 
 def test_the_reference_lists_every_command() -> None:

@@ -235,7 +235,7 @@ def test_fields_that_are_named_exist() -> None:
 
 
 def test_pages_that_code_and_charts_name_exist() -> None:
-    search = ["git", "grep", "-ohE", r"docs/[a-z/-]+\.md", "--", ":!tests/integration/released", ":!docs/moved.md"]
+    search = ["git", "grep", "-ohE", r"docs/[a-z/-]+\.md", "--", ":!tests/integration/released"]
     named = subprocess.run(search, cwd=ROOT, capture_output=True, text=True, check=False).stdout.split()
     if not named:
         pytest.skip("not a git checkout")
