@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 import math
 from collections.abc import Mapping
-from dataclasses import dataclass, field, fields
+from dataclasses import dataclass, field, fields, replace
 from types import MappingProxyType
 from typing import TYPE_CHECKING
 
@@ -13,6 +13,7 @@ from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.secure_aggregation.graph import most_colluders
 from metisfl.wire.codecs import CodecError
 from metisfl.wire.transport import Transport
+from metisfl_learner.compat.layout_flags import LayoutFlags
 from metisfl_learner.exits import ExitCode, FatalError
 from metisfl_learner.learner import PartitionPlace
 
@@ -46,18 +47,9 @@ class Terms:
     """`spec.analyses` as JSON."""
     seed: int | None = field(default=None, kw_only=True)
     """`spec.training.seed`."""
-    all_trainable: bool = field(default=False, compare=False, kw_only=True)
-    """Not compared, as it changes when the federation gets its version 0."""
-    wrapped_name: str | None = field(default="", compare=False, kw_only=True)
-    """Not compared, for the same reason."""
-    frozen_scales: bool = field(default=True, compare=False, kw_only=True)
-    """Not compared, for the same reason."""
-    earlier_layout: bool = field(default=False, kw_only=True)
-    """As in `LearnerContext`. The session finds it out, because the controller does not tell its layout."""
-    plain_mean: bool = field(default=False, compare=False, kw_only=True)
-    """Not compared, as it only decides on a warning."""
+    layout_flags: LayoutFlags = field(default_factory=LayoutFlags, kw_only=True)
     has_contributed: bool = field(default=False, compare=False, kw_only=True)
-    """Not compared, for the same reason."""
+    """Not compared, as it only decides on a warning."""
     passes_attestations: bool = field(default=True, compare=False, kw_only=True)
     """Whether the controller has that capability. Not compared, as it only decides on a warning or a refusal."""
     statistics: str = ""
@@ -89,10 +81,7 @@ class Terms:
             partition=PartitionPlace(response.partition.index, response.partition.count),
             source_partitions={name: (each.index, each.count) for name, each in response.source_partitions.items()},
             possibly_shared=tuple(response.possibly_shared),
-            all_trainable=response.all_trainable or not response.HasField("all_trainable"),
-            wrapped_name=response.wrapped_name if response.HasField("wrapped_name") else None,
-            frozen_scales=response.frozen_scales,
-            plain_mean=response.plain_mean,
+            layout_flags=LayoutFlags.of(response),
             has_contributed=response.has_contributed,
             passes_attestations=pb.CAPABILITY_ATTESTATIONS in response.capabilities,
             seed=response.seed if response.HasField("seed") else None,
@@ -148,10 +137,16 @@ class Terms:
     def private_statistics(self) -> bool:
         return bool(self.table) and json.loads(self.table).get("statistics") == "Private"
 
+    def with_earlier_layout(self) -> Terms:
+        """Return the same terms for a learner that declares its tensors as release 0.3 did."""
+        return replace(self, layout_flags=replace(self.layout_flags, earlier_layout=True))
+
     def differences(self, other: Terms) -> list[str]:
-        """Names of the fields that differ."""
+        """Return the names of the compared fields that differ."""
         compared = (each.name for each in fields(self) if each.compare)
-        return [name for name in compared if getattr(self, name) != getattr(other, name)]
+        different = [name for name in compared if getattr(self, name) != getattr(other, name)]
+        # Layout flags can differ only in `earlier_layout`, which is the name that users know.
+        return ["earlier_layout" if name == "layout_flags" else name for name in different]
 
 
 def has_expressions(declaration: str) -> bool:

@@ -7,7 +7,6 @@ import asyncio
 import time
 from collections.abc import Callable, Sequence
 from contextlib import nullcontext, suppress
-from dataclasses import replace
 from typing import NamedTuple
 
 import grpc
@@ -204,7 +203,9 @@ class Session:
         """Get a lease. Returns the runner for its terms, which is the current one if they have not changed."""
         response = await self._request_lease()
         _require(self._needs, response)
-        terms = replace(Terms.of(response), earlier_layout=bool(self._layout_refusal))
+        terms = Terms.of(response)
+        if self._layout_refusal:
+            terms = terms.with_earlier_layout()
         self._gate.accept(terms, self._log)
         if self._runner is not None and self._terms is not None:
             if terms == self._terms:

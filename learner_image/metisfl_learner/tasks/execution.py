@@ -174,11 +174,11 @@ def context_of(
         fixed_seeds=fixed_seeds,
         # Only the site can allow the controller to know its random numbers.
         seed=terms.seed if fixed_seeds else None,
-        all_trainable=terms.all_trainable,
-        wrapped_name=terms.wrapped_name,
-        frozen_scales=terms.frozen_scales,
-        earlier_layout=terms.earlier_layout,
-        plain_mean=terms.plain_mean,
+        all_trainable=terms.layout_flags.all_trainable,
+        wrapped_name=terms.layout_flags.wrapped_name,
+        frozen_scales=terms.layout_flags.frozen_scales,
+        earlier_layout=terms.layout_flags.earlier_layout,
+        plain_mean=terms.layout_flags.plain_mean,
         timeline=Timeline(terms.earlier_uids),
         state_warnings=StateWarnings(terms.has_contributed, ends_with_pod(state_dir)),
         tables=replace(

@@ -14,6 +14,7 @@ from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.spec import Federation
 from metisfl.spec.studies import analyses_json
 from metisfl.wire.transport import Transport
+from metisfl_learner.compat.layout_flags import LayoutFlags
 from metisfl_learner.learner import LearnerContext, PartitionPlace
 from metisfl_learner.privacy.budgets import Budgets
 from metisfl_learner.privacy.gate import Gate
@@ -28,7 +29,8 @@ class LocalTerms:
     """The terms that the controller of a new federation gives its learners, without masks and keys."""
 
     def __init__(self, federation: Federation, partitions: PartitionPlan, uid: str = "") -> None:
-        spec, plain_mean = federation.spec, is_plain_mean(federation.spec)
+        spec = federation.spec
+        layout_flags = LayoutFlags.of_new_federation(plain_mean=is_plain_mean(spec))
         self._partitions = partitions
         self._sources = Sources(spec, partitions, on_one_machine=True)
         self._groups = {
@@ -49,9 +51,7 @@ class LocalTerms:
                 table=table_of(spec),
                 analyses=analyses_json(spec.analyses),
                 trained_on=trained_on(spec, group.name),
-                all_trainable=plain_mean,
-                wrapped_name="",
-                plain_mean=plain_mean,
+                layout_flags=layout_flags,
             )
             for group in spec.learner_groups
         }

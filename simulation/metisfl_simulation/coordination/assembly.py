@@ -17,7 +17,7 @@ from metisfl.display.formatting import compiling
 from metisfl.display.warnings import NewWarnings
 from metisfl.extensions.loading import ExtensionError, load_all
 from metisfl.federation.earlier_defaults import began_with_earlier_defaults, with_earlier_defaults
-from metisfl.federation.terms import transport_of
+from metisfl.federation.terms import is_plain_mean, transport_of
 from metisfl.host.disks import DiskError, disk_errors
 from metisfl.logs import logger
 from metisfl.text import plural
@@ -37,6 +37,7 @@ from metisfl_controller.state.splits import began_by_position
 from metisfl_driver.local.plan import THREAD_VARIABLES
 from metisfl_driver.local.results.outcome import Outcome
 from metisfl_driver.local.run import Failure
+from metisfl_learner.compat.layout_flags import LayoutFlags
 from metisfl_simulation.children import when_readable
 from metisfl_simulation.coordination.clock import SimulatedClock
 from metisfl_simulation.coordination.learners import Learners, RealLearners, StandIns
@@ -115,8 +116,7 @@ class Coordination:
             # Learners must fit a stored model. Without one, workers start while the conductor is being created.
             if (self._request.folder.root / HISTORY).exists():
                 conductor = await self._start_conductor(stack)
-                stored = conductor.committed
-                setup = replace(setup, wrapped_name=stored.wrapped_name, frozen_scales=stored.frozen_scales)
+                setup = replace(setup, layout_flags=self._stored_layout_flags(conductor))
             workers = Workers(stack.enter_context(self._workers(setup)), patience, lambda text: self._send(Note(text)))
             stack.push_async_callback(workers.close)
             introducing = workers.submit(jobs.Introduce(scenario.clients.first_name, scenario.training))
@@ -145,6 +145,12 @@ class Coordination:
         return jobs.Setup(
             scenario.whole, request.uid, scenario.partitions, folder.root / MODELS / FROZEN_FILE, stable_split
         )
+
+    def _stored_layout_flags(self, conductor: Conductor) -> LayoutFlags:
+        """Return the flags with which learners fit the stored model, which an earlier release may have written."""
+        flags = LayoutFlags.of_new_federation(plain_mean=is_plain_mean(self._scenario.whole.spec))
+        stored = conductor.committed
+        return replace(flags, wrapped_name=stored.wrapped_name, frozen_scales=stored.frozen_scales)
 
     def _workers(self, setup: jobs.Setup) -> AbstractContextManager[Sequence[Worker]]:
         request, scenario, folder = self._request, self._scenario, self._request.folder

@@ -14,6 +14,7 @@ from metisfl.federation.partitions import PartitionPlan
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.spec import Federation
 from metisfl.wire.layout import Buffer
+from metisfl_learner.compat.layout_flags import LayoutFlags
 from metisfl_learner.learner import Weights
 from metisfl_learner.tasks.steps import PaidTraining
 from metisfl_learner.updates.results import ReceivedModel
@@ -34,9 +35,10 @@ class Setup:
     """The federation's frozen tensors, for learners that have others."""
 
     stable_split: bool = True
-    wrapped_name: str = ""
-    frozen_scales: bool = True
-    """These three are as in `Terms`. They have other values if the simulation continues one of an earlier release."""
+    """False if the simulation continues one of an earlier release, which held out rows by their position."""
+
+    layout_flags: LayoutFlags | None = None
+    """The flags with which learners fit the stored model. It is None if the simulation has no history yet."""
 
 
 @dataclass(frozen=True, eq=False)

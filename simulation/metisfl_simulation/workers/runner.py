@@ -237,10 +237,9 @@ class Runner:
 
     def _terms_of(self, learner: str) -> Terms:
         group, _, ordinal = learner.rpartition("-")
-        setup, terms = self._setup, self._terms.of(group, int(ordinal))
-        return replace(
-            terms, stable_split=setup.stable_split, wrapped_name=setup.wrapped_name, frozen_scales=setup.frozen_scales
-        )
+        terms = self._terms.of(group, int(ordinal))
+        layout_flags = self._setup.layout_flags or terms.layout_flags
+        return replace(terms, stable_split=self._setup.stable_split, layout_flags=layout_flags)
 
 
 def _uses_gpu(prepared: PreparedLearner) -> bool:

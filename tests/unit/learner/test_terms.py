@@ -63,5 +63,5 @@ def test_a_new_lease_and_an_upgraded_controller_leave_the_terms_equal():
 
 
 def test_controllers_of_earlier_releases_expect_trainable_buffers() -> None:
-    assert Terms.of(pb.JoinResponse(**USUAL)).all_trainable
-    assert not Terms.of(pb.JoinResponse(**USUAL, all_trainable=False)).all_trainable
+    assert Terms.of(pb.JoinResponse(**USUAL)).layout_flags.all_trainable
+    assert not Terms.of(pb.JoinResponse(**USUAL, all_trainable=False)).layout_flags.all_trainable
