@@ -9,6 +9,8 @@ from contextlib import contextmanager
 from itertools import count
 from pathlib import Path
 
+from metisfl.host.files import renaming
+
 _UNFINISHED = ".unfinished"
 
 
@@ -25,8 +27,9 @@ def write_state(folder: Path, state: Mapping[str, bytes], before: Mapping[str, b
         if before.get(name) != content:
             file = folder / name
             file.parent.mkdir(parents=True, exist_ok=True)
-            (folder / _UNFINISHED).write_bytes(content)
-            (folder / _UNFINISHED).replace(file)
+            unfinished = folder / _UNFINISHED
+            with renaming(unfinished, file):
+                unfinished.write_bytes(content)
     for name in before.keys() - state.keys():
         (folder / name).unlink(missing_ok=True)
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import fcntl
 import json
 import os
 import re
@@ -10,6 +9,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path
 
+from metisfl.host import locks
 from metisfl.host.files import write_private
 from metisfl.host.search_path import python_path
 from metisfl.sites.outcome import OUTCOME_FILE
@@ -88,12 +88,9 @@ def environment(bundle: Bundle, site: Site, around: Mapping[str, str]) -> dict[s
 
 def _lock(folder: Path) -> None:
     """The lock belongs to an open file, which the learner inherits when it replaces this process."""
-    descriptor = os.open(folder / "lock", os.O_RDWR | os.O_CREAT, 0o600)
-    try:
-        fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
-    except BlockingIOError:
-        os.close(descriptor)
-        raise SiteError(f"another learner uses {folder}: give each its own --state-dir") from None
+    descriptor = locks.open_locked(folder / "lock")
+    if descriptor is None:
+        raise SiteError(f"another learner uses {folder}: give each its own --state-dir")
     os.set_inheritable(descriptor, True)
 
 

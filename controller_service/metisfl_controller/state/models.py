@@ -20,6 +20,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from metisfl.host.durability import make_directory, sync
+from metisfl.host.files import renaming
 from metisfl.host.platforms import sync_data
 from metisfl.text import shortened
 from metisfl.wire.layout import Buffer, Layout, aligned_zeros
@@ -57,8 +58,8 @@ def write_tensors(path: Path, tensors: Mapping[str, NDArray[Any]], metadata: dic
             hashing = thread.submit(list, _hashed(digest.update, content(tensors, metadata)))
         else:
             pieces_of_file = _hashed(digest.update, pieces_of_file)
-        size = _write(unfinished, pieces_of_file, large=nbytes > _LARGE_BYTES)
-        unfinished.replace(path)
+        with renaming(unfinished, path):
+            size = _write(unfinished, pieces_of_file, large=nbytes > _LARGE_BYTES)
         sync(path.parent)
         if hashing is not None:
             hashing.result()

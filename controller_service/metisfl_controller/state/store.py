@@ -7,7 +7,6 @@ time.
 
 from __future__ import annotations
 
-import fcntl
 import os
 import sqlite3
 import time
@@ -25,6 +24,7 @@ from metisfl.federation import earlier_defaults, fixed_fields
 from metisfl.federation.partitions import EARLIER_PLAN, PartitionPlan
 from metisfl.federation.sources import Division, division_text, parse_division
 from metisfl.formats import FIRST_STATE, migrate_state, state_format
+from metisfl.host import locks
 from metisfl.host.disks import disk_errors
 from metisfl.host.durability import make_directory
 from metisfl.proto.v1 import model_pb2
@@ -582,18 +582,14 @@ def is_in_use(directory: Path) -> bool:
     """Whether a controller is running on this state directory."""
     try:
         with (directory / "lock").open("rb") as file:
-            fcntl.flock(file, fcntl.LOCK_SH | fcntl.LOCK_NB)
-    except OSError as error:
-        return isinstance(error, BlockingIOError)
-    return False
+            return not locks.try_lock(file.fileno(), shared=True)
+    except OSError:
+        return False
 
 
 def _lock(path: Path) -> int:
     """Lock the file until this process ends. Raises StateError if another controller has the lock."""
-    descriptor = os.open(path, os.O_RDWR | os.O_CREAT, 0o600)
-    try:
-        fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
-    except BlockingIOError as error:
-        os.close(descriptor)
-        raise StateError(f"another controller is running on {path.parent}: stop it first") from error
+    descriptor = locks.open_locked(path)
+    if descriptor is None:
+        raise StateError(f"another controller is running on {path.parent}: stop it first")
     return descriptor

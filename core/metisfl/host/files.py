@@ -8,7 +8,7 @@ import re
 import secrets
 import stat
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import BinaryIO
 
@@ -58,20 +58,36 @@ def decoded(content: bytes) -> str:
 
 
 @contextmanager
+def renaming(unfinished: Path, path: Path) -> Iterator[None]:
+    """Rename `unfinished`, which the block writes, to `path`, so that readers never see a part of the file.
+
+    If the block raises, `path` is unchanged and `unfinished` is removed. Nothing is synced: use `replacing` for a file
+    that must survive a power failure. Raises OSError.
+    """
+    try:
+        yield
+        unfinished.replace(path)
+    except BaseException:
+        with suppress(OSError):
+            unfinished.unlink()
+        raise
+
+
+def unfinished_path(path: Path) -> Path:
+    """Return a hidden, random name beside `path`, under which its new content can be written."""
+    return path.with_name(f".{path.name}.{secrets.token_hex(4)}")
+
+
+@contextmanager
 def replacing(path: Path, mode: int = 0o666) -> Iterator[BinaryIO]:
     """A file that durably replaces `path` at the end of the block. If the block raises, `path` is unchanged and no
     other file is left. `mode` is restricted by the umask. Raises OSError."""
-    unfinished = path.with_name(f".{path.name}.{secrets.token_hex(4)}")
+    unfinished = unfinished_path(path)
     descriptor = os.open(unfinished, os.O_WRONLY | os.O_CREAT | os.O_EXCL, mode)
-    try:
-        with os.fdopen(descriptor, "wb") as file:
-            yield file
-            file.flush()
-            os.fsync(descriptor)
-        unfinished.replace(path)
-    except BaseException:
-        unfinished.unlink(missing_ok=True)
-        raise
+    with renaming(unfinished, path), os.fdopen(descriptor, "wb") as file:
+        yield file
+        file.flush()
+        os.fsync(descriptor)
     sync(path.parent)
 
 

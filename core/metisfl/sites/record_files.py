@@ -8,14 +8,12 @@ from __future__ import annotations
 import os
 import socket
 import struct
-import time
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from enum import StrEnum
 from pathlib import Path
-from typing import IO
 
-from metisfl.host import files
+from metisfl.host import files, locks
 from metisfl.host.durability import make_directory
 from metisfl.variables import LearnerVariable
 
@@ -65,7 +63,8 @@ def locked(path: Path) -> Iterator[None]:
     else:
         make_directory(path.parent)
         with path.open("ab") as lock:
-            _acquire(lock)
+            if not locks.try_lock(lock.fileno(), wait_seconds=LOCK_SECONDS):
+                raise TimeoutError(f"another process has locked it for {LOCK_SECONDS:g} s")
             yield
 
 
@@ -110,15 +109,3 @@ def _asking(request: Request, path: Path, content: bytes = b"") -> Iterator[byte
             # A process that was forked in the meantime would keep the connection open, and with it the lock.
             with suppress(OSError):
                 connection.shutdown(socket.SHUT_RDWR)
-
-
-def _acquire(lock: IO[bytes]) -> None:
-    import fcntl  # Windows lacks it, and commands that work there import this module through the ledger.
-
-    deadline = time.monotonic() + LOCK_SECONDS
-    while time.monotonic() < deadline:
-        try:
-            return fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
-        except BlockingIOError:
-            time.sleep(0.01)
-    raise TimeoutError(f"another process has locked it for {LOCK_SECONDS:g} s")

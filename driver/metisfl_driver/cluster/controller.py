@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import base64
 import binascii
-import secrets
 from collections.abc import Callable, Iterator, Mapping
 from pathlib import Path
 from typing import Any, TypeVar
@@ -21,6 +20,7 @@ from metisfl.encryption.keys import ModelKey
 from metisfl.federation.names import controller_name, token_secret
 from metisfl.host.downloads import SHA256_HEADER, VERSION_HEADER, save
 from metisfl.host.durability import sync
+from metisfl.host.files import renaming, unfinished_path
 from metisfl_driver.cluster.access import Cluster, ClusterError, Json, RefusedError, Stream
 from metisfl_driver.cluster.federations import federation
 from metisfl_driver.cluster.formatting import holds, main_condition
@@ -71,15 +71,12 @@ def fetch_archive(cluster: Cluster, name: str, target: Path) -> tuple[Manifest, 
         stream = _client(cluster, name).open_archive()
     except RefusedError as error:
         raise ClusterError(_why_no_archive(error, found, cluster, name)) from error
-    arrived = target.with_name(f".{target.name}.{secrets.token_hex(4)}")
-    try:
+    arrived = unfinished_path(target)
+    with renaming(arrived, target):
         with stream:
             save(stream.chunks(), arrived, None)
         verified = verify(arrived)
-        arrived.replace(target)
-        sync(target.parent)
-    finally:
-        arrived.unlink(missing_ok=True)
+    sync(target.parent)
     return verified
 
 

@@ -28,6 +28,7 @@ from typing import Any, TypeAlias
 
 import numpy as np
 
+from metisfl.host.files import renaming
 from metisfl.variables import LearnerVariable
 from metisfl.wire.layout import TensorSpec, numpy_dtype
 from metisfl.wire.tensor_files import header, mapped, pieces, read_header, widest_first
@@ -139,8 +140,8 @@ class Exchange:
 
     def write(self, name: str, message: Message) -> None:
         unfinished = self.folder / f"{name}.{os.getpid()}.tmp"
-        unfinished.write_text(json.dumps(message), encoding="utf-8")
-        unfinished.replace(self.folder / name)
+        with renaming(unfinished, self.folder / name):
+            unfinished.write_text(json.dumps(message), encoding="utf-8")
 
     def read(self, name: str) -> Message:
         message: Message = json.loads((self.folder / name).read_bytes())

@@ -12,6 +12,7 @@ from typing import Any, TypeAlias
 import numpy as np
 from numpy.typing import DTypeLike, NDArray
 
+from metisfl.host.files import renaming
 from metisfl_learner.warnings.pending_warnings import Warn
 
 Flat: TypeAlias = NDArray[Any]
@@ -90,17 +91,14 @@ class FileStore(ArrayStore):
         header = {"descr": self._dtype.str, "fortran_order": False, "shape": (sum(map(len, parts)),)}
         try:
             self._path.parent.mkdir(parents=True, exist_ok=True)
-            with unfinished.open("wb") as file:
+            with renaming(unfinished, self._path), unfinished.open("wb") as file:
                 # np.save would need the concatenation in memory.
                 np.lib.format.write_array_header_1_0(file, header)
                 for part in parts:
                     file.write(part.data)
-            unfinished.replace(self._path)
         except OSError as error:
             message = f"the {self._what} could not be saved; the next task runs without it"
             self._warn("LearnerStateNotSaved", message, private=str(error))
-            with suppress(OSError):
-                unfinished.unlink()
 
     def delete(self) -> None:
         with suppress(OSError):

@@ -8,11 +8,13 @@ from __future__ import annotations
 
 import os
 from collections.abc import Sequence
+from functools import partial
 from pathlib import Path
 from zipfile import BadZipFile
 
 import numpy as np
 
+from metisfl.host.files import PRIVATE, renaming
 from metisfl.logs import ContextLogger
 from metisfl_learner.tables.digests import Digests
 from metisfl_learner.tables.split import Split
@@ -49,9 +51,8 @@ def watch_split(
         log.warning("%s cannot be read, so the split is not compared with the earlier one: %s", file, error)
     try:
         unfinished = file.with_suffix(".new")
-        with open(unfinished, "wb", opener=lambda path, flags: os.open(path, flags, 0o600)) as output:
+        with renaming(unfinished, file), open(unfinished, "wb", opener=partial(os.open, mode=PRIVATE)) as output:
             np.savez(output, uid=uids[0], train=train, test=test)
-        unfinished.replace(file)
     except OSError as error:
         log.warning("%s was not saved, so a later change of the split would not be noticed: %s", file, error)
 

@@ -9,6 +9,7 @@ from pathlib import Path
 
 import numpy as np
 
+from metisfl.host.files import renaming
 from metisfl_driver.local.folder.run_folder import RunFolder
 from metisfl_simulation.summary import Counts
 
@@ -61,12 +62,12 @@ class Tally:
     def save(self) -> None:
         """Raises OSError."""
         unfinished: Path = self._file.with_name("unfinished.npz")
-        np.savez(
-            unfinished,
-            counts=self.counts.model_dump_json(),
-            chosen=np.packbits(self.chosen),
-            epoch=self.epoch,
-            version=self.version,
-            delivered=json.dumps(self._delivered),
-        )
-        unfinished.replace(self._file)
+        with renaming(unfinished, self._file):
+            np.savez(
+                unfinished,
+                counts=self.counts.model_dump_json(),
+                chosen=np.packbits(self.chosen),
+                epoch=self.epoch,
+                version=self.version,
+                delivered=json.dumps(self._delivered),
+            )

@@ -21,8 +21,6 @@ studies/KEY/            the only folder that a study's learner needs
 
 from __future__ import annotations
 
-import fcntl
-import time
 from collections.abc import Iterable, Iterator, MutableSet
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
@@ -32,6 +30,7 @@ from typing import TypeVar
 
 from pydantic import ValidationError
 
+from metisfl.host import locks
 from metisfl.host.files import write_private, write_text
 from metisfl.sites import SITE_KEY
 from metisfl.sites.ledger import LedgerError, LedgerFile, read_ledger
@@ -347,16 +346,13 @@ class SiteFolder:
     @contextmanager
     def serving(self, patience: float = 0) -> Iterator[bool]:
         """Whether no other process serves the folder. `patience`: seconds to wait for one that only asks, too."""
-        deadline = time.monotonic() + patience
         with (self.root / ".serve.lock").open("a") as file:
-            while not (alone := _try_to_lock(file.fileno())) and time.monotonic() < deadline:
-                time.sleep(0.05)
-            yield alone
+            yield locks.try_lock(file.fileno(), wait_seconds=patience)
 
     @contextmanager
     def _locked(self) -> Iterator[None]:
         with (self.root / ".lock").open("a") as file:
-            fcntl.flock(file, fcntl.LOCK_EX)
+            locks.lock(file.fileno())
             yield
 
     def _read(self, kind: str, name: str, model: type[_Stored]) -> _Stored | None:
@@ -372,11 +368,3 @@ class SiteFolder:
         (self.root / kind).mkdir(mode=0o700, exist_ok=True)
         text = content.model_dump_json(by_alias=True, exclude_none=True)
         write_private(self.root / kind / f"{name}.json", text.encode())
-
-
-def _try_to_lock(descriptor: int) -> bool:
-    try:
-        fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
-    except BlockingIOError:
-        return False
-    return True

@@ -9,6 +9,7 @@ from typing import Any
 import torch
 from torch import nn
 
+from metisfl_learner.adapters.torch.optimizers import full_rate
 from metisfl_learner.learner import Array
 
 
@@ -98,7 +99,7 @@ def _schedule_factors(optimizers: Iterable[Any]) -> dict[int, float]:
     factors: dict[int, float] = {}
     for optimizer in optimizers:
         for group in getattr(optimizer, "param_groups", ()):
-            full_rate = group.get("max_lr", group.get("initial_lr"))  # OneCycleLR begins far below its max_lr.
-            if full_rate and group["lr"] < full_rate:
-                factors |= dict.fromkeys(map(id, group["params"]), float(group["lr"] / full_rate))
+            rate = full_rate(group)
+            if rate and group["lr"] < rate:
+                factors |= dict.fromkeys(map(id, group["params"]), float(group["lr"] / rate))
     return factors

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping
 from typing import Any, Protocol, TypeAlias
 
 import torch
@@ -30,12 +30,20 @@ def require_factory(name: str, value: object, example: str) -> None:
         )
 
 
+def full_rate(group: Mapping[str, Any]) -> Any:
+    """Return a parameter group's learning rate before any schedule: a number, a tensor, or None if it has none."""
+    # OneCycleLR derives its initial_lr from max_lr, which is the rate that the user has chosen.
+    for key in ("max_lr", "initial_lr", "lr"):
+        if key in group:
+            return group[key]
+    return None
+
+
 def learning_rates(optimizer: Any) -> list[float]:
     """The rate of each parameter group before any schedule; empty if the optimiser does not show them."""
     rates = []
     for group in getattr(optimizer, "param_groups", ()):
-        # OneCycleLR derives its initial_lr from max_lr, which is the rate that the user has chosen.
-        rate = group.get("max_lr", group.get("initial_lr", group.get("lr")))
+        rate = full_rate(group)
         if rate is not None:
             rates.append(float(rate))
     return rates

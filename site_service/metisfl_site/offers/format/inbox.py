@@ -8,7 +8,6 @@ SITE/NAME.offer
 
 from __future__ import annotations
 
-import fcntl
 import hashlib
 import os
 import re
@@ -20,6 +19,7 @@ from pathlib import Path
 
 import httpx
 
+from metisfl.host import locks
 from metisfl.host.extras import lacking
 from metisfl.host.files import replacing
 from metisfl.host.urls import redacted
@@ -94,16 +94,12 @@ class Inbox:
     @contextmanager
     def _alone(self) -> Iterator[None]:
         """Commands take turns in a folder. Object stores and some network file systems have no such locks."""
-        deadline = time.monotonic() + _LOCK_SECONDS
         with ExitStack() as stack:
             with suppress(OSError):
                 if "://" not in self.location:
-                    stack.callback(os.close, folder := os.open(self.location, os.O_RDONLY))
-                    while time.monotonic() < deadline:
-                        with suppress(BlockingIOError):
-                            fcntl.flock(folder, fcntl.LOCK_EX | fcntl.LOCK_NB)
-                            break
-                        time.sleep(0.01)
+                    folder = os.open(self.location, os.O_RDONLY)
+                    stack.callback(os.close, folder)
+                    locks.try_lock(folder, wait_seconds=_LOCK_SECONDS)
             yield
 
     def _add(self, index: str, study: str, sealed: bytes) -> None:
