@@ -13,5 +13,6 @@ def to_message(announcement: Announcement) -> pb.MaskingKeys:
 
 
 def from_message(message: pb.MaskingKeys) -> Announcement:
-    """Raises SecureAggregationError for keys of the wrong length."""
-    return Announcement(*(getattr(message, field.name) for field in fields(Announcement)))
+    """Convert a message to an announcement. Raises SecureAggregationError for keys of the wrong length."""
+    values = {field.name: getattr(message, field.name) for field in fields(Announcement)}
+    return Announcement(**values)

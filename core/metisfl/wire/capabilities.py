@@ -26,7 +26,7 @@ class Capability:
     """A row of the table `KNOWN`."""
 
     number: pb.Capability.ValueType
-    """Its number in messages."""
+    """The capability's number in messages."""
 
     name: str
     since: str
@@ -40,7 +40,7 @@ class Capability:
     controller from release `since` on has it."""
 
     examples: str = "TorchLearner and NumpyLearner"
-    """Classes that have it."""
+    """The learner classes that have the capability, as a refusal lists them."""
 
 
 PROXIMAL_TERM = Capability(
@@ -281,7 +281,8 @@ def _message(need: Need, peer: str) -> str:
         part = "class"
         remedy = f"have the class do it and name Capability.{constant} in its `supports`, as {lacking.examples} do"
     else:
-        part, remedy = "release", f"upgrade the {peer} to release {lacking.since} or later"
+        part = "release"
+        remedy = f"upgrade the {peer} to release {lacking.since} or later"
     return (
         f"{need.reason}, and this {peer}'s {part} does not {lacking.meaning} (capability {lacking.name}): "
         f"{need.otherwise}, or {remedy}"

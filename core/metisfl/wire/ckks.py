@@ -18,6 +18,7 @@ import numpy as np
 import xxhash
 from numpy.typing import NDArray
 
+from metisfl.arithmetic import ceil_div
 from metisfl.wire.layout import Layout, Segment, is_float
 
 DEGREE = 4096
@@ -29,10 +30,10 @@ RECORD_BYTES = 8 * RECORD_WORDS
 CHECKSUM_BYTES = 16
 
 MAX_SUMMANDS = 1000
-"""The digits of more updates could wrap around, and their noise could no longer be removed."""
+"""The most updates in a sum. The digits of more could wrap around, and their noise could no longer be removed."""
 
 HEADER_DIGITS = 4
-"""Two for the weight, the number of updates, and the number of the version that they are for."""
+"""The digits of the header: two for the weight, one for the number of updates, and one for the version they are for."""
 
 Words = NDArray[np.uint64]
 
@@ -42,7 +43,8 @@ _BLOCK = 4 * RECORD_WORDS
 
 
 def digits_per_value(segment: Segment) -> int:
-    """Values that are not trained, such as running variances and counters, are few, but can be very large."""
+    """The number of digits for each value of a segment. Values that are not trained, such as running variances and
+    counters, get more, because they are few but can be very large."""
     return 2 if segment.trainable and is_float(segment.dtype) else 4
 
 
@@ -57,7 +59,7 @@ def digits_of(model: Layout) -> Iterator[tuple[Segment, slice]]:
 
 def record_count(model: Layout) -> int:
     digits = HEADER_DIGITS + sum(segment.elements * digits_per_value(segment) for segment in model.segments)
-    return -(-digits // DEGREE)
+    return ceil_div(digits, DEGREE)
 
 
 def ckks_bytes(model: Layout) -> int:
@@ -66,8 +68,11 @@ def ckks_bytes(model: Layout) -> int:
 
 
 def checksum(task_id: str, records: Iterable[Words]) -> bytes:
-    """Lets the controller refuse an update that is damaged or of another task, either of which would spoil the whole
-    sum. It needs no key, so it does not prevent forgery. `records`: all of them, in consecutive parts."""
+    """The checksum that ends an update. `records`: all of the update's records, in consecutive parts.
+
+    It lets the controller refuse an update that is damaged or belongs to another task, either of which would spoil the
+    whole sum. It needs no key, so it does not prevent forgery.
+    """
     digest = xxhash.xxh3_128(task_id.encode())
     for part in records:
         digest.update(part.data)

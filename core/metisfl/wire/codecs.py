@@ -75,7 +75,7 @@ class Codec(StrEnum):
 
     @classmethod
     def of(cls, number: int) -> Codec:
-        """Raises CodecError if this release has no codec with this number."""
+        """The codec with this number in messages. Raises CodecError if this release has none."""
         for codec, known in _NUMBERS.items():
             if known == number:
                 return codec
@@ -116,12 +116,14 @@ class Encoding:
 
     @cached_property
     def segments(self) -> tuple[EncodedSegment, ...]:
-        encoded, offset = [], 0
+        encoded = []
+        offset = 0
         for segment in self.layout.segments:
             form = self._form(segment)
             kept = self._kept(segment.elements) if form is Form.TOPK else 0
-            encoded.append(EncodedSegment(segment, form, offset, encoded_nbytes(form, segment, kept), kept))
-            offset = aligned(offset + encoded[-1].nbytes)
+            nbytes = encoded_nbytes(form, segment, kept)
+            encoded.append(EncodedSegment(segment, form, offset, nbytes, kept))
+            offset = aligned(offset + nbytes)
         return tuple(encoded)
 
     @cached_property
@@ -142,9 +144,8 @@ class Encoding:
                 return model
             into = aligned_zeros(self.nbytes)
         for encoded in self.segments:
-            floats = Floats(
-                encoded.segment.of(model), encoded.segment.of(base) if base is not None and encoded.differs else None
-            )
+            subtracted = encoded.segment.of(base) if base is not None and encoded.differs else None
+            floats = Floats(encoded.segment.of(model), subtracted)
             match encoded.form:
                 case Form.RAW:
                     narrowing.to_raw(floats, encoded.raw(into))
@@ -164,7 +165,7 @@ class Encoding:
         """The model, or update, that a section holds, as a flat buffer of the layout.
 
         Without `into`, Float32 returns `content` itself and every other codec a new buffer. Indices of TopK must have
-        been checked (`problem`).
+        been checked with `flaw`.
         """
         if into is None:
             if self.codec is Codec.FLOAT32:

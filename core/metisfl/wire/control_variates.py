@@ -40,13 +40,10 @@ class Stamp:
 
 def control_layout(model: Layout) -> Layout:
     """The layout of a model's control variates. Raises LayoutError if the model cannot have any."""
-    return Layout(
-        (
-            *(
-                TensorSpec(tensor.name, "float64" if tensor.dtype == "float64" else "float32", tensor.shape)
-                for tensor in model.tensors
-                if tensor.trainable and is_float(numpy_dtype(tensor.dtype))
-            ),
-            TensorSpec(STAMP, "int64", (3,), trainable=False),
-        )
-    )
+    variates = []
+    for tensor in model.tensors:
+        if tensor.trainable and is_float(numpy_dtype(tensor.dtype)):
+            dtype = "float64" if tensor.dtype == "float64" else "float32"
+            variates.append(TensorSpec(tensor.name, dtype, tensor.shape))
+    stamp = TensorSpec(STAMP, "int64", (3,), trainable=False)
+    return Layout((*variates, stamp))

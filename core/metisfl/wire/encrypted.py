@@ -10,6 +10,7 @@ import json
 from collections.abc import Callable, Mapping
 from dataclasses import astuple, dataclass, field
 
+from metisfl.arithmetic import ceil_div
 from metisfl.schemes import Scheme
 from metisfl.wire.ckks import CHECKSUM_BYTES, ckks_bytes
 from metisfl.wire.layout import Layout, TensorSpec
@@ -25,7 +26,7 @@ TAG_BYTES = 16
 
 
 def _swarm_bytes(model: Layout) -> int:
-    records = 1 + -(-model.nbytes // RECORD_BYTES)
+    records = 1 + ceil_div(model.nbytes, RECORD_BYTES)
     return SALT_BYTES + LABEL_BYTES + model.nbytes + records * TAG_BYTES
 
 
@@ -39,7 +40,8 @@ def encrypted_layout(scheme: Scheme, model: Layout) -> Layout:
 
 def update_layout(scheme: Scheme, model: Layout) -> Layout:
     """The layout of an encrypted update of this model."""
-    return _layout_of_bytes(_SIZES[scheme](model) + (CHECKSUM_BYTES if scheme is Scheme.CKKS else 0))
+    checksum_bytes = CHECKSUM_BYTES if scheme is Scheme.CKKS else 0
+    return _layout_of_bytes(_SIZES[scheme](model) + checksum_bytes)
 
 
 def _layout_of_bytes(count: int) -> Layout:
@@ -67,14 +69,16 @@ class EncryptedModel:
 
 
 def encryption_in(metadata: Mapping[str, str]) -> EncryptedModel | None:
-    """None if the file with this metadata is not encrypted. Raises ValueError."""
+    """How the file with this metadata is encrypted; None if it is not. Raises ValueError for damaged metadata."""
     if METADATA_KEY not in metadata:
         return None
     try:
         document = json.loads(metadata[METADATA_KEY])
         tensors = (TensorSpec(name, dtype, tuple(shape), flag) for name, dtype, shape, flag in document["tensors"])
-        layout, ties = Layout(tuple(tensors)), dict(document["ties"])
-        if unknown := set(ties.values()) - {tensor.name for tensor in layout.tensors}:
+        layout = Layout(tuple(tensors))
+        ties = dict(document["ties"])
+        unknown = set(ties.values()) - {tensor.name for tensor in layout.tensors}
+        if unknown:
             raise KeyError(min(unknown))
         return EncryptedModel(Scheme.of_encryption(document["scheme"]), str(document["keyFingerprint"]), layout, ties)
     except (KeyError, TypeError, ValueError) as error:

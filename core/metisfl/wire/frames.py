@@ -39,13 +39,28 @@ from metisfl.wire.limits import CHUNK_BYTES
 
 M = TypeVar("M", controller_pb2.UploadRequest, controller_pb2.DownloadResponse)
 
-# A field's number, and its form: 0 varint, 1 eight bytes, 2 length and content.
-_HEADER_TAG, _CHUNK_TAG, _ATTACHED_TAG = 1 << 3 | 2, 3 << 3 | 2, 4 << 3 | 2
-_SECTION_TAG, _OFFSET_TAG, _CHECKSUM_TAG, _COMPRESSION_TAG, _DATA_TAG = 1 << 3, 2 << 3, 3 << 3 | 1, 4 << 3, 15 << 3 | 2
+# In protobuf, a field's tag is its number, followed by three bits for its wire type.
+_VARINT = 0
+_EIGHT_BYTES = 1
+_LENGTH_DELIMITED = 2
+
+# The fields of a stream message.
+_HEADER_TAG = 1 << 3 | _LENGTH_DELIMITED
+_CHUNK_TAG = 3 << 3 | _LENGTH_DELIMITED
+_ATTACHED_TAG = 4 << 3 | _LENGTH_DELIMITED
+
+# The fields of a chunk.
+_SECTION_TAG = 1 << 3 | _VARINT
+_OFFSET_TAG = 2 << 3 | _VARINT
+_CHECKSUM_TAG = 3 << 3 | _EIGHT_BYTES
+_COMPRESSION_TAG = 4 << 3 | _VARINT
+_DATA_TAG = 15 << 3 | _LENGTH_DELIMITED
+
 _FIXED64 = struct.Struct("<Q")
 
 _MAX_DETACHED = 8
-"""A valid upload has fewer attached messages. Millions of empty ones must not keep a loop in Python busy."""
+"""The most attached messages that `_detach` reads. A valid upload has fewer, and millions of empty ones must not keep a
+loop in Python busy."""
 
 
 class FrameError(ValueError):
@@ -129,8 +144,9 @@ def is_border(offset: int, nbytes: int) -> bool:
 def encode_chunk(section: int, offset: int, data: memoryview, packer: Zstd | None = None) -> bytes:
     """The complete stream message for one chunk. This is the only copy of the payload."""
     packed = packer.pack(data) if packer is not None else None
-    head = chunk_head(section, offset, checksum(data), len(data) if packed is None else len(packed), packed is not None)
-    return b"".join((head, data if packed is None else packed))
+    payload = data if packed is None else packed
+    head = chunk_head(section, offset, checksum(data), len(payload), packed=packed is not None)
+    return b"".join((head, payload))
 
 
 def chunk_head(section: int, offset: int, block_checksum: int, payload: int, packed: bool = False) -> bytes:
@@ -153,13 +169,16 @@ def decoder(message: type[M], *, verify: bool = True) -> Callable[[bytes | memor
 
     def decode(wire: bytes | memoryview) -> M | Chunk | FrameError:
         try:
-            if (chunk := _read_chunk(memoryview(wire))) is None:
+            chunk = _read_chunk(memoryview(wire))
+            if chunk is None:
                 parsed = message.FromString(bytes(wire))
                 if not parsed.HasField("chunk"):
                     return parsed
                 part = parsed.chunk
                 chunk = _received(part.section, part.offset, part.checksum, part.compression, memoryview(part.data))
-            return _verified(chunk) if verify and isinstance(chunk, ChunkFrame) else chunk
+            if verify and isinstance(chunk, ChunkFrame):
+                return _verified(chunk)
+            return chunk
         except FrameError as error:
             return error
         except DecodeError as error:
@@ -176,7 +195,11 @@ def encode(message: Message | bytes) -> bytes:
 def attachment(field: int, messages: Iterable[bytes]) -> list[bytes]:
     """The pieces to append to a serialised message so that it has these `messages` in a field of type `repeated bytes`.
     Setting the field in protobuf would copy them twice more."""
-    return [piece for message in messages for piece in (_varint(field << 3 | 2) + _varint(len(message)), message)]
+    tag = _varint(field << 3 | _LENGTH_DELIMITED)
+    pieces = []
+    for message in messages:
+        pieces += [tag + _varint(len(message)), message]
+    return pieces
 
 
 class Attached(Generic[M]):
@@ -185,7 +208,8 @@ class Attached(Generic[M]):
     def __init__(self, message: type[M], attached: Iterable[bytes | memoryview], *, verify: bool = True) -> None:
         self._decode: Callable[[bytes | memoryview], M | Chunk | FrameError] = decoder(message, verify=verify)
         self._unread = deque(attached)
-        """Their memory is freed when they have been read, so that the next transfer can use it while it is cached."""
+        """The messages that have not been read. Each is freed once it is read, so that the next transfer can use its
+        memory while that is still cached."""
 
     def __aiter__(self) -> Self:
         return self
@@ -233,12 +257,14 @@ def _detach(wire: memoryview) -> tuple[memoryview, list[memoryview]]:
             attached.append(wire[start:end])
     except IndexError:
         return wire, []
-    return (wire[:header_end], attached) if end == len(wire) else (wire, [])
+    if end != len(wire):
+        return wire, []
+    return wire[:header_end], attached
 
 
 def _read_chunk(wire: memoryview) -> Chunk | None:
-    """None if this is another message, or a chunk with another structure than that of `encode_chunk`. Raises
-    FrameError."""
+    """Parse a chunk without copying its payload. Returns None for another message, and for a chunk with another
+    structure than that of `encode_chunk`. Raises FrameError."""
     if wire[:1] != bytes((_CHUNK_TAG,)):
         return None
     section = offset = block_checksum = compression = 0
@@ -267,7 +293,7 @@ def _read_chunk(wire: memoryview) -> Chunk | None:
 
 
 def _received(section: int, offset: int, block_checksum: int, compression: int, data: memoryview) -> Chunk:
-    """Raises FrameError."""
+    """Build a chunk from the fields of its message. Raises FrameError for an unknown compression."""
     if compression == model_pb2.COMPRESSION_ZSTD:
         return PackedChunk(section, offset, data, block_checksum)
     if compression != model_pb2.COMPRESSION_NONE:

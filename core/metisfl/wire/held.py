@@ -18,6 +18,7 @@ from __future__ import annotations
 
 import xxhash
 
+from metisfl.arithmetic import ceil_div
 from metisfl.wire import narrowing
 from metisfl.wire.codecs import Codec, Encoding
 from metisfl.wire.layout import Buffer, Layout
@@ -50,8 +51,9 @@ def add_range(encoded: EncodedSegment, content: Buffer, held: Buffer, into: Buff
 
 def planes_of(encoded: EncodedSegment, content: Buffer, start: int, stop: int) -> tuple[Array, Array]:
     """The pairs and scales of the elements `start` … `stop` of an INT4 segment. `start` is a multiple of 64."""
-    pairs, scales = encoded.pairs(content), encoded.scales(content)
-    return pairs[start // 2 : -(-stop // 2)], scales[start // BLOCK : -(-stop // BLOCK)]
+    pairs = encoded.pairs(content)[start // 2 : ceil_div(stop, 2)]
+    scales = encoded.scales(content)[start // BLOCK : ceil_div(stop, BLOCK)]
+    return pairs, scales
 
 
 class Checksum:
@@ -61,7 +63,7 @@ class Checksum:
         self._state = xxhash.xxh3_128()
 
     def add(self, elements: Array) -> None:
-        """The next elements, a contiguous array."""
+        """Hash the next elements, which must be a contiguous array."""
         self._state.update(elements.view("u1").data)
 
     @property
@@ -70,7 +72,7 @@ class Checksum:
 
 
 def checksum_of(layout: Layout, model: Buffer) -> bytes:
-    """The name of a held model."""
+    """The checksum that identifies a held model."""
     checksum = Checksum()
     for segment in layout.segments:
         checksum.add(segment.of(model))

@@ -40,13 +40,13 @@ class NameList:
     count: int
     digest: str
     sorted_digest: str
-    """Equal for lists that only differ in their order."""
+    """The digest of the sorted names. It is equal for lists that only differ in their order."""
     names: tuple[str, ...] = ()
-    """Empty if the list is only known by its digests."""
+    """The names themselves. Empty if the list is only known by its digests."""
 
     @classmethod
     def of(cls, values: Iterable[object], *, as_text: bool) -> NameList:
-        """`as_text`: keep the names themselves, unless they are longer than MAX_NAME_LIST_BYTES."""
+        """Describe a list of values. `as_text`: keep the names, unless they are longer than MAX_NAME_LIST_BYTES."""
         names = tuple(map(_as_name, values))
         kept = names if as_text and len(_encoded(names)) <= MAX_NAME_LIST_BYTES else ()
         return cls(len(names), _digest(names), _digest(sorted(names)), kept)
@@ -55,16 +55,8 @@ class NameList:
         """How `other` differs from this list; None if they are equal."""
         if other.digest == self.digest:
             return None
-        if self.names and other.names:
-            mine, theirs = set(self.names), set(other.names)
-            missing = [name for name in self.names if name not in theirs]
-            unknown = [name for name in other.names if name not in mine]
-            parts = [f"{what} {_shown(names)}" for what, names in (("missing", missing), ("unknown", unknown)) if names]
-            if parts:
-                return " and ".join(parts)
-            for index, (expected, found) in enumerate(zip(self.names, other.names, strict=False)):
-                if found != expected:
-                    return f"another order, with {_shown([found])} at index {index} instead of {_shown([expected])}"
+        if self.names and other.names and (difference := _difference_of_names(self.names, other.names)):
+            return difference
         if other.count != self.count:
             return f"{other.count} entries instead of {self.count}"
         if other.sorted_digest == self.sorted_digest:
@@ -93,7 +85,7 @@ class InputNames:
 
     @classmethod
     def of(cls, declared: Mapping[str, Iterable[object] | NameList]) -> InputNames:
-        """From `Learner.input_names`, without its empty lists. Raises LayoutError."""
+        """Build the lists from `Learner.input_names`, leaving out empty ones. Raises LayoutError."""
         if not isinstance(declared, Mapping):
             raise LayoutError('input_names must be a dictionary, such as {"columns": ["age", "weight"]}')
         lists = {str(kind): _declared(kind, values) for kind, values in declared.items()}
@@ -105,42 +97,67 @@ class InputNames:
 
     def difference(self, other: InputNames) -> list[str]:
         """How `other` differs, with one line for each kind. Kinds that only one side declares are not compared."""
-        return [
-            f"{kind}: {difference}"
-            for kind, mine in self.lists.items()
-            if kind in other.lists and (difference := mine.difference(other.lists[kind]))
-        ]
+        lines = []
+        for kind, own in self.lists.items():
+            if kind in other.lists and (difference := own.difference(other.lists[kind])):
+                lines.append(f"{kind}: {difference}")
+        return lines
 
     def extended_by(self, other: InputNames) -> InputNames:
         """These lists, and those kinds of `other` that are missing here, up to MAX_NAME_LISTS."""
         new = [(kind, found) for kind, found in other.lists.items() if kind not in self.lists]
-        return InputNames(dict([*self.lists.items(), *new][:MAX_NAME_LISTS])) if new else self
+        if not new:
+            return self
+        combined = [*self.lists.items(), *new]
+        return InputNames(dict(combined[:MAX_NAME_LISTS]))
 
     def to_proto(self) -> list[model_pb2.NameList]:
         return [model_pb2.NameList(kind=kind, **asdict(found)) for kind, found in self.lists.items()]
 
     @classmethod
     def from_proto(cls, messages: Iterable[model_pb2.NameList]) -> InputNames:
-        """Raises LayoutError if a message is invalid."""
-        return cls({m.kind: NameList(m.count, m.digest, m.sorted_digest, tuple(m.names)) for m in messages})
+        """Read the lists from messages. Raises LayoutError if a message is invalid."""
+        lists = {
+            message.kind: NameList(message.count, message.digest, message.sorted_digest, tuple(message.names))
+            for message in messages
+        }
+        return cls(lists)
 
     def to_json(self) -> str:
         return json.dumps({kind: vars(found) for kind, found in self.lists.items()}, separators=(",", ":"))
 
     @classmethod
     def from_json(cls, text: str) -> InputNames:
-        """Raises LayoutError if the text is invalid."""
+        """Read the lists that `to_json` has written. Raises LayoutError if the text is invalid."""
         try:
-            entries = json.loads(text).items()
-            return cls(
-                {k: NameList(e["count"], e["digest"], e["sorted_digest"], tuple(e["names"])) for k, e in entries}
-            )
+            lists = {
+                kind: NameList(entry["count"], entry["digest"], entry["sorted_digest"], tuple(entry["names"]))
+                for kind, entry in json.loads(text).items()
+            }
+            return cls(lists)
         except (ValueError, TypeError, KeyError, AttributeError) as error:
             raise LayoutError(f"the stored input names cannot be read: {type(error).__name__}: {error}") from error
 
 
 NO_NAMES = InputNames()
-"""Of learners and model files that declare none."""
+"""The input names of learners and model files that declare none."""
+
+
+def _difference_of_names(expected: Sequence[str], found: Sequence[str]) -> str | None:
+    """Which names are missing or unknown, or else the first one that is out of order; None if neither applies."""
+    expected_set = set(expected)
+    found_set = set(found)
+    parts = []
+    if missing := [name for name in expected if name not in found_set]:
+        parts.append(f"missing {_shown(missing)}")
+    if unknown := [name for name in found if name not in expected_set]:
+        parts.append(f"unknown {_shown(unknown)}")
+    if parts:
+        return " and ".join(parts)
+    for index, (expected_name, name) in enumerate(zip(expected, found, strict=False)):
+        if name != expected_name:
+            return f"another order, with {_shown([name])} at index {index} instead of {_shown([expected_name])}"
+    return None
 
 
 def _declared(kind: str, values: Iterable[object] | NameList) -> NameList:
@@ -152,7 +169,8 @@ def _declared(kind: str, values: Iterable[object] | NameList) -> NameList:
 
 
 def _as_name(value: object) -> str:
-    """1, 1.0 and True are the same class: the type of a column depends on how a site has read its file."""
+    """Convert a value to a name. 1, 1.0 and True get the same name, because the type of a column depends on how a site
+    has read its file."""
     if isinstance(value, np.generic):
         value = value.item()
     if isinstance(value, bool) or (isinstance(value, float) and value.is_integer()):
@@ -170,5 +188,5 @@ def _digest(names: Sequence[str]) -> str:
 
 
 def _shown(names: Sequence[str]) -> str:
-    """Quoted, so that stray spaces and byte order marks are visible."""
+    """List names in quotes, so that stray spaces and byte order marks are visible."""
     return listed((repr(name[:_SHOWN_CHARACTERS]) for name in names), _SHOWN_NAMES)

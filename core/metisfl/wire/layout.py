@@ -21,6 +21,7 @@ import ml_dtypes
 import numpy as np
 from numpy.typing import NDArray
 
+from metisfl.arithmetic import ceil_div
 from metisfl.proto.v1 import model_pb2
 from metisfl.text import shortened
 from metisfl.wire.huge_pages import HUGE_PAGE, zeros_in_huge_pages
@@ -51,7 +52,7 @@ def numpy_dtype(name: str) -> np.dtype[Any]:
 
 @lru_cache
 def _name_of(dtype: np.dtype[Any]) -> str:
-    """NumPy computes a name anew each time, and has the same one for both byte orders."""
+    """The name of a dtype, with its byte order unless that is native. It is cached, because NumPy computes it anew."""
     return dtype.name if dtype.isnative else dtype.str
 
 
@@ -78,7 +79,8 @@ class TensorSpec:
         return math.prod(self.shape)
 
     def __str__(self) -> str:
-        return f"{self.dtype}{list(self.shape)}{'' if self.trainable else ' (not trainable)'}"
+        remark = "" if self.trainable else " (not trainable)"
+        return f"{self.dtype}{list(self.shape)}{remark}"
 
 
 @dataclass(frozen=True)
@@ -118,9 +120,11 @@ class Layout:
         unknown = set(frozen) - set(arrays)
         if unknown:
             raise LayoutError(f"not trainable, but not in the model: {sorted(unknown)}")
-        return _layout_of(
-            tuple((name, np.asarray(a).dtype, tuple(np.shape(a)), name not in frozen) for name, a in arrays.items())
+        tensors = tuple(
+            (name, np.asarray(array).dtype, tuple(np.shape(array)), name not in frozen)
+            for name, array in arrays.items()
         )
+        return _layout_of(tensors)
 
     @cached_property
     def segments(self) -> tuple[Segment, ...]:
@@ -128,7 +132,8 @@ class Layout:
         for tensor in self.tensors:
             key = (tensor.dtype, tensor.trainable)
             elements[key] = elements.get(key, 0) + tensor.elements
-        segments, offset = [], 0
+        segments = []
+        offset = 0
         for (dtype, trainable), count in elements.items():
             segment = Segment(numpy_dtype(dtype), trainable, offset, count)
             segments.append(segment)
@@ -191,12 +196,13 @@ class Layout:
     @cached_property
     def _offsets(self) -> dict[str, tuple[int, np.dtype[np.generic]]]:
         """Byte offset and dtype of every tensor."""
-        nexts = {(_name_of(s.dtype), s.trainable): s.offset for s in self.segments}
+        next_offsets = {(_name_of(segment.dtype), segment.trainable): segment.offset for segment in self.segments}
         offsets = {}
         for tensor in self.tensors:
-            key, dtype = (tensor.dtype, tensor.trainable), numpy_dtype(tensor.dtype)
-            offsets[tensor.name] = (nexts[key], dtype)
-            nexts[key] += tensor.elements * dtype.itemsize
+            key = (tensor.dtype, tensor.trainable)
+            dtype = numpy_dtype(tensor.dtype)
+            offsets[tensor.name] = (next_offsets[key], dtype)
+            next_offsets[key] += tensor.elements * dtype.itemsize
         return offsets
 
     def tensor_at(self, segment: Segment, element: int) -> str:
@@ -225,12 +231,11 @@ class Layout:
         return shortened(lines, limit)
 
     def to_proto(self) -> model_pb2.Layout:
-        return model_pb2.Layout(
-            tensors=[
-                model_pb2.Tensor(name=t.name, dtype=_DTYPES[t.dtype], shape=t.shape, trainable=t.trainable)
-                for t in self.tensors
-            ]
-        )
+        tensors = [
+            model_pb2.Tensor(name=each.name, dtype=_DTYPES[each.dtype], shape=each.shape, trainable=each.trainable)
+            for each in self.tensors
+        ]
+        return model_pb2.Layout(tensors=tensors)
 
     def is_described_by(self, message: model_pb2.Layout) -> bool:
         """Whether a peer's message describes this layout. This is much faster than parsing it, and thousands of
@@ -243,20 +248,19 @@ class Layout:
 
     @classmethod
     def from_proto(cls, message: model_pb2.Layout) -> Layout:
-        """Raises LayoutError if the message is invalid."""
+        """Read a layout from a message. Raises LayoutError if the message is invalid."""
         if len(message.tensors) > MAX_TENSORS:
             raise LayoutError(f"{len(message.tensors)} tensors, at most {MAX_TENSORS} are allowed")
-        return cls(
-            tuple(
-                TensorSpec(t.name, _DTYPE_NAMES.get(t.dtype, f"dtype {t.dtype}"), tuple(t.shape), t.trainable)
-                for t in message.tensors
-            )
-        )
+        tensors = []
+        for tensor in message.tensors:
+            dtype = _DTYPE_NAMES.get(tensor.dtype, f"dtype {tensor.dtype}")
+            tensors.append(TensorSpec(tensor.name, dtype, tuple(tensor.shape), tensor.trainable))
+        return cls(tuple(tensors))
 
 
 @lru_cache(maxsize=4)
 def _layout_of(tensors: tuple[tuple[str, np.dtype[Any], tuple[int, ...], bool], ...]) -> Layout:
-    """A simulation describes the same model for each task. One instance computes its properties only once."""
+    """Build a layout, or reuse an equal one with its cached properties. A simulation needs the same for each task."""
     return Layout(tuple(TensorSpec(name, _name_of(dtype), shape, flag) for name, dtype, shape, flag in tensors))
 
 
@@ -270,8 +274,8 @@ def aligned_zeros(nbytes: int) -> Buffer:
 
 
 def aligned(offset: int) -> int:
-    """The next multiple of 64 bytes."""
-    return -(-offset // ALIGNMENT) * ALIGNMENT
+    """Round an offset up to a multiple of 64 bytes."""
+    return ceil_div(offset, ALIGNMENT) * ALIGNMENT
 
 
 def _check_tensors(tensors: Iterable[TensorSpec]) -> None:

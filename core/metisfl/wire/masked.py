@@ -29,7 +29,8 @@ def masked_sections(model: Layout, packing: Packing | None = None) -> Sections:
 
 
 def packing_of(model: Layout, shifts: Shifts, session: str) -> Packing | None:
-    """None without shifts. Raises SecureAggregationError if they do not fit the model."""
+    """How a model's masked update is packed; None without shifts. Raises SecureAggregationError if the shifts do not
+    fit the model."""
     return Packing(masked_words(model), quantised_tensors(model), shifts, session) if shifts else None
 
 
@@ -37,8 +38,10 @@ def quantised_tensors(model: Layout) -> list[slice]:
     """The position of each trained tensor in the vector, in ascending order."""
     positions = []
     for segment, part in masked_parts(model):
+        if not is_quantised(segment):
+            continue
         start = part.start
-        for tensor in model.tensors if is_quantised(segment) else ():
+        for tensor in model.tensors:
             if tensor.trainable and numpy_dtype(tensor.dtype) == segment.dtype:
                 positions.append(slice(start, start + tensor.elements))
                 start += tensor.elements

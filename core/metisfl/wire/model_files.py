@@ -23,7 +23,7 @@ _ORDER = "metisfl.order"
 """The names of the tensors in the model's order, if the file has another: it sorts them by the size of their dtype."""
 
 PREPARATION_FILE = "metisfl-preparation.json"
-"""In the folder of an export, whose model has no place for metadata."""
+"""The file with the preparation of tables in the folder of an export, whose model has no place for metadata."""
 
 PERSONAL_FILE = "personal.safetensors"
 """The complete model of one site: the final model with that site's personal tensors."""
@@ -55,17 +55,25 @@ def read_model(path: str | os.PathLike[str]) -> Model:
     format, is truncated or is encrypted."""
     with Path(path).open("rb") as file:
         try:
-            metadata, arrays = read_header(file).metadata or {}, mapped(file)
+            metadata = read_header(file).metadata or {}
+            arrays = mapped(file)
         except (ValueError, TypeError) as error:
             raise ValueError(f"{path} is not a complete safetensors file: {error}") from error
     require_clear(metadata, str(path))
-    order = json.loads(metadata.get(_ORDER, "[]"))
-    if set(order) != arrays.keys():
-        # Files of earlier releases state no order. Lists of arrays are named by their indices.
-        order = sorted(arrays, key=int) if all(name.isdecimal() for name in arrays) else list(arrays)
-    model = Model({name: arrays[name].copy() for name in order})
+    model = Model({name: arrays[name].copy() for name in _tensor_order(metadata, arrays)})
     model.input_names = input_names_in(metadata)
     return model
+
+
+def _tensor_order(metadata: Mapping[str, str], arrays: Mapping[str, object]) -> list[str]:
+    """The names of a file's tensors in the model's order."""
+    stated: list[str] = json.loads(metadata.get(_ORDER, "[]"))
+    if set(stated) == arrays.keys():
+        return stated
+    # Files of earlier releases state no order. Lists of arrays are named by their indices.
+    if all(name.isdecimal() for name in arrays):
+        return sorted(arrays, key=int)
+    return list(arrays)
 
 
 def check_input_names(weights: Mapping[str, object], own: InputNames) -> None:

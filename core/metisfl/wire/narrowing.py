@@ -15,17 +15,19 @@ import ml_dtypes
 import numpy as np
 from numpy.typing import NDArray
 
+from metisfl.arithmetic import ceil_div
+
 BLOCK = 64
 """Number of Int8 or Int4 elements that share a scale."""
 
 LARGEST_SCALE = np.nextafter(np.finfo(np.float32).max / np.float32(127), np.float32(0))
-"""127 times the quotient itself would be rounded to infinity."""
+"""The largest scale of Int8. It is just below the largest float32 / 127, which times 127 would round to infinity."""
 
 LARGEST_INT4_SCALE = np.finfo(np.float32).max / np.float32(8)
-"""Every code times this is finite, also -8, which `to_int4` never writes."""
+"""The largest scale of Int4. Every code times this is finite, also -8, which `to_int4` never writes."""
 
 SMALLEST_SCALE = np.finfo(np.float32).tiny
-"""Subnormal scales are not precise enough to divide by. Such a block becomes zero."""
+"""The smallest scale. A block with a smaller one becomes zero, because subnormal scales are too coarse to divide by."""
 
 _TILE = 1 << 16
 """Number of elements per tile: a multiple of BLOCK, with temporary arrays that fit the cache."""
@@ -33,10 +35,11 @@ _TILE = 1 << 16
 _BLOCK_STARTS = np.arange(0, _TILE, BLOCK)
 
 # The exponents of normal float16 numbers, with the bias of float32.
-_SMALLEST_HALF_EXPONENT, _LARGEST_HALF_EXPONENT = 127 - 14, 127 + 15
+_SMALLEST_HALF_EXPONENT = 127 - 14
+_LARGEST_HALF_EXPONENT = 127 + 15
 
 _SMALLEST_HALF_EXPONENTS = np.full(_TILE, _SMALLEST_HALF_EXPONENT, np.uint32)
-"""`np.maximum` is several times as fast with an array as with a number."""
+"""A tile of that exponent, because `np.maximum` is several times as fast with an array as with a number."""
 
 BFLOAT16 = np.dtype(ml_dtypes.bfloat16)
 
@@ -80,7 +83,7 @@ def tiles(size: int) -> Iterator[slice]:
 
 
 def to_raw(source: Floats, out: Array) -> None:
-    """In the model's own dtype: the exact values, or the difference to the base, rounded to nearest even."""
+    """Write the exact values in the model's own dtype, or their difference to the base, rounded to nearest even."""
     if source.base is None:
         out[...] = source.model
         return
@@ -111,7 +114,8 @@ def to_float16(source: Floats, halves: NDArray[np.uint16]) -> None:
     """
     scratch = np.empty((2, min(_TILE, source.size)), np.float32)
     for tile, values in source.tiles():
-        out, (magnitudes, addend) = halves[tile], scratch[:, : values.size]
+        out = halves[tile]
+        magnitudes, addend = scratch[:, : values.size]
         bits = addend.view(np.uint32)
         np.right_shift(np.abs(values, out=magnitudes).view(np.uint32), 23, out=bits)
         if bits.max() > _LARGEST_HALF_EXPONENT:
@@ -161,7 +165,8 @@ def _quantized(
     for tile, values in source.tiles():
         if values.size % BLOCK:
             values = np.pad(values, (0, -values.size % BLOCK))
-        work, blocks = scratch[: values.size], values.size // BLOCK
+        work = scratch[: values.size]
+        blocks = values.size // BLOCK
         # Magnitudes are ordered like their bits, with NaN as the largest. This is four times as fast as max(axis=1).
         largest = np.maximum.reduceat(np.abs(values, out=work).view(np.int32), _BLOCK_STARTS[:blocks])
         with np.errstate(all="ignore"):
@@ -174,11 +179,12 @@ def _quantized(
 
 
 def from_int8(codes: NDArray[np.int8], scales: NDArray[np.float32], out: Array) -> None:
-    """x = code · scale, in float32."""
+    """Decode Int8: x = code · scale, in float32."""
     for tile in tiles(out.size):
-        each = np.repeat(scales[tile.start // BLOCK : -(-tile.stop // BLOCK)], BLOCK)[: tile.stop - tile.start]
+        tile_scales = scales[tile.start // BLOCK : ceil_div(tile.stop, BLOCK)]
+        element_scales = np.repeat(tile_scales, BLOCK)[: tile.stop - tile.start]
         with np.errstate(over="ignore", under="ignore"):
-            out[tile] = codes[tile].astype(np.float32) * each
+            out[tile] = codes[tile].astype(np.float32) * element_scales
 
 
 def to_int4(source: Floats, pairs: NDArray[np.uint8], scales: NDArray[np.float32]) -> None:
@@ -192,7 +198,7 @@ def to_int4(source: Floats, pairs: NDArray[np.uint8], scales: NDArray[np.float32
         two = rounded.astype(np.int8).view(np.uint16)
         two &= 0x0F0F
         two |= two >> 4
-        packed = pairs[tile.start // 2 : -(-tile.stop // 2)]
+        packed = pairs[tile.start // 2 : ceil_div(tile.stop, 2)]
         np.copyto(packed, two[: packed.size], casting="unsafe")
 
 
@@ -200,8 +206,9 @@ def from_int4(pairs: NDArray[np.uint8], scales: NDArray[np.float32], out: Array,
     """x = code · scale, in float32. With `base`, which has the dtype and shape of `out`: base + x, in float64 if that
     is the dtype, and otherwise in float32 and then rounded to the dtype."""
     for tile in tiles(out.size):
-        scale = scales[tile.start // BLOCK : -(-tile.stop // BLOCK)]
-        two, packed = np.zeros(scale.size * BLOCK // 2, np.uint16), pairs[tile.start // 2 : -(-tile.stop // 2)]
+        scale = scales[tile.start // BLOCK : ceil_div(tile.stop, BLOCK)]
+        two = np.zeros(scale.size * BLOCK // 2, np.uint16)
+        packed = pairs[tile.start // 2 : ceil_div(tile.stop, 2)]
         two[: packed.size] = packed
         # Each code goes to the high bits of its own byte, from where a shift extends its sign.
         two <<= 4
@@ -241,7 +248,7 @@ def to_topk(source: Floats, indices: NDArray[np.uint32], values: NDArray[np.floa
 
 
 def from_topk(indices: NDArray[np.uint32], values: NDArray[np.float32], out: Array) -> None:
-    """Zero everywhere except at the indices."""
+    """Write the values at their indices, and zero everywhere else."""
     out[...] = 0
     with np.errstate(over="ignore", under="ignore"):
         out[indices] = values

@@ -36,7 +36,8 @@ class Reassembly:
 
     def take(self, chunk: ChunkFrame) -> None:
         """Record a received chunk. Raises FrameError unless it is the next one."""
-        section, offset = self.section, self.offset
+        section = self.section
+        offset = self.offset
         size = min(CHUNK_BYTES, self.sizes[section] - offset)
         if (chunk.section, chunk.offset, len(chunk.data)) != (section, offset, size):
             raise FrameError(
@@ -48,8 +49,8 @@ class Reassembly:
         self.section = self._first_with_room(section)
 
     def finish(self, message: model_pb2.Finish) -> None:
-        """Raises FrameError if bytes are missing, or if a section's checksum differs. Then everything has to be sent
-        again."""
+        """Check that the transfer is complete. Raises FrameError if bytes are missing, or if a section's checksum
+        differs, in which case everything has to be sent again."""
         if self.received != self.nbytes:
             raise FrameError(f"the transfer ended after {self.received} of {self.nbytes} bytes")
         if list(message.section_checksums) != [blocks.intdigest() for blocks in self._blocks]:

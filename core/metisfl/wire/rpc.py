@@ -45,8 +45,8 @@ AGGREGATOR = "aggregator"
 
 _PING_SECONDS = 20
 _PING_TIMEOUT_SECONDS = 60
-"""A ping waits behind the megabytes of a model that are already in buffers, and data that arrive meanwhile do not count
-as its answer. With 30 s, transfers at 1 Mbit/s through a proxy are cut."""
+"""How long a ping may go unanswered. A ping waits behind the megabytes of a model that are already in buffers, and data
+that arrive meanwhile do not count as its answer. With 30 s, transfers at 1 Mbit/s through a proxy are cut."""
 
 MAX_SILENCE_SECONDS = _PING_SECONDS + _PING_TIMEOUT_SECONDS
 """A learner's calls fail at most this long after the other side has stopped answering."""
@@ -128,21 +128,69 @@ def _plain(message: Any) -> bytes:
     return data
 
 
-ENROLL = Method("Enroll", False, False, _plain, pb.EnrollRequest.FromString, _plain, pb.EnrollResponse.FromString)
-JOIN = Method("Join", False, False, _plain, pb.JoinRequest.FromString, _plain, pb.JoinResponse.FromString)
-TASKS = Method("Tasks", True, True, _plain, pb.LearnerMessage.FromString, frames.encode, pb.Task.FromString)
-DOWNLOAD = Method(
-    "Download",
-    True,
-    True,
-    _plain,
-    pb.DownloadRequest.FromString,
-    frames.encode,
-    frames.decoder(pb.DownloadResponse),
+ENROLL = Method(
+    name="Enroll",
+    request_streaming=False,
+    response_streaming=False,
+    encode_request=_plain,
+    decode_request=pb.EnrollRequest.FromString,
+    encode_response=_plain,
+    decode_response=pb.EnrollResponse.FromString,
 )
-UPLOAD = Method("Upload", True, True, frames.encode, frames.decode_upload, _plain, pb.UploadResponse.FromString)
-SUMS = Method("Sums", True, True, _plain, pb.SumMessage.FromString, _plain, pb.SumTask.FromString)
-LEAVE = Method("Leave", False, False, _plain, pb.LeaveRequest.FromString, _plain, pb.LeaveResponse.FromString)
+JOIN = Method(
+    name="Join",
+    request_streaming=False,
+    response_streaming=False,
+    encode_request=_plain,
+    decode_request=pb.JoinRequest.FromString,
+    encode_response=_plain,
+    decode_response=pb.JoinResponse.FromString,
+)
+TASKS = Method(
+    name="Tasks",
+    request_streaming=True,
+    response_streaming=True,
+    encode_request=_plain,
+    decode_request=pb.LearnerMessage.FromString,
+    encode_response=frames.encode,
+    decode_response=pb.Task.FromString,
+)
+DOWNLOAD = Method(
+    name="Download",
+    request_streaming=True,
+    response_streaming=True,
+    encode_request=_plain,
+    decode_request=pb.DownloadRequest.FromString,
+    encode_response=frames.encode,
+    decode_response=frames.decoder(pb.DownloadResponse),
+)
+UPLOAD = Method(
+    name="Upload",
+    request_streaming=True,
+    response_streaming=True,
+    encode_request=frames.encode,
+    decode_request=frames.decode_upload,
+    encode_response=_plain,
+    decode_response=pb.UploadResponse.FromString,
+)
+SUMS = Method(
+    name="Sums",
+    request_streaming=True,
+    response_streaming=True,
+    encode_request=_plain,
+    decode_request=pb.SumMessage.FromString,
+    encode_response=_plain,
+    decode_response=pb.SumTask.FromString,
+)
+LEAVE = Method(
+    name="Leave",
+    request_streaming=False,
+    response_streaming=False,
+    encode_request=_plain,
+    decode_request=pb.LeaveRequest.FromString,
+    encode_response=_plain,
+    decode_response=pb.LeaveResponse.FromString,
+)
 
 METHODS: tuple[Method, ...] = (ENROLL, JOIN, TASKS, DOWNLOAD, UPLOAD, SUMS, LEAVE)
 

@@ -31,8 +31,9 @@ class Sections:
 
     @classmethod
     def of(cls, model: Encoding, control: Encoding | None = None) -> Sections:
-        further = () if control is None else ((CONTROL_SECTION, control),)
-        return cls(((MODEL_SECTION, model), *further))
+        if control is None:
+            return cls(((MODEL_SECTION, model),))
+        return cls(((MODEL_SECTION, model), (CONTROL_SECTION, control)))
 
     @property
     def model(self) -> Encoding:
@@ -58,7 +59,8 @@ class Sections:
     @cached_property
     def starts(self) -> tuple[int, ...]:
         """Offset of each section in a buffer for all of them."""
-        starts, offset = [], 0
+        starts = []
+        offset = 0
         for nbytes in self.sizes:
             starts.append(offset)
             offset = aligned(offset + nbytes)
@@ -87,9 +89,12 @@ class Sections:
         """How the sections in a header differ from these, apart from their layouts; None if they do not."""
         names = [section.name for section in announced]
         if names != self.names:
-            expected, got = (listed((f"'{name[:40]}'" for name in each), 5) for each in (self.names, names))
-            return f"expected section {expected}, got {got or 'none'}"
+            return f"expected section {_quoted(self.names)}, got {_quoted(names) or 'none'}"
         for (name, encoding), section in zip(self.encodings, announced, strict=True):
             if problem := encoding.mismatch(section):
                 return problem if name == MODEL_SECTION else f"section '{name}': {problem}"
         return None
+
+
+def _quoted(names: Sequence[str]) -> str:
+    return listed((f"'{name[:40]}'" for name in names), 5)

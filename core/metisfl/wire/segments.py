@@ -8,6 +8,7 @@ from enum import StrEnum
 import numpy as np
 from numpy.typing import NDArray
 
+from metisfl.arithmetic import ceil_div
 from metisfl.wire.layout import Buffer, Segment, aligned, is_float
 from metisfl.wire.narrowing import BLOCK
 
@@ -27,10 +28,16 @@ class Form(StrEnum):
 class EncodedSegment:
     """Where one segment of a layout lies in an encoded section, and in which form.
 
-    `offset` (64-byte aligned) and `nbytes` count in bytes of the section. Views are of a section's bytes:
-    RAW `raw`, dtype of the segment, (elements,) · BFLOAT16 and FLOAT16 `halves`, uint16, (elements,) · INT8 `codes`,
-    int8, (elements,) and `scales`, float32, (ceil(elements / 64),) · INT4 `pairs`, uint8, (ceil(elements / 2),) and
-    `scales` · TOPK `indices`, uint32, strictly increasing, and `values`, float32, both (kept,).
+    `offset` (64-byte aligned) and `nbytes` count in bytes of the section. These methods return views of a section:
+
+        form               method   dtype          length
+        RAW                raw      the segment's  elements
+        BFLOAT16, FLOAT16  halves   uint16         elements
+        INT8               codes    int8           elements
+        INT4               pairs    uint8          ceil(elements / 2)
+        INT8, INT4         scales   float32        ceil(elements / 64)
+        TOPK               indices  uint32         kept, strictly increasing
+        TOPK               values   float32        kept
     """
 
     segment: Segment
@@ -38,7 +45,7 @@ class EncodedSegment:
     offset: int
     nbytes: int
     kept: int = 0
-    """TOPK: number of values that are kept."""
+    """The number of values that form TOPK keeps."""
 
     @property
     def differs(self) -> bool:
@@ -47,13 +54,14 @@ class EncodedSegment:
 
     @property
     def blocks(self) -> int:
-        """INT8 and INT4: number of scales."""
-        return -(-self.segment.elements // BLOCK)
+        """The number of scales in forms INT8 and INT4."""
+        return ceil_div(self.segment.elements, BLOCK)
 
     @property
     def second_offset(self) -> int:
         """Offset of the second plane of INT8, INT4 or TOPK in the section. It ends the segment."""
-        return self.offset + self.nbytes - 4 * (self.kept if self.form is Form.TOPK else self.blocks)
+        count = self.kept if self.form is Form.TOPK else self.blocks
+        return self.offset + self.nbytes - 4 * count
 
     def raw(self, content: Buffer) -> NDArray[np.generic]:
         return content[self.offset : self.offset + self.nbytes].view(self.segment.dtype)
@@ -65,7 +73,7 @@ class EncodedSegment:
         return content[self.offset : self.offset + self.segment.elements].view(np.int8)
 
     def pairs(self, content: Buffer) -> NDArray[np.uint8]:
-        return content[self.offset : self.offset + -(-self.segment.elements // 2)]
+        return content[self.offset : self.offset + ceil_div(self.segment.elements, 2)]
 
     def scales(self, content: Buffer) -> NDArray[np.float32]:
         return content[self.second_offset : self.second_offset + 4 * self.blocks].view(np.float32)
@@ -78,15 +86,15 @@ class EncodedSegment:
 
 
 def encoded_nbytes(form: Form, segment: Segment, kept: int) -> int:
-    """`kept`: number of values, for TOPK."""
+    """The size of a segment in this form. `kept`: the number of values, for TOPK."""
     match form:
         case Form.RAW:
             return segment.nbytes
         case Form.BFLOAT16 | Form.FLOAT16:
             return 2 * segment.elements
         case Form.INT8:
-            return aligned(segment.elements) + 4 * -(-segment.elements // BLOCK)
+            return aligned(segment.elements) + 4 * ceil_div(segment.elements, BLOCK)
         case Form.INT4:
-            return aligned(-(-segment.elements // 2)) + 4 * -(-segment.elements // BLOCK)
+            return aligned(ceil_div(segment.elements, 2)) + 4 * ceil_div(segment.elements, BLOCK)
         case Form.TOPK:
             return aligned(4 * kept) + 4 * kept

@@ -17,6 +17,8 @@ PIECES = 20
 MAX_WIDE = 1 << (PIECE_BITS * PIECES - 1)
 MAX_COUNT = 1 << 30
 _SHIFTS = range(0, PIECE_BITS * PIECES, PIECE_BITS)
+_PIECE_MASKS = [(1 << PIECE_BITS) - 1] * (PIECES - 1) + [-1]
+"""The bits that each piece keeps. The last one keeps all, and so has the sign."""
 
 
 class SumError(ValueError):
@@ -40,21 +42,17 @@ class Summands:
     """A learner's part of a sum, or the total."""
 
     wide: tuple[int, ...]
-    """Of magnitude below MAX_WIDE."""
+    """The wide numbers, whose magnitudes are below MAX_WIDE."""
 
     counts: NDArray[np.int64]
-    """One-dimensional, from 0 to below MAX_COUNT."""
+    """The counts, as a one-dimensional array of values from 0 to below MAX_COUNT."""
 
     def words(self) -> NDArray[np.uint32]:
-        """Raises SumError if a value is out of range."""
+        """The vector of 32-bit words that is sent. Raises SumError if a value is out of range."""
         if any(abs(number) >= MAX_WIDE for number in self.wide) or not _are_counts(self.counts):
             raise SumError("a value is too large for an exact sum")
-        low = (1 << PIECE_BITS) - 1
-        pieces = [
-            (number >> PIECE_BITS * index) & (low if index < PIECES - 1 else -1)
-            for number in self.wide
-            for index in range(PIECES)
-        ]
+        shifts_and_masks = list(zip(_SHIFTS, _PIECE_MASKS, strict=True))
+        pieces = [(number >> shift) & mask for number in self.wide for shift, mask in shifts_and_masks]
         return np.concatenate([np.array(pieces, np.int64), self.counts], dtype="<i4", casting="unsafe").view("<u4")
 
     @classmethod
@@ -63,8 +61,9 @@ class Summands:
 
     @classmethod
     def of(cls, total: NDArray[np.int64], shape: Shape, contributors: int = 1) -> Summands:
-        """From the sum of the contributors' words, taken as signed. Raises SumError if they cannot have this sum."""
-        pieces, counts = total[: shape.wide * PIECES], total[shape.wide * PIECES :]
+        """Read the sum of the contributors' words, taken as signed. Raises SumError if they cannot have this sum."""
+        pieces = total[: shape.wide * PIECES]
+        counts = total[shape.wide * PIECES :]
         if np.abs(pieces).max(initial=0) > contributors << PIECE_BITS or not _are_counts(counts):
             raise SumError("the sum is out of range: a mask was left over, or the counts are too large")
         wide = (sum(map(lshift, number, _SHIFTS)) for number in pieces.reshape(-1, PIECES).tolist())
@@ -77,7 +76,7 @@ class Summands:
 
 
 def signed_words(content: bytes, shape: Shape) -> NDArray[np.int64]:
-    """Raises SumError if the content has another size than the shape."""
+    """Read the bytes of a vector as signed words. Raises SumError if their size does not fit the shape."""
     if len(content) != 4 * shape.words:
         raise SumError(f"the values have {len(content)} bytes instead of {4 * shape.words}")
     return np.frombuffer(content, "<i4").astype(np.int64)

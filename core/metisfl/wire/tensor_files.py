@@ -39,7 +39,8 @@ RESERVED_NAME = "__metadata__"
 
 MAX_HEADER_BYTES = 16 << 20
 MAX_HEADER_VALUES = 1_000_000
-"""Enough for the largest layout. The format allows 100 MB, which can take gigabytes as Python objects."""
+"""The most values in a header, which is enough for the largest layout. The format allows 100 MB, which can take
+gigabytes as Python objects."""
 
 _OTHER_FILES = {
     b'"weight_map"': "it is the index of a sharded model: merge the shards into one file, with Transformers by "
@@ -58,7 +59,7 @@ class Location:
     """The position of a tensor in a file."""
 
     tensor: TensorSpec
-    """`dtype` is the format's own name if models cannot have this dtype."""
+    """The tensor's description. Its `dtype` is the format's own name if models cannot have this dtype."""
     start: int
     nbytes: int
 
@@ -82,7 +83,7 @@ def content(tensors: Mapping[str, NDArray[Any]], metadata: Mapping[str, str]) ->
 
 
 def widest_first(tensors: Iterable[TensorSpec]) -> list[TensorSpec]:
-    """In an order in which all tensors are aligned for readers that map the file."""
+    """Sort tensors by the size of their dtype, so that all of them are aligned for readers that map the file."""
     return sorted(tensors, key=lambda tensor: -numpy_dtype(tensor.dtype).itemsize)
 
 
@@ -108,7 +109,7 @@ def header(tensors: Iterable[TensorSpec], metadata: Mapping[str, str]) -> bytes:
 
 
 def read_header(file: BinaryIO) -> Header:
-    """Raises ValueError if the header is invalid. Does not check whether the file is complete."""
+    """Read a file's header. Raises ValueError if it is invalid. Does not check whether the file is complete."""
     document = _read_json(file)
     data = file.tell()
     try:
@@ -124,9 +125,11 @@ def _read_json(file: BinaryIO) -> Any:
     start = file.read(8)
     length = int.from_bytes(start, "little")
     if length > MAX_HEADER_BYTES:
-        start = (start + file.read(4096)).lower()
-        too_long = f"a header of {length} bytes, where at most {MAX_HEADER_BYTES >> 20} MiB are allowed"
-        raise ValueError(next((advice for mark, advice in _OTHER_FILES.items() if mark in start), too_long))
+        beginning = (start + file.read(4096)).lower()
+        for mark, advice in _OTHER_FILES.items():
+            if mark in beginning:
+                raise ValueError(advice)
+        raise ValueError(f"a header of {length} bytes, where at most {MAX_HEADER_BYTES >> 20} MiB are allowed")
     text = file.read(length)
     if len(start) + len(text) < 8 + length:
         raise ValueError("the file ends within its header")

@@ -36,4 +36,5 @@ class TrainingSettings:
         return vars(self) | replaced
 
     def message(self) -> pb.Training:
-        return pb.Training(**self.arguments(epochs=0 if self.steps else self.epochs))
+        epochs = 0 if self.steps else self.epochs
+        return pb.Training(**self.arguments(epochs=epochs))

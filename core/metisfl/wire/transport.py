@@ -18,21 +18,24 @@ from metisfl.wire.sections import Sections
 
 @dataclass(frozen=True)
 class Transport:
-    """`fraction` is for TopK only, and `level` for Zstandard only. `updates`: learners send differences to the received
-    model; they always do so with codecs that are not lossless. `control`: control variates are sent with models.
-    `clip_norm`: learners limit the L2 norm of masked updates to this, because the controller cannot; 0 for no limit.
-    `packs`: updates are packed into 16 bits when they are masked, and the codec only applies to downloads. It follows
-    from the scheme and the codec, except in simulations, which leave out the masks."""
+    """How models and updates are encoded between a learner and its controller."""
 
     codec: Codec = Codec.FLOAT32
     fraction: float = 0.1
+    """The fraction of the values that codec TopK keeps."""
     compression: Compression = Compression.NONE
     level: int = 3
+    """The level of Zstandard."""
     updates: bool = False
+    """Whether learners send differences to the received model. They always do with codecs that are not lossless."""
     control: bool = False
+    """Whether control variates are sent with models."""
     clip_norm: float = 0.0
+    """The L2 norm to which learners limit masked updates, because the controller cannot; 0 for no limit."""
     scheme: Scheme = Scheme.CLEAR
     packs: bool = False
+    """Whether masked updates are packed into 16 bits, so that the codec only applies to downloads. It follows from the
+    scheme and the codec, except in simulations, which leave out the masks."""
 
     def __post_init__(self) -> None:
         if not self.codec.lossless or self.scheme.facts.masked:
@@ -52,22 +55,23 @@ class Transport:
         if not 0 < fraction <= 1:
             raise CodecError(f"TopK keeps a fraction above 0 and up to 1, not {fraction}")
         return cls(
-            codec,
-            fraction,
-            known[terms.compression],
-            terms.compression_level,
+            codec=codec,
+            fraction=fraction,
+            compression=known[terms.compression],
+            level=terms.compression_level,
             # Terms with both masks and encryption must be refused, and learners refuse to encrypt differences.
-            terms.updates or terms.HasField("secure_aggregation"),
-            terms.control,
-            terms.secure_aggregation.clip_norm,
-            _scheme(terms),
+            updates=terms.updates or terms.HasField("secure_aggregation"),
+            control=terms.control,
+            clip_norm=terms.secure_aggregation.clip_norm,
+            scheme=_scheme(terms),
         )
 
     def tell(self, terms: pb.JoinResponse) -> None:
         """Write this transport to the response to a Join."""
         terms.codec = self.codec.number
         terms.compression = self.compression.number
-        terms.updates, terms.control = self.updates, self.control
+        terms.updates = self.updates
+        terms.control = self.control
         if self.codec is Codec.TOPK:
             terms.topk_fraction = self.fraction
         if self.compression is Compression.ZSTD:
@@ -83,7 +87,9 @@ class Transport:
 
     def of_version(self, version: int) -> Transport:
         """The transport for one version. Version 0 contains no training, and is never encrypted."""
-        return replace(self, scheme=Scheme.CLEAR) if self.scheme.facts.encrypted and not version else self
+        if self.scheme.facts.encrypted and not version:
+            return replace(self, scheme=Scheme.CLEAR)
+        return self
 
     def stored(self, layout: Layout) -> Layout:
         """The layout of a version as the controller has it."""
@@ -95,7 +101,8 @@ class Transport:
 
     def upload(self, layout: Layout) -> Encoding:
         """The encoding of training results, before masking or encryption."""
-        return Encoding(layout, Codec.FLOAT32 if self.packs else self.codec, self.fraction, self.updates)
+        codec = Codec.FLOAT32 if self.packs else self.codec
+        return Encoding(layout, codec, self.fraction, self.updates)
 
     def download_sections(self, layout: Layout) -> Sections:
         """The sections of a download. Raises LayoutError if the model cannot have control variates."""
@@ -107,7 +114,7 @@ class Transport:
         return self.codec is Codec.INT4
 
     def upload_sections(self, layout: Layout) -> Sections:
-        """The sections of an upload, unless it is packed. Raises LayoutError as above."""
+        """The sections of an upload that is not packed. Raises LayoutError as `download_sections` does."""
         if self.scheme.facts.masked:
             return masked_sections(layout)
         sent = update_layout(self.scheme, layout) if self.scheme.facts.encrypted else layout
@@ -115,8 +122,11 @@ class Transport:
 
     def upload_bytes(self, layout: Layout) -> int:
         """The usual size of an upload, which is packed if it may be."""
-        saved = 2 * sum(segment.elements for segment in layout.segments if is_quantised(segment) and self.packs)
-        return sum(self.upload_sections(layout).sizes) - saved
+        nbytes = sum(self.upload_sections(layout).sizes)
+        if self.packs:
+            # Each packed value takes two bytes instead of four.
+            nbytes -= 2 * sum(segment.elements for segment in layout.segments if is_quantised(segment))
+        return nbytes
 
     def _control(self, layout: Layout) -> Encoding | None:
         return Encoding(control_layout(layout), Codec.FLOAT32) if self.control else None

@@ -34,11 +34,11 @@ class FrozenTensors:
 
 @dataclass(frozen=True)
 class UnsentTensors:
-    """Empty by default: all tensors are sent."""
+    """The frozen tensors and the ties of a model. By default there are none, and all tensors are sent."""
 
     frozen: FrozenTensors | None = None
     ties: Mapping[str, str] = field(default_factory=dict)
-    """From an additional name to the tensor, which is sent or frozen."""
+    """Maps each additional name to the name of its tensor, which is sent or frozen."""
 
     def __bool__(self) -> bool:
         return self.frozen is not None or bool(self.ties)
@@ -49,12 +49,18 @@ class UnsentTensors:
         if not self.ties:
             return layout, self
         names = {tensor.name for tensor in layout.tensors}
-        second = self.ties.keys() & names
+        tied_names = self.ties.keys() & names
         if not without_ties:
-            return layout, replace(self, ties={name: of for name, of in self.ties.items() if name not in second})
-        return Layout(
-            tuple(tensor for tensor in layout.tensors if tensor.name not in second)
-        ) if second else layout, self
+            remaining = {name: same_as for name, same_as in self.ties.items() if name not in tied_names}
+            return layout, replace(self, ties=remaining)
+        if not tied_names:
+            return layout, self
+        tensors = tuple(tensor for tensor in layout.tensors if tensor.name not in tied_names)
+        return Layout(tensors), self
+
+    @property
+    def _frozen_tensors(self) -> tuple[TensorSpec, ...]:
+        return self.frozen.layout.tensors if self.frozen else ()
 
     @property
     def frozen_sha256(self) -> str:
@@ -64,8 +70,7 @@ class UnsentTensors:
     @property
     def has_scales(self) -> bool:
         """Whether the frozen tensors include scales of weights that bitsandbytes has quantised to 4 or 8 bits."""
-        frozen = self.frozen.layout.tensors if self.frozen else ()
-        return any(tensor.name.rpartition(".")[2] in ("absmax", "SCB") for tensor in frozen)
+        return any(tensor.name.rpartition(".")[2] in ("absmax", "SCB") for tensor in self._frozen_tensors)
 
     def tied_to(self, names: Iterable[str]) -> dict[str, str]:
         """The ties whose tensor is in `names`."""
@@ -74,16 +79,15 @@ class UnsentTensors:
 
     def names(self, layout: Layout) -> list[str]:
         """The names of all tensors of a model whose `layout` is sent."""
-        frozen = self.frozen.layout.tensors if self.frozen else ()
-        return [*(tensor.name for tensor in (*layout.tensors, *frozen)), *self.ties]
+        tensors = (*layout.tensors, *self._frozen_tensors)
+        return [tensor.name for tensor in tensors] + list(self.ties)
 
     def whole(self, layout: Layout) -> dict[str, TensorSpec]:
         """All tensors of the published model by name, for a model whose `layout` is sent. Raises LayoutError for
         duplicate names and for ties to missing tensors."""
-        frozen = self.frozen.layout.tensors if self.frozen else ()
+        frozen = self._frozen_tensors
         found = {tensor.name: tensor for tensor in (*frozen, *layout.tensors)}
-        own = len(found)
-        if own != len(frozen) + len(layout.tensors):
+        if len(found) != len(frozen) + len(layout.tensors):
             twice = {tensor.name for tensor in frozen} & {tensor.name for tensor in layout.tensors}
             raise LayoutError(f"tensor '{min(twice)}' is frozen, and it travels")
         for name, same_as in self.ties.items():
@@ -97,7 +101,8 @@ class UnsentTensors:
     def difference(self, other: UnsentTensors) -> list[str]:
         """How the names, shapes and dtypes in `other` differ from these, with one line for each tensor; empty if they
         do not. Frozen tensors may have different values: learners then fetch those of the federation."""
-        mine, theirs = self.frozen, other.frozen
+        mine = self.frozen
+        theirs = other.frozen
         lines = []
         if mine is None and theirs is not None:
             lines = [f"it does not send {_listed(theirs.layout)} in each round, and the federation's learners do"]
@@ -122,7 +127,7 @@ class UnsentTensors:
 
     @classmethod
     def from_proto(cls, message: model_pb2.UnsentTensors) -> UnsentTensors:
-        """Raises LayoutError if the message is invalid."""
+        """Read the unsent tensors from a message. Raises LayoutError if the message is invalid."""
         if len(message.ties) > MAX_TENSORS:
             raise LayoutError(f"{len(message.ties)} ties, at most {MAX_TENSORS} are allowed")
         frozen = None
@@ -158,4 +163,4 @@ class FrozenSection:
 
 
 ALL_SENT = UnsentTensors()
-"""For models that are sent completely."""
+"""The unsent tensors of a model that is sent completely: none."""

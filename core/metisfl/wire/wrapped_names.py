@@ -18,13 +18,19 @@ PARALLEL = "module"
 
 def wrapped_name(names: Collection[str]) -> str:
     """One of the names that may have a wrapper's part; empty if there is none."""
-    return next((name for part in (COMPILED, PARALLEL) for name in names if part in name.split(".")[:-1]), "")
+    for part in (COMPILED, PARALLEL):
+        for name in names:
+            if part in name.split(".")[:-1]:
+                return name
+    return ""
 
 
 def counterparts(names: Iterable[str], others: Iterable[str]) -> dict[str, str]:
-    """From each of `names` that is not in `others` to the only one there that differs from it by wrappers."""
-    own, theirs = set(names), set(others)
-    missing, surplus = _by_bare_name(own - theirs), _by_bare_name(theirs - own)
+    """Map each of `names` that is not in `others` to the only name there that differs from it by wrappers."""
+    own = set(names)
+    theirs = set(others)
+    missing = _by_bare_name(own - theirs)
+    surplus = _by_bare_name(theirs - own)
     return {name: surplus[bare] for bare, name in missing.items() if bare in surplus}
 
 
@@ -37,7 +43,9 @@ def renamed(layout: Layout, names: Mapping[str, str]) -> Layout:
 
 def with_names_of(other: Layout, layout: Layout) -> Layout:
     """`layout`, with the names in `other` for tensors that differ from these by wrappers."""
-    return renamed(layout, counterparts(*([tensor.name for tensor in each.tensors] for each in (layout, other))))
+    names = [tensor.name for tensor in layout.tensors]
+    other_names = [tensor.name for tensor in other.tensors]
+    return renamed(layout, counterparts(names, other_names))
 
 
 def _by_bare_name(names: Iterable[str]) -> dict[str, str]:
@@ -48,4 +56,5 @@ def _by_bare_name(names: Iterable[str]) -> dict[str, str]:
 
 def _bare(name: str) -> str:
     *path, last = name.split(".")
-    return ".".join([*(part for part in path if part not in (COMPILED, PARALLEL)), last])
+    modules = [part for part in path if part not in (COMPILED, PARALLEL)]
+    return ".".join([*modules, last])
