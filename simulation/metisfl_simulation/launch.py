@@ -19,6 +19,7 @@ from metisfl.host.platforms import usable_processors
 from metisfl.variables import LearnerVariable
 from metisfl_driver.local.definition import Definition
 from metisfl_driver.local.folder.marker import RunIdentity
+from metisfl_driver.local.folder.preparation import prepare_run
 from metisfl_driver.local.folder.run_folder import RunFolder, RunFolderError
 from metisfl_driver.local.plan import HostSettings, learners_environment
 from metisfl_driver.local.processes.interrupts import Interrupted, Interrupts
@@ -101,7 +102,7 @@ def _prepare(definition: Definition, scenario: Scenario, folder: RunFolder, resu
                 f"the simulation in {folder.root} cannot be resumed: it was started with other clients, or with "
                 "another choice of --no-training"
             )
-    uid = folder.prepare(scenario.federation, resume, controlled=scenario.for_controller)
+    uid = prepare_run(folder, scenario.federation, resume, controlled=scenario.for_controller)
     with disk_errors(folder.root):
         folder.simulation.mkdir(exist_ok=True)
         write_text(file, digest)

@@ -10,6 +10,7 @@ from typing import Any
 
 from metisfl.spec import Federation, load_federation
 from metisfl_driver.display.interface import Snapshot
+from metisfl_driver.local.folder.preparation import prepare_run
 from metisfl_driver.local.folder.run_folder import RunFolder
 from metisfl_driver.local.plan import HostSettings
 from metisfl_driver.local.results.outcome import Outcome
@@ -56,7 +57,7 @@ def run_with(
     file.write_text(FEDERATION)
     federation = load_federation(file)
     folder = RunFolder(tmp_path / "out")
-    uid = folder.prepare(federation, resume=False)
+    uid = prepare_run(folder, federation, resume=False)
     environment = dict(os.environ) | {"PYTHONPATH": str(FAKES), "FAKE_PLAN": json.dumps(plan)}
     host = HostSettings(environment, 2, [tmp_path])
     notes = notes or Notes()

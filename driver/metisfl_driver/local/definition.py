@@ -20,6 +20,7 @@ from metisfl_driver.display.interface import Display
 from metisfl_driver.local.browser import open_page
 from metisfl_driver.local.folder.address import SiteAddress
 from metisfl_driver.local.folder.origin import Origin
+from metisfl_driver.local.folder.preparation import prepare_run
 from metisfl_driver.local.folder.run_folder import RunFolder, RunFolderError, new_folder
 from metisfl_driver.local.inputs.data_paths import with_data_paths
 from metisfl_driver.local.inputs.initial_model import with_initial_model
@@ -142,7 +143,7 @@ class Definition:
         )
         key_file = key_file_of(self.federation.spec, folder, key_file, continues=resume or archive is not None)
         address = (address or SiteAddress()).checked(self.federation.spec, folder, resume=resume)
-        uid = folder.prepare(self.federation, resume, archive)
+        uid = prepare_run(folder, self.federation, resume, archive)
         if key_file is not None:
             create_key(key_file)
         with disk_errors(folder.root), TemporaryDirectory(prefix="metisfl-fingerprints-") as fingerprints:

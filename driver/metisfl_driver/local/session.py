@@ -41,6 +41,7 @@ from metisfl.variables import LearnerVariable
 from metisfl_driver.display.interface import Display, Snapshot
 from metisfl_driver.local.folder.address import SiteAddress
 from metisfl_driver.local.folder.bundles import write_bundles
+from metisfl_driver.local.folder.preparation import prepare_groups
 from metisfl_driver.local.folder.run_folder import RunFolder
 from metisfl_driver.local.plan import CONTROLLER, Endpoints, HostSettings, controller_launch, learner_launches
 from metisfl_driver.local.processes.group import Launch
@@ -172,7 +173,7 @@ class Session:
 
     def _start_groups(self) -> None:
         """The controllers and learners behind aggregators, on all levels."""
-        groups = self._folder.prepare_groups(self._federation)
+        groups = prepare_groups(self._folder, self._federation)
         host = replace(self._host, listen=None, processors=self._host.processors // max(1, len(groups)))
 
         def controller(aggregator: str, endpoints: Endpoints | None) -> Launch:

@@ -20,7 +20,8 @@ from metisfl.script_command import Command
 from metisfl.spec import Federation, LearnerGroup
 from metisfl.variables import LearnerVariable
 from metisfl_driver.display.interface import Display
-from metisfl_driver.local.folder.marker import MARKER, RunIdentity
+from metisfl_driver.local.folder.marker import RunIdentity
+from metisfl_driver.local.folder.preparation import prepare_run, renew_identity
 from metisfl_driver.local.folder.run_folder import RunFolder
 from metisfl_driver.local.plan import HostSettings
 from metisfl_driver.local.processes.group import Launch
@@ -164,11 +165,11 @@ def prepare_folder(folder: RunFolder, federation: Federation, terms: GroupTerms)
     earlier = None
     if run is not None and before is not None and before.federation_uid != terms.federation_uid:
         if before.federation_uid in terms.earlier_uids:
-            folder.renew_identity(federation)
+            renew_identity(folder, federation)
         else:
             earlier = RunFolder(folder.root.rename(f"{folder.root}-{run.uid}"))
     terms.save(state)
-    uid = folder.prepare(federation, resume=(folder.root / MARKER).exists())
+    uid = prepare_run(folder, federation, resume=folder.marker.exists())
     if earlier is not None and earlier.learner_states.exists():
         earlier.learner_states.rename(folder.learner_states)
     return uid

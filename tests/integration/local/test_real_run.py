@@ -25,6 +25,7 @@ from metisfl.archive import verify
 from metisfl.spec import load_federation
 from metisfl.wire.layout import Layout
 from metisfl_controller.state.store import Store
+from metisfl_driver.local.folder.preparation import prepare_run
 from metisfl_driver.local.folder.run_folder import RunFolder
 from metisfl_driver.local.results.record import RunRecord
 from tests.support.local_runs import Run, Starter, processes_of
@@ -161,7 +162,7 @@ def test_an_interrupted_run_resumes_where_it_was(start_real: Starter) -> None:
 def test_a_run_whose_history_is_lost_is_not_resumed(start_real: Starter) -> None:
     output, weights = start_real.folder / "out", {"slope": np.zeros(1, np.float32)}
     layout = Layout.of(weights)
-    uid = RunFolder(output).prepare(load_federation(start_real.file), resume=False)
+    uid = prepare_run(RunFolder(output), load_federation(start_real.file), resume=False)
     with closing(Store(output, uid, "lines")) as store:
         store.commit_initial(layout, layout.pack(weights))
     model = output / "models" / "v000000.safetensors"

@@ -15,6 +15,7 @@ from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.spec import Federation, SpecError
 from metisfl.spec.aggregators import why_no_aggregators
 from metisfl.spec.field_table import ROWS, InGroups
+from metisfl_driver.local.folder.preparation import prepare_run
 from metisfl_driver.local.folder.run_folder import RunFolder
 from metisfl_driver.local.site_group import SiteGroup, prepare_folder
 from metisfl_learner.aggregator.terms import group_terms
@@ -167,7 +168,7 @@ def test_a_site_refuses_settings_that_are_unknown_or_its_own_to_decide(path):
 def test_a_site_resumes_its_group_only_for_the_same_federation(tmp_path):
     folder = RunFolder(tmp_path / "group")
     # As stored by a release whose groups inherited nothing.
-    first = folder.prepare(at_site(4, group_settings="{}")[0], resume=False)
+    first = prepare_run(folder, at_site(4, group_settings="{}")[0], resume=False)
     folder.learner_state("learners-0").mkdir(parents=True)
     folder.model.touch()
     assert prepare_folder(folder, *at_site(4)) == prepare_folder(folder, *at_site(4)) == first

@@ -23,6 +23,7 @@ from metisfl.sites.study_terms import StudyTerms
 from metisfl.spec import parse_federation
 from metisfl_cli.offer_making import Source, read_cards
 from metisfl_driver.local.folder.bundles import write_bundles
+from metisfl_driver.local.folder.preparation import prepare_run
 from metisfl_driver.local.folder.run_folder import RunFolder
 from metisfl_driver.submission.objects import zipped
 from metisfl_learner.privacy.approval import Approval
@@ -43,7 +44,7 @@ from tests.support.consortium import LEARNER, Consortium
 def prepare(group, study, **spec):
     """The folder of a run as it is when its controller has started."""
     federation, folder = parse_federation(group.federation(study, **spec)), RunFolder(group.root / study)
-    write_bundles(federation, folder, folder.prepare(federation, resume=False), "127.0.0.1:1")
+    write_bundles(federation, folder, prepare_run(folder, federation, resume=False), "127.0.0.1:1")
 
 
 @pytest.fixture

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from metisfl.archive.manifest import MODELS
 from metisfl.encryption.keys import ModelKey, ModelKeyError
 from metisfl.host.extras import CKKS, lacking
 from metisfl.schemes import Scheme
@@ -47,7 +46,7 @@ def _stored_key(folder: RunFolder) -> str | None:
     """The fingerprint of the key that the folder's versions need; None if there is no encrypted version."""
     from metisfl.encryption.files import needed_key  # It imports NumPy, which would delay the start of each run.
 
-    return next(filter(None, map(needed_key, (folder.root / MODELS).glob("v*.safetensors"))), None)
+    return next(filter(None, map(needed_key, folder.versions.glob("v*.safetensors"))), None)
 
 
 def create_key(file: Path) -> None:

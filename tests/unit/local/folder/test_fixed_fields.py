@@ -15,6 +15,7 @@ from metisfl_controller.state.export import export
 from metisfl_controller.state.records import StateError
 from metisfl_controller.state.store import Store
 from metisfl_driver.local.folder.marker import MARKER
+from metisfl_driver.local.folder.preparation import prepare_run
 from metisfl_driver.local.folder.run_folder import RunFolder, RunFolderError
 from tests.support.committed_versions import LAYOUT, model
 from tests.support.in_process import federation as document
@@ -38,7 +39,7 @@ def federation(**spec):
 def started(root, spec, *, recorded=True, has_model=True):
     """The folder and uid of an interrupted run. Without `recorded`, as earlier releases left it."""
     folder, first = RunFolder(root), federation(**spec)
-    uid = folder.prepare(first, resume=False)
+    uid = prepare_run(folder, first, resume=False)
     with closing(Store(root, uid, "test", federation=first if recorded else None)) as store:
         if has_model:
             store.commit_initial(LAYOUT, model())
@@ -56,9 +57,9 @@ def test_resuming_with_other_fixed_fields_is_refused_and_changes_nothing(tmp_pat
     folder, uid = started(tmp_path, spec, recorded=recorded)
     before = folder.federation.read_bytes()
     with pytest.raises(RunFolderError, match=message):
-        folder.prepare(federation(), resume=True)
+        prepare_run(folder, federation(), resume=True)
     assert folder.federation.read_bytes() == before
-    assert folder.prepare(federation(**spec, termination={"maxRounds": 9}), resume=True) == uid
+    assert prepare_run(folder, federation(**spec, termination={"maxRounds": 9}), resume=True) == uid
 
 
 @pytest.mark.parametrize(("spec", "message"), CHANGES)
@@ -79,18 +80,18 @@ def test_python_refuses_to_resume_without_masks_also_if_the_stored_file_is_gone(
 def test_before_version_0_fields_can_be_corrected_but_masks_stay(tmp_path):
     folder, uid = started(tmp_path, {**MASKS, "learner": {"entrypoint": "typo:Class"}}, has_model=False)
     with pytest.raises(RunFolderError, match="secureAggregation was"):
-        folder.prepare(federation(), resume=True)
-    folder.prepare(federation(**MASKS), resume=True)
+        prepare_run(folder, federation(), resume=True)
+    prepare_run(folder, federation(**MASKS), resume=True)
     assert changed_fields(folder, uid, MASKS) == []
 
 
 def test_a_group_may_gain_masks_but_not_lose_them(tmp_path):
     group = {"parent": {"federation": "root", "group": "north"}, "termination": {}}
     folder, uid = started(tmp_path, group)
-    folder.prepare(federation(**group, **MASKS), resume=True)
+    prepare_run(folder, federation(**group, **MASKS), resume=True)
     assert changed_fields(folder, uid, group | MASKS) == []
     with pytest.raises(RunFolderError, match="start the group as before"):
-        folder.prepare(federation(**group), resume=True)
+        prepare_run(folder, federation(**group), resume=True)
 
 
 def test_the_signature_of_a_url_is_not_recorded_and_may_change(tmp_path):
@@ -108,10 +109,10 @@ def test_an_archive_or_claim_with_masks_is_not_continued_without_them(tmp_path):
     with closing(Store(first.root, uid, "test")) as store:
         archive.write_bytes(b"".join(export(store, "test", uid, PartitionPlan.of(federation().spec)).content()))
     with pytest.raises(RunFolderError, match="it was trained with privacy"):
-        second.prepare(federation(), resume=False, archive=archive)
+        prepare_run(second, federation(), resume=False, archive=archive)
     with pytest.raises(StateError, match="it was trained with privacy"):
         changed_fields(first, "another", {})
-    assert changed_fields(second, second.prepare(federation(**MASKS), resume=False, archive=archive), MASKS) == []
+    assert changed_fields(second, prepare_run(second, federation(**MASKS), resume=False, archive=archive), MASKS) == []
 
 
 def test_another_federation_may_continue_with_another_rule(tmp_path):
@@ -125,7 +126,7 @@ def test_a_run_of_the_first_release_resumes_without_its_logs(tmp_path, deleted):
     shutil.rmtree(folder.logs)
     for name in (MARKER, *deleted):
         (tmp_path / name).unlink()
-    assert folder.prepare(federation(), resume=True) == uid
+    assert prepare_run(folder, federation(), resume=True) == uid
 
 
 def test_fields_that_a_later_release_adds_to_columns_are_no_change():
@@ -146,9 +147,9 @@ def test_a_run_that_is_resumed_with_other_analyses_keeps_no_earlier_results(tmp_
     files = (folder.results, folder.report, folder.summary)
     for file in files:
         file.write_text("{}")
-    folder.prepare(federation(**study("age")), resume=True)
+    prepare_run(folder, federation(**study("age")), resume=True)
     assert all(file.exists() for file in files)
-    folder.prepare(federation(**study("dose")), resume=True)
+    prepare_run(folder, federation(**study("dose")), resume=True)
     assert not any(file.exists() for file in files)
     (change,) = changed_fields(folder, uid, study("dose"))
     assert change == "analyses have changed, so the results of all of them are computed again"

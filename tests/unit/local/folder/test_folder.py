@@ -14,6 +14,7 @@ import yaml
 from metisfl.host.disks import DiskError
 from metisfl.spec import Federation, load_federation, parse_federation
 from metisfl_driver.local.folder.marker import MARKER
+from metisfl_driver.local.folder.preparation import prepare_run
 from metisfl_driver.local.folder.run_folder import RunFolder, RunFolderError, new_folder
 from tests.support.archives import CONTENTS, MANIFEST, archive
 from tests.support.local_samples import YAML
@@ -27,7 +28,7 @@ def federation(name: str = "digits") -> Federation:
 
 def test_a_new_folder_holds_the_federation_as_it_is_run(tmp_path: Path) -> None:
     folder = RunFolder(tmp_path / "deep" / "out")
-    uid = folder.prepare(federation(), resume=False)
+    uid = prepare_run(folder, federation(), resume=False)
     written = load_federation(folder.federation)
     assert written.metadata.uid == uid
     assert written.spec == federation().spec
@@ -35,57 +36,57 @@ def test_a_new_folder_holds_the_federation_as_it_is_run(tmp_path: Path) -> None:
 
 
 def test_two_runs_have_different_uids(tmp_path: Path) -> None:
-    uids = {RunFolder(tmp_path / name).prepare(federation(), resume=False) for name in "ab"}
+    uids = {prepare_run(RunFolder(tmp_path / name), federation(), resume=False) for name in "ab"}
     assert len(uids) == 2
 
 
 def test_what_the_user_keeps_there_is_not_touched(tmp_path: Path) -> None:
     (tmp_path / "thesis.txt").write_text("years of work")
     with pytest.raises(RunFolderError, match="is not empty; choose an empty or new folder with --output"):
-        RunFolder(tmp_path).prepare(federation(), resume=False)
+        prepare_run(RunFolder(tmp_path), federation(), resume=False)
     assert [entry.name for entry in tmp_path.iterdir()] == ["thesis.txt"]
 
 
 def test_a_file_is_no_folder(tmp_path: Path) -> None:
     (tmp_path / "out").write_text("")
     with pytest.raises(RunFolderError, match="is not a folder"):
-        RunFolder(tmp_path / "out").prepare(federation(), resume=False)
+        prepare_run(RunFolder(tmp_path / "out"), federation(), resume=False)
 
 
 def test_an_unfinished_run_goes_on_with_its_uid(tmp_path: Path) -> None:
     folder = RunFolder(tmp_path / "out")
-    uid = folder.prepare(federation(), resume=False)
+    uid = prepare_run(folder, federation(), resume=False)
     with pytest.raises(RunFolderError, match="continue it with --resume"):
-        folder.prepare(federation(), resume=False)
-    assert folder.prepare(federation(), resume=True) == uid
+        prepare_run(folder, federation(), resume=False)
+    assert prepare_run(folder, federation(), resume=True) == uid
 
 
 def test_a_run_that_failed_half_way_may_be_resumed(tmp_path: Path) -> None:
     folder = RunFolder(tmp_path / "out")
-    uid = folder.prepare(federation(), resume=False)
+    uid = prepare_run(folder, federation(), resume=False)
     folder.summary.write_text('{"final": false}')
-    assert folder.prepare(federation(), resume=True) == uid
+    assert prepare_run(folder, federation(), resume=True) == uid
 
 
 @pytest.mark.parametrize("resume", [True, False])
 def test_a_run_that_has_ended_stays_as_it_is(tmp_path: Path, resume: bool) -> None:
     folder = RunFolder(tmp_path / "out")
-    folder.prepare(federation(), resume=False)
+    prepare_run(folder, federation(), resume=False)
     folder.summary.write_text('{"final": true}')
     with pytest.raises(RunFolderError, match="has ended"):
-        folder.prepare(federation(), resume)
+        prepare_run(folder, federation(), resume)
 
 
 def test_there_must_be_something_to_resume(tmp_path: Path) -> None:
     with pytest.raises(RunFolderError, match="contains no run to resume"):
-        RunFolder(tmp_path).prepare(federation(), resume=True)
+        prepare_run(RunFolder(tmp_path), federation(), resume=True)
 
 
 def test_another_federations_run_is_not_resumed(tmp_path: Path) -> None:
     folder = RunFolder(tmp_path / "out")
-    folder.prepare(federation("letters"), resume=False)
+    prepare_run(folder, federation("letters"), resume=False)
     with pytest.raises(RunFolderError, match="a run of federation 'letters', not of 'digits'"):
-        folder.prepare(federation(), resume=True)
+        prepare_run(folder, federation(), resume=True)
 
 
 def test_a_folder_with_a_federation_file_is_no_run(tmp_path: Path) -> None:
@@ -96,7 +97,7 @@ def test_a_folder_with_a_federation_file_is_no_run(tmp_path: Path) -> None:
     before = file.read_bytes()
     for resume, said in ((False, "is not empty"), (True, "contains no run to resume")):
         with pytest.raises(RunFolderError, match=said):
-            RunFolder(tmp_path, given=file).prepare(federation(), resume)
+            prepare_run(RunFolder(tmp_path, given=file), federation(), resume)
     assert file.read_bytes() == before
 
 
@@ -106,25 +107,25 @@ def as_first_released(folder: RunFolder) -> None:
 
 def test_a_run_of_the_first_release_goes_on(tmp_path: Path) -> None:
     folder = RunFolder(tmp_path / "out")
-    uid = folder.prepare(federation(), resume=False)
+    uid = prepare_run(folder, federation(), resume=False)
     as_first_released(folder)
     with pytest.raises(RunFolderError, match="continue it with --resume"):
-        folder.prepare(federation(), resume=False)
-    assert folder.prepare(federation(), resume=True) == uid
+        prepare_run(folder, federation(), resume=False)
+    assert prepare_run(folder, federation(), resume=True) == uid
     assert (folder.root / MARKER).exists()
 
 
 @pytest.mark.parametrize("prepare", [lambda folder: None, as_first_released])
 def test_a_run_never_writes_to_the_file_that_was_given(tmp_path: Path, prepare: Callable[[RunFolder], None]) -> None:
     folder = RunFolder(tmp_path / "out")
-    uid = folder.prepare(federation(), resume=False)
+    uid = prepare_run(folder, federation(), resume=False)
     prepare(folder)
     given = folder.federation
     given.write_text(f"# mine\n{given.read_text()}")
     before = given.read_bytes()
     resumed = RunFolder(tmp_path / "out", given=given)
     changed = federation().model_copy(update={"spec": federation().spec.model_copy(update={"suspend": True})})
-    assert resumed.prepare(changed, resume=True) == uid
+    assert prepare_run(resumed, changed, resume=True) == uid
     assert given.read_bytes() == before
     assert load_federation(resumed.federation).spec.suspend
 
@@ -139,7 +140,7 @@ def test_runs_that_start_together_get_a_folder_each(tmp_path: Path) -> None:
 def test_of_runs_that_start_together_one_gets_the_folder_that_all_name(tmp_path: Path) -> None:
     def begin(_: int) -> str:
         try:
-            return RunFolder(tmp_path / "out").prepare(federation(), resume=False)
+            return prepare_run(RunFolder(tmp_path / "out"), federation(), resume=False)
         except RunFolderError as error:
             return str(error)
 
@@ -151,7 +152,7 @@ def test_of_runs_that_start_together_one_gets_the_folder_that_all_name(tmp_path:
 
 def test_source_files_cannot_leave_their_folder(tmp_path: Path) -> None:
     folder = RunFolder(tmp_path / "out")
-    folder.prepare(federation(), resume=False)
+    prepare_run(folder, federation(), resume=False)
     folder.write_source({"learner.py": "x = 1", "../../escape.py": "x = 2"})
     assert {entry.name for entry in folder.source.iterdir()} == {"learner.py", "escape.py"}
     assert not (tmp_path / "escape.py").exists()
@@ -160,7 +161,7 @@ def test_source_files_cannot_leave_their_folder(tmp_path: Path) -> None:
 def test_a_new_run_goes_on_from_an_archive(tmp_path: Path) -> None:
     file, folder = tmp_path / "digits.tar", RunFolder(tmp_path / "out")
     file.write_bytes(archive())
-    uid = folder.prepare(federation(), resume=False, archive=file)
+    uid = prepare_run(folder, federation(), resume=False, archive=file)
     assert load_federation(folder.federation).metadata.uid == uid
     assert folder.history.read_bytes() == CONTENTS["history.sqlite"]
     # Shares of groups that are not in this file stay taken; those of this one come after them.
@@ -176,11 +177,11 @@ def test_a_restore_that_fails_half_way_leaves_nothing(tmp_path: Path, monkeypatc
         raise OSError(errno.ENOSPC, "No space left on device", str(path))
 
     with monkeypatch.context() as disk:
-        disk.setattr("metisfl_driver.local.folder.run_folder.write_private", full)
+        disk.setattr("metisfl_driver.local.folder.preparation.write_private", full)
         with pytest.raises(DiskError, match="out cannot be written: the disk is full"):
-            folder.prepare(federation(), resume=False, archive=file)
+            prepare_run(folder, federation(), resume=False, archive=file)
     assert list(folder.root.iterdir()) == []
-    folder.prepare(federation(), resume=False, archive=file)
+    prepare_run(folder, federation(), resume=False, archive=file)
 
 
 def test_a_plan_that_is_none_leaves_nothing(tmp_path: Path) -> None:
@@ -188,7 +189,7 @@ def test_a_plan_that_is_none_leaves_nothing(tmp_path: Path) -> None:
     broken = MANIFEST.plan.model_copy(update={"sizes": {"a": 2}})
     file.write_bytes(archive(MANIFEST.model_copy(update={"plan": broken})))
     with pytest.raises(RunFolderError, match="plan: Value error, offsets and sizes must be of the same groups"):
-        folder.prepare(federation(), resume=False, archive=file)
+        prepare_run(folder, federation(), resume=False, archive=file)
     assert list(folder.root.iterdir()) == []
 
 
@@ -196,8 +197,8 @@ def test_a_damaged_archive_starts_no_run(tmp_path: Path) -> None:
     file, folder = tmp_path / "digits.tar", RunFolder(tmp_path / "out")
     file.write_bytes(archive()[:-1])
     with pytest.raises(RunFolderError, match=r"digits\.tar cannot be continued: it is incomplete"):
-        folder.prepare(federation(), resume=False, archive=file)
+        prepare_run(folder, federation(), resume=False, archive=file)
     assert list(folder.root.iterdir()) == []
     with pytest.raises(RunFolderError, match=r"nowhere\.tar cannot be used: No such file"):
-        folder.prepare(federation(), resume=False, archive=tmp_path / "nowhere.tar")
-    folder.prepare(federation(), resume=False)
+        prepare_run(folder, federation(), resume=False, archive=tmp_path / "nowhere.tar")
+    prepare_run(folder, federation(), resume=False)

@@ -4,6 +4,7 @@ import pytest
 
 from metisfl.federation.partitions import PartitionPlan
 from metisfl.spec import parse_federation
+from metisfl_driver.local.folder.preparation import prepare_run
 from metisfl_driver.local.folder.run_folder import RunFolder, RunFolderError
 
 PRIVATE = {"privacy": {"differentialPrivacy": {"epsilon": "3"}}}
@@ -19,7 +20,7 @@ def start(folder, groups, partitions=None, **spec):
     }
     document = {"apiVersion": "metisfl.dev/v1alpha1", "kind": "Federation", "metadata": {"name": "a"}, "spec": spec}
     run, federation = RunFolder(folder), parse_federation(document)
-    run.prepare(federation, resume=run.federation.exists())
+    prepare_run(run, federation, resume=run.federation.exists())
     (folder / "models").mkdir(exist_ok=True)
     (folder / "models" / "v000001.safetensors").touch()
     plan = PartitionPlan.of_controller(run.plan.read_text()) if run.plan.exists() else PartitionPlan.of(federation.spec)

@@ -1,0 +1,66 @@
+"""Checks whether a run may start or continue in a folder. Nothing here changes the folder."""
+
+from __future__ import annotations
+
+from metisfl.federation.fixed_fields import FixedFieldsError, check_resumed
+from metisfl.spec import Federation
+from metisfl_driver.local.folder import stored_fields
+from metisfl_driver.local.folder.ending import Ending
+from metisfl_driver.local.folder.marker import RunIdentity
+from metisfl_driver.local.folder.run_folder import CHOOSE_ANOTHER, RunFolder, RunFolderError
+
+
+def check_unused(folder: RunFolder) -> None:
+    """Raise RunFolderError unless the folder is empty or does not exist."""
+    root = folder.root
+    if root.exists() and not root.is_dir():
+        raise RunFolderError(f"{root} is not a folder; choose another with --output")
+    if not root.is_dir() or not any(root.iterdir()):
+        return
+    if RunIdentity.of(root) is None:
+        raise RunFolderError(f"{root} is not empty; choose an empty or new folder with --output")
+    if folder.has_ended():
+        raise RunFolderError(f"{root} contains a run that has ended; {CHOOSE_ANOTHER}")
+    raise RunFolderError(f"{root} contains a run that has not ended; continue it with --resume, or {CHOOSE_ANOTHER}")
+
+
+def resumable_run(folder: RunFolder, federation: Federation, controlled: Federation) -> RunIdentity:
+    """Return the identity of the run in the folder. Raises RunFolderError unless `federation` can continue that run.
+
+    `controlled` is the federation that the controller gets, whose fixed fields must be as before.
+    """
+    run = RunIdentity.of(folder.root)
+    if run is None:
+        raise RunFolderError(f"{folder.root} contains no run to resume; omit --resume to start a new one")
+    if run.federation != federation.metadata.name:
+        raise RunFolderError(
+            f"{folder.root} contains a run of federation '{run.federation}', not of '{federation.metadata.name}'"
+        )
+    if folder.has_ended():
+        _check_more_to_do(folder, federation)
+    _check_fixed_fields(folder, controlled, run.uid)
+    return run
+
+
+def _check_more_to_do(folder: RunFolder, federation: Federation) -> None:
+    ended = f"{folder.root} contains a run that has ended"
+    try:
+        ending = Ending.read(folder.summary)
+    except (OSError, ValueError, KeyError) as error:
+        raise RunFolderError(f"{ended}, and {folder.summary.name} does not say how; {CHOOSE_ANOTHER}") from error
+    if edit := ending.obstacle(federation):
+        raise RunFolderError(
+            f"{ended} ({ending.document.message}), so there is nothing to resume; to continue it, {edit}"
+        )
+
+
+def _check_fixed_fields(folder: RunFolder, federation: Federation, uid: str) -> None:
+    stored = stored_fields.in_history(folder.history, uid) or stored_fields.in_files(*folder.federation_files)
+    try:
+        check_resumed(stored, federation, has_model=folder.has_model())
+    except FixedFieldsError as error:
+        if federation.spec.parent is None:
+            advice = f"use the file and the overrides (--set) that it was started with, or {CHOOSE_ANOTHER}"
+        else:
+            advice = "start the group as before, or delete this folder to let it continue without masks"
+        raise RunFolderError(f"the run in {folder.root} cannot be resumed: {error}; {advice}") from error
