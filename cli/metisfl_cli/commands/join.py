@@ -6,8 +6,9 @@ import os
 import signal
 import sys
 from contextlib import suppress
+from dataclasses import dataclass
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 import click
 
@@ -21,11 +22,45 @@ if TYPE_CHECKING:
 
     from metisfl.sites.policy import PolicySpec
     from metisfl_driver.bundle import Bundle
+    from metisfl_driver.local.results.outcome import Outcome
     from metisfl_site.confinement.supervisor import Confinement, Inside
     from metisfl_site.environment import Site
 
 SITES = Path("metisfl-sites")
 """The folder with the default state directories."""
+
+
+@dataclass(frozen=True)
+class _Options:
+    """The arguments and options of the command. Their help texts below say what each means."""
+
+    file: Path
+    command: tuple[str, ...]
+    entrypoint: str | None
+    parameters: dict[str, str]
+    output: Path | None
+    decline: bool
+    state_dir: Path | None
+    ordinal: int | None
+    patience: float
+    aggregate: int | None
+    divide_rows: bool
+    others: int | None
+    listen: str | None
+    policy: Path | None
+    fixed_seeds: bool
+    share_errors: bool
+    no_report: bool
+    no_sums: bool
+    identity: Path | None
+    peers: Path | None
+    confine: bool
+    readable: tuple[Path, ...]
+    accepted_gaps: tuple[str, ...]
+    passed_on: tuple[str, ...]
+    copy_columns: Path | None
+    confinement: Path | None
+    key_file: Path | None
 
 
 @click.command(short_help="Join a federation from outside of its cluster.")
@@ -168,35 +203,7 @@ SITES = Path("metisfl-sites")
     "--confinement", type=click.Path(path_type=Path), hidden=True, help="The file in which a site's service sets these."
 )
 @key_option("The model key, for federations whose models are encrypted. The learner then sends no update without it.")
-def join(
-    file: Path,
-    command: tuple[str, ...],
-    entrypoint: str | None,
-    parameters: dict[str, str],
-    output: Path | None,
-    decline: bool,
-    state_dir: Path | None,
-    ordinal: int | None,
-    patience: float,
-    aggregate: int | None,
-    divide_rows: bool,
-    others: int | None,
-    listen: str | None,
-    policy: Path | None,
-    fixed_seeds: bool,
-    share_errors: bool,
-    no_report: bool,
-    no_sums: bool,
-    identity: Path | None,
-    peers: Path | None,
-    confine: bool,
-    readable: tuple[Path, ...],
-    accepted_gaps: tuple[str, ...],
-    passed_on: tuple[str, ...],
-    copy_columns: Path | None,
-    confinement: Path | None,
-    key_file: Path | None,
-) -> None:
+def join(**arguments: Any) -> None:
     """Run a learner on this machine that takes part in a federation until the federation ends.
 
     BUNDLE is the file that `metisfl bundle` wrote for your site. The learner only opens outgoing connections, to one
@@ -227,98 +234,157 @@ def join(
       metisfl join bundle.yaml --aggregate 4
       metisfl join bundle.yaml --aggregate 1 --others 19 --listen 10.0.0.5:50051
     """
-    from metisfl import script_command
-    from metisfl.variables import LearnerVariable
-    from metisfl_cli.extras import require
-    from metisfl_driver.bundle import BundleError, read_bundle
-    from metisfl_site.environment import Site, SiteError, environment
+    from metisfl_site.environment import Site
 
-    if (identity is None) != (peers is None):
-        raise click.UsageError("--identity and --peers must be given together")
-    if key_file is not None and aggregate is not None:
-        raise click.UsageError("--key cannot be combined with --aggregate: an aggregator cannot read encrypted models")
-    require("learner", "threadpoolctl")
-    _check_aggregator(aggregate, others, listen)
-    if divide_rows and aggregate is None:
-        raise click.UsageError("--divide-rows requires --aggregate")
-    if (readable or accepted_gaps) and not confine:
-        raise click.UsageError("--readable and --accept-gap require --confine")
-    if passed_on and not confine:
-        raise click.UsageError("--variable requires --confine")
-    if confine and aggregate is not None:
-        raise click.UsageError("--confine cannot be combined with --aggregate: an aggregator listens for its learners")
-    try:
-        bundle = read_bundle(file)
-    except BundleError as error:
-        raise click.UsageError("\n".join(f"{file}: {problem}" for problem in error.problems)) from error
-    except OSError as error:
-        raise click.UsageError(f"{file}: cannot be read: {error.strerror or error}") from error
-    if command and entrypoint is not None:
-        raise click.UsageError("give either --entrypoint or a command")
-    entrypoint = script_command.ENTRYPOINT if command else entrypoint or bundle.spec.entrypoint
-    if entrypoint == script_command.ENTRYPOINT and not command and not decline:
-        raise click.UsageError(
-            f"this federation trains with a script; say how yours starts, as in: metisfl join {file} -- python train.py"
-        )
-    rules = None if policy is None else _read_policy(policy)
-    _warn_of_others(file, bundle)
+    options = _Options(**arguments)
+    _check_options(options)
+    bundle = _read_bundle(options.file)
+    entrypoint = _choose_entrypoint(options, bundle)
+    policy = None if options.policy is None else _read_policy(options.policy)
+    _warn_if_others_can_read(options.file, bundle)
     if warning := ignored_by_grpc(bundle.spec.endpoint, os.environ):
         click.echo(warning, err=True)
-    state_dir = (state_dir or SITES / _folder(bundle, ordinal)).absolute()
-    of_record = {} if rules is None else _prepare_record(rules, state_dir)
-    inside = None
-    if confine or confinement:
-        if confinement is None:
-            _check_current_folder(readable)
-        keys = [policy, identity, peers, key_file]
-        given = _confinement(confinement, file, parameters, readable, accepted_gaps, keys)
-        parameters = _with_allowed_columns(given.parameters, rules, copy_columns)
-        given = given.model_copy(update={"parameters": parameters, "variables": [*given.variables, *passed_on]})
-        inside = _confine(given, bundle, state_dir, rules, output, is_script=bool(command))
+
+    state_dir = _state_dir(options, bundle)
+    record_variables = {} if policy is None else _prepare_record(policy, state_dir)
+    if options.confine or options.confinement:
+        confinement = _confinement(options, policy)
+        parameters = confinement.parameters
+        inside = _confine(confinement, options, bundle, state_dir, policy)
     else:
-        parameters = _with_allowed_columns(parameters, rules, copy_columns)
+        parameters = _with_allowed_columns(options.parameters, policy, options.copy_columns)
+        inside = None
+
     site = Site(
         entrypoint=entrypoint,
         parameters=parameters,
         state_dir=state_dir,
-        ordinal=ordinal,
-        patience=patience,
+        ordinal=options.ordinal,
+        patience=options.patience,
         import_path=Path.cwd(),
     )
-    try:
-        variables = environment(bundle, site, os.environ) | of_record
-    except SiteError as error:
-        raise click.ClickException(str(error)) from error
-    if policy is not None:
-        variables[LearnerVariable.POLICY] = str(policy.absolute())
-    if command:
-        variables |= script_command.Command(command, Path.cwd()).variables()
-    if divide_rows:
-        variables[LearnerVariable.DIVIDE_ROWS] = "true"
-    if fixed_seeds:
-        variables[LearnerVariable.FIXED_SEEDS] = "true"
-    if share_errors:
-        variables[LearnerVariable.SHARE_ERRORS] = "true"
-    if no_report:
-        variables[LearnerVariable.SHARE_METRICS] = "false"
-    if no_sums:
-        variables[LearnerVariable.SHARE_SUMS] = "false"
-    if identity is not None:
-        variables[LearnerVariable.IDENTITY] = str(identity.absolute())
-    if peers is not None:
-        variables[LearnerVariable.PEERS] = str(peers.absolute())
-    if key_file is not None:
-        variables[LearnerVariable.MODEL_KEY_FILE] = str(key_file.absolute())
-    if output is not None:
-        variables[LearnerVariable.OUTPUT_DIR] = str(output.absolute())
-    if decline:
-        variables[LearnerVariable.DECLINE] = "true"
-    elif aggregate is not None:
-        sys.exit(_aggregate(site, aggregate, others or 0, listen, variables))
+    variables = _site_variables(bundle, site) | record_variables | _option_variables(options)
+    if options.aggregate is not None and not options.decline:
+        sys.exit(_aggregate(site, options.aggregate, options.others or 0, options.listen, variables))
     if inside is not None:
         variables = inside.variables(variables)
     # The learner replaces this process, so signals, output and exit status are its own.
     os.execve(sys.executable, [sys.executable, "-P", "-m", "metisfl_learner"], variables)
+
+
+def _check_options(options: _Options) -> None:
+    """Refuse options that do not fit together, and an installation that cannot run a learner."""
+    from metisfl_cli.extras import require
+
+    if (options.identity is None) != (options.peers is None):
+        raise click.UsageError("--identity and --peers must be given together")
+    if options.key_file is not None and options.aggregate is not None:
+        raise click.UsageError("--key cannot be combined with --aggregate: an aggregator cannot read encrypted models")
+    require("learner", "threadpoolctl")
+    _check_aggregator_options(options)
+    _check_confinement_options(options)
+
+
+def _check_aggregator_options(options: _Options) -> None:
+    if options.aggregate is None and (options.others or options.listen):
+        raise click.UsageError("--others and --listen require --aggregate")
+    if (options.others is None) != (options.listen is None):
+        raise click.UsageError("--others and --listen require each other")
+    if options.aggregate == 0 and not options.others:
+        raise click.UsageError("an aggregator needs learners: set --aggregate to 1 or more, or use --others")
+    if options.divide_rows and options.aggregate is None:
+        raise click.UsageError("--divide-rows requires --aggregate")
+
+
+def _check_confinement_options(options: _Options) -> None:
+    if (options.readable or options.accepted_gaps) and not options.confine:
+        raise click.UsageError("--readable and --accept-gap require --confine")
+    if options.passed_on and not options.confine:
+        raise click.UsageError("--variable requires --confine")
+    if options.confine and options.aggregate is not None:
+        raise click.UsageError("--confine cannot be combined with --aggregate: an aggregator listens for its learners")
+
+
+def _read_bundle(file: Path) -> Bundle:
+    from metisfl_driver.bundle import BundleError, read_bundle
+
+    try:
+        return read_bundle(file)
+    except BundleError as error:
+        raise click.UsageError("\n".join(f"{file}: {problem}" for problem in error.problems)) from error
+    except OSError as error:
+        raise click.UsageError(f"{file}: cannot be read: {error.strerror or error}") from error
+
+
+def _choose_entrypoint(options: _Options, bundle: Bundle) -> str:
+    """Return the learner's class: the one that runs a script, the site's own, or else the federation's."""
+    from metisfl import script_command
+
+    if options.command:
+        if options.entrypoint is not None:
+            raise click.UsageError("give either --entrypoint or a command")
+        return script_command.ENTRYPOINT
+    entrypoint = options.entrypoint or bundle.spec.entrypoint
+    if entrypoint == script_command.ENTRYPOINT and not options.decline:
+        raise click.UsageError(
+            "this federation trains with a script; say how yours starts, as in: "
+            f"metisfl join {options.file} -- python train.py"
+        )
+    return entrypoint
+
+
+def _state_dir(options: _Options, bundle: Bundle) -> Path:
+    """Return the absolute path of the learner's state directory."""
+    if options.state_dir is not None:
+        return options.state_dir.absolute()
+    name = f"{bundle.spec.federation}-{bundle.spec.group}"
+    if options.ordinal is not None:
+        name += f"-{options.ordinal}"
+    return (SITES / name).absolute()
+
+
+def _site_variables(bundle: Bundle, site: Site) -> dict[str, str]:
+    """Return the environment with which a learner connects to the bundle's federation."""
+    from metisfl_site.environment import SiteError, environment
+
+    try:
+        return environment(bundle, site, os.environ)
+    except SiteError as error:
+        raise click.ClickException(str(error)) from error
+
+
+def _option_variables(options: _Options) -> dict[str, str]:
+    """Return the environment variables that pass the site's options on to its learner."""
+    from metisfl.script_command import Command
+    from metisfl.variables import LearnerVariable
+
+    variables: dict[str, str] = {}
+    if options.command:
+        variables |= Command(options.command, Path.cwd()).variables()
+    if options.divide_rows:
+        variables[LearnerVariable.DIVIDE_ROWS] = "true"
+    if options.fixed_seeds:
+        variables[LearnerVariable.FIXED_SEEDS] = "true"
+    if options.share_errors:
+        variables[LearnerVariable.SHARE_ERRORS] = "true"
+    if options.no_report:
+        variables[LearnerVariable.SHARE_METRICS] = "false"
+    if options.no_sums:
+        variables[LearnerVariable.SHARE_SUMS] = "false"
+    if options.decline:
+        variables[LearnerVariable.DECLINE] = "true"
+
+    paths = {
+        LearnerVariable.POLICY: options.policy,
+        LearnerVariable.IDENTITY: options.identity,
+        LearnerVariable.PEERS: options.peers,
+        LearnerVariable.MODEL_KEY_FILE: options.key_file,
+        LearnerVariable.OUTPUT_DIR: options.output,
+    }
+    for name, path in paths.items():
+        if path is not None:
+            variables[name] = str(path.absolute())
+    return variables
 
 
 def _with_allowed_columns(parameters: dict[str, str], policy: PolicySpec | None, folder: Path | None) -> dict[str, str]:
@@ -334,68 +400,91 @@ def _with_allowed_columns(parameters: dict[str, str], policy: PolicySpec | None,
 
 
 def _check_current_folder(readable: tuple[Path, ...]) -> None:
-    """Services start in the root folder, and logins in the home folder. Neither holds only code."""
+    """Refuse a current folder that holds the home folder or a site's key, unless `readable` names it.
+
+    A confined learner reads the whole current folder. Services start in the root folder, and logins in the home folder.
+    """
     from metisfl.sites import SITE_KEY
 
-    here, home = Path.cwd(), Path(os.environ.get("HOME") or os.sep).resolve()
-    if (home.is_relative_to(here) or (here / SITE_KEY).exists()) and here not in map(Path.resolve, readable):
+    here = Path.cwd()
+    home = Path(os.environ.get("HOME") or os.sep).resolve()
+    holds_more_than_code = home.is_relative_to(here) or (here / SITE_KEY).exists()
+    if holds_more_than_code and here not in map(Path.resolve, readable):
         raise click.UsageError(
             f"a confined learner reads the whole current folder, and {here} holds your home folder or a site's key; "
             "start in a folder that holds only the code, or add --readable ."
         )
 
 
-def _confinement(
-    file: Path | None,
-    bundle: Path,
-    parameters: Mapping[str, str],
-    readable: tuple[Path, ...],
-    accepted_gaps: tuple[str, ...],
-    keys: list[Path | None],
-) -> Confinement:
-    """`file`: from a site's service. `keys`: the files of other options, which the learner reads."""
+def _confinement(options: _Options, policy: PolicySpec | None) -> Confinement:
+    """Return what a confined learner may use: what a site's service has set, if any, and what the options name.
+
+    With --copy-columns, this also copies the allowed columns, and the returned parameters name that copy.
+    """
     from metisfl.variables import LearnerVariable
     from metisfl_site.confinement.supervisor import Confinement
 
-    given = Confinement() if file is None else Confinement.model_validate_json(file.read_bytes())
-    inherited = (LearnerVariable.IDENTITY, LearnerVariable.PEERS, LearnerVariable.MODEL_KEY_FILE)
-    files = [*keys, parameters.get("data"), *map(os.environ.get, inherited)]
+    hidden = [options.file.absolute()]
+    if options.confinement is None:
+        _check_current_folder(options.readable)
+        of_service = Confinement()
+        hidden.append(SITES.absolute())
+    else:
+        of_service = Confinement.model_validate_json(options.confinement.read_bytes())
+
+    writable = list(of_service.writable)
     log = os.environ.get(LearnerVariable.TERMINATION_LOG)
+    if log and Path(log).is_file():
+        writable.append(Path(log))
+
     return Confinement(
-        code=given.code,
-        readable=[*given.readable, Path.cwd(), *(Path(each).absolute() for each in (*readable, *files) if each)],
-        writable=[*given.writable, *([Path(log)] if log and Path(log).is_file() else [])],
-        hidden=[*given.hidden, bundle.absolute(), *([SITES.absolute()] if file is None else [])],
-        accepted_gaps=[*given.accepted_gaps, *map(Gap, accepted_gaps)],
-        variables=given.variables,
-        parameters={**given.parameters, **parameters},
+        code=of_service.code,
+        readable=[*of_service.readable, *_readable_paths(options)],
+        writable=writable,
+        hidden=[*of_service.hidden, *hidden],
+        accepted_gaps=[*of_service.accepted_gaps, *map(Gap, options.accepted_gaps)],
+        variables=[*of_service.variables, *options.passed_on],
+        parameters=_with_allowed_columns({**of_service.parameters, **options.parameters}, policy, options.copy_columns),
     )
 
 
+def _readable_paths(options: _Options) -> list[Path]:
+    """Return the current folder, and the absolute paths that options and inherited variables name for the learner."""
+    from metisfl.variables import LearnerVariable
+
+    paths = [
+        *options.readable,
+        options.policy,
+        options.identity,
+        options.peers,
+        options.key_file,
+        options.parameters.get("data"),
+        os.environ.get(LearnerVariable.IDENTITY),
+        os.environ.get(LearnerVariable.PEERS),
+        os.environ.get(LearnerVariable.MODEL_KEY_FILE),
+    ]
+    return [Path.cwd(), *(Path(path).absolute() for path in paths if path)]
+
+
 def _confine(
-    given: Confinement,
-    bundle: Bundle,
-    state_dir: Path,
-    rules: PolicySpec | None,
-    output: Path | None,
-    *,
-    is_script: bool,
+    confinement: Confinement, options: _Options, bundle: Bundle, state_dir: Path, policy: PolicySpec | None
 ) -> Inside:
-    """Returns in the confined process."""
+    """Start the confined process. This function returns only in that process."""
     from metisfl.sites.record import Record, records_folder
     from metisfl.variables import LearnerVariable
     from metisfl_site.confinement.supervisor import confine
 
-    if rules is None and os.environ.get(LearnerVariable.POLICY):
+    if policy is None and os.environ.get(LearnerVariable.POLICY):
         raise click.UsageError(f"with --confine, give the policy with --policy instead of {LearnerVariable.POLICY}")
     record = None
-    if (folder := records_folder(os.environ, state_dir)) is not None:
-        given = given.model_copy(update={"hidden": [*given.hidden, folder]})
-        record = None if rules is None else Record(folder, rules.dataset)
+    records = records_folder(os.environ, state_dir)
+    if records is not None:
+        confinement = confinement.model_copy(update={"hidden": [*confinement.hidden, records]})
+        if policy is not None:
+            record = Record(records, policy.dataset)
+    output = None if options.output is None else options.output.absolute()
     try:
-        return confine(
-            given, bundle.spec.endpoint, state_dir, record, output and output.absolute(), is_script=is_script
-        )
+        return confine(confinement, bundle.spec.endpoint, state_dir, record, output, is_script=bool(options.command))
     except (ConfinementError, OSError) as error:
         raise click.UsageError(str(error)) from error
 
@@ -428,28 +517,19 @@ def _prepare_record(policy: PolicySpec, state_dir: Path) -> dict[str, str]:
     return {LearnerVariable.BUDGET_DIR: str(folder)}
 
 
-def _check_aggregator(aggregate: int | None, others: int | None, listen: str | None) -> None:
-    if aggregate is None and (others or listen):
-        raise click.UsageError("--others and --listen require --aggregate")
-    if (others is None) != (listen is None):
-        raise click.UsageError("--others and --listen require each other")
-    if aggregate == 0 and not others:
-        raise click.UsageError("an aggregator needs learners: set --aggregate to 1 or more, or use --others")
-
-
 def _aggregate(site: Site, learners: int, others: int, listen: str | None, variables: Mapping[str, str]) -> int:
+    """Run an aggregator with its learners until the federation ends, and return the exit status."""
     from rich.console import Console
 
     from metisfl.display.warnings import closing_lines
     from metisfl.exits import LearnerExit
     from metisfl.host.extras import LOCAL
-    from metisfl.sites.outcome import OUTCOME_FILE, JoinOutcome, read_outcome, write_outcome
+    from metisfl.sites.outcome import OUTCOME_FILE, JoinOutcome, write_outcome
     from metisfl.spec import SpecError
     from metisfl.variables import LearnerVariable
     from metisfl_cli.extras import require
     from metisfl_driver.display.choice import display_for
     from metisfl_driver.local.folder.run_folder import RunFolderError
-    from metisfl_driver.local.results.outcome import SCRIPT_UNFINISHED
     from metisfl_driver.local.site_group import SiteGroup, TermsError, run_site_group
 
     require("local", *LOCAL)
@@ -464,13 +544,7 @@ def _aggregate(site: Site, learners: int, others: int, listen: str | None, varia
         with suppress(OSError):
             write_outcome(file, JoinOutcome.ERROR, str(error))
         raise click.ClickException(str(error)) from error
-    # The aggregator has written how the federation ended, unless it was stopped together with its group.
-    if outcome.refused_by is not None:
-        write_outcome(file, JoinOutcome.REFUSED, outcome.message)
-    elif outcome.reason == SCRIPT_UNFINISHED:
-        write_outcome(file, JoinOutcome.ERROR, outcome.message)
-    elif (written := read_outcome(file)) is None or written[0] is JoinOutcome.STOPPED:
-        write_outcome(file, JoinOutcome.STOPPED if outcome.interrupted else JoinOutcome.ERROR, outcome.message)
+    _record_outcome(file, outcome)
     click.echo(outcome.message, err=True)
     for line in closing_lines(outcome.warnings, outcome.shown_warnings):
         click.echo(line, err=True)
@@ -483,12 +557,21 @@ def _aggregate(site: Site, learners: int, others: int, listen: str | None, varia
     return outcome.exit_code
 
 
-def _folder(bundle: Bundle, ordinal: int | None) -> str:
-    name = f"{bundle.spec.federation}-{bundle.spec.group}"
-    return name if ordinal is None else f"{name}-{ordinal}"
+def _record_outcome(file: Path, outcome: Outcome) -> None:
+    """Write how the group has ended, unless the aggregator has already written the right outcome."""
+    from metisfl.sites.outcome import JoinOutcome, read_outcome, write_outcome
+    from metisfl_driver.local.results.outcome import SCRIPT_UNFINISHED
+
+    if outcome.refused_by is not None:
+        write_outcome(file, JoinOutcome.REFUSED, outcome.message)
+    elif outcome.reason == SCRIPT_UNFINISHED:
+        write_outcome(file, JoinOutcome.ERROR, outcome.message)
+    elif (written := read_outcome(file)) is None or written[0] is JoinOutcome.STOPPED:
+        # The aggregator was stopped together with its group, so it does not know why.
+        write_outcome(file, JoinOutcome.STOPPED if outcome.interrupted else JoinOutcome.ERROR, outcome.message)
 
 
-def _warn_of_others(file: Path, bundle: Bundle) -> None:
+def _warn_if_others_can_read(file: Path, bundle: Bundle) -> None:
     status = file.stat()
     # A file that belongs to another user, as in a pod, was provided with these permissions.
     if bundle.spec.tls is not None and status.st_uid == os.getuid() and status.st_mode & 0o077:
