@@ -33,13 +33,12 @@ nav:
   - Start:
       - Overview: index.md
       - Install: start/install.md
-      - Your own images or table: start/own-data.md
+      - Concepts: start/concepts.md
+      - On one machine: start/local.md
+      - On Kubernetes: start/kubernetes.md
       - Tutorial: start/tutorial.md
       - Tutorial for a consortium: start/consortium.md
-      - Debugging on one machine: start/debugging.md
-      - Python and notebooks: start/python.md
       - Coming from other tools: start/migrating.md
-      - Glossary: start/glossary.md
   - Learners:
       - Writing a learner: learners/writing.md
       - PyTorch: learners/pytorch.md
@@ -101,7 +100,6 @@ nav:
       - Certificates and access: privacy/security.md
   - Operations:
       - Running federations in a cluster: operations/cluster.md
-      - From a folder to a cluster: operations/submit.md
       - Queues: operations/queues.md
       - Changing a federation: operations/changes.md
       - Sites outside of the cluster: operations/sites.md
@@ -112,7 +110,6 @@ nav:
       - Deciding on studies: operations/stewards.md
       - A coordinator on one machine: operations/coordinator.md
       - Proxies and load balancers: operations/proxies.md
-      - Live view: operations/live-view.md
       - Model delivery: operations/output.md
       - Tracking with MLflow and TensorBoard: operations/tracking.md
       - Notebooks and pipelines in a cluster: operations/pipelines.md
@@ -141,7 +138,6 @@ nav:
   - Reference:
       - Federation: reference/api.md
       - Features that work together: reference/compatibility.md
-      - Command line: reference/cli.md
       - Python API: reference/python-api.md
       - REST API: reference/rest.md
       - Settings and exit statuses: reference/settings.md

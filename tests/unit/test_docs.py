@@ -124,8 +124,3 @@ def test_redirects_lead_from_removed_pages_to_existing_ones() -> None:
     existing = {str(page.relative_to(ROOT / "docs").with_suffix("")) for page in ROOT.glob("docs/*/*.md")}
     assert existing.isdisjoint(moved)
     assert {name for replacements in moved.values() for name in replacements} <= existing
-
-
-def test_the_reference_lists_every_command() -> None:
-    listed = re.findall(r"^\| `([a-z]+)` \|", (ROOT / "docs/reference/cli.md").read_text(), re.MULTILINE)
-    assert sorted(listed) == main.list_commands(click.Context(main))

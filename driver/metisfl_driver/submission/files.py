@@ -2,6 +2,11 @@
 
 Only code and small settings files are sent by default. Everyone who can read ConfigMaps in the namespace can read them,
 so a file of an unknown type counts as data.
+
+A settings file also counts as data if it is below the path of a mounted volume, at the path that the learner parameter
+`data` gives, or in a folder named `data`, `dataset` or `datasets`. The exception is a YAML file without a table in a
+folder such as Hydra's `configs/data`. Private keys and hidden files are sent only if `--include` gives their exact
+paths. The key of an encrypted model is never sent.
 """
 
 from __future__ import annotations
