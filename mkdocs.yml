@@ -42,18 +42,10 @@ nav:
   - Learners:
       - Writing a learner: learners/writing.md
       - PyTorch: learners/pytorch.md
-      - PyTorch Lightning: learners/lightning.md
-      - Keras: learners/keras.md
-      - JAX: learners/jax.md
-      - scikit-learn: learners/sklearn.md
-      - Flower clients: learners/flower.md
+      - Keras, JAX, scikit-learn and Flower: learners/frameworks.md
       - Training scripts: learners/scripts.md
-      - Fine-tuning: learners/fine-tuning.md
       - GPUs: learners/gpus.md
-      - Tasks, state and errors: learners/tasks.md
-      - Checks of your code: learners/checks.md
-      - Input names: learners/input-names.md
-      - Exporting models: learners/export.md
+      - Exporting and importing models: learners/export.md
   - Tables:
       - Tables: tables/columns.md
       - Files of tables: tables/files.md
@@ -67,7 +59,6 @@ nav:
       - Validating a model: tables/validation.md
   - Training:
       - Local training: training/local-training.md
-      - Start from a given model: training/initial-model.md
       - Protocols: training/protocols.md
       - Selection and termination: training/selection.md
       - Evaluation: training/evaluation.md
@@ -142,7 +133,6 @@ nav:
       - REST API: reference/rest.md
       - Settings and exit statuses: reference/settings.md
       - Warnings: reference/warnings.md
-      - Special cases in training: reference/training.md
       - Options of regression models: reference/models.md
       - Special cases of tables: reference/tables.md
       - Details of privacy protections: reference/privacy.md

@@ -179,7 +179,7 @@ class LearnerVariable(Variable):
     INSTANCE = "METISFL_INSTANCE", "UID of the pod, for groups whose pods the operator announces to the controller"
     STATE_DIR = (
         "METISFL_STATE_DIR",
-        "directory for the learner's [state](../learners/tasks.md#state-between-rounds), its ledger and the "
+        "directory for the learner's [state](../learners/writing.md#state-between-rounds), its ledger and the "
         "files of its class; "
         "with TLS also for its key and certificate",
         "none; required with `METISFL_TLS_DIR`",

@@ -1,4 +1,9 @@
-"""Warns of parameters and fields of `spec.training` that were given and have no effect on a learner."""
+"""Warns of parameters and fields of `spec.training` that were given and have no effect on a learner.
+
+A parameter is unread if the code has not read it by the end of its first training and evaluation. The warning is
+removed if the code reads it later. Copying all of `context.parameters` counts as reading every parameter, so those of a
+Flower app are not checked. A field of `spec.training` that has its default value causes no warning.
+"""
 
 from __future__ import annotations
 

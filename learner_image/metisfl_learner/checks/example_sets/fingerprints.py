@@ -2,6 +2,10 @@
 
 Rows of arrays and tables are hashed. Reading all examples of any other data set could take hours, so such a data set is
 identified by its length and a few examples, and each example by its position in it.
+
+The second method finds identical data sets and their subsets, but not a partial overlap between two separate data sets.
+The sample is read twice with fixed seeds, so that random augmentation does not look like a change. If the two readings
+differ, the data set gets no fingerprints.
 """
 
 from __future__ import annotations

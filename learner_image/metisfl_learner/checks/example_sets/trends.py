@@ -3,6 +3,8 @@
 Scaling changes all fingerprints, and so does one more file in a data set that is identified by its length. But neither
 changes whether a value rises or falls from one example to the next. A *trend* is a hash of these directions for a few
 consecutive examples. A new random split gives the examples other neighbours, and therefore has other trends.
+
+Examples that were reordered, or replaced at both ends of a set, also have other trends, and so look like a new split.
 """
 
 from __future__ import annotations
