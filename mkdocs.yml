@@ -58,16 +58,11 @@ nav:
       - Boosted trees: tables/boosted-trees.md
       - Validating a model: tables/validation.md
   - Training:
-      - Local training: training/local-training.md
       - Protocols: training/protocols.md
-      - Selection and termination: training/selection.md
+      - Local training and aggregation: training/aggregation.md
       - Evaluation: training/evaluation.md
-      - Aggregation: training/aggregation.md
       - Robust aggregation: training/robustness.md
-      - Your own rules and selection: training/extensions.md
-      - Codecs: training/codecs.md
       - Slow network links: training/slow-lines.md
-      - Four-bit transfers: training/int4.md
       - Aggregators: training/topologies.md
       - Simulation: training/simulation.md
   - Privacy:

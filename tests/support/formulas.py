@@ -1,6 +1,6 @@
 """The documented formulas of codecs, aggregation rules and server optimisers, in NumPy, for the oracles of whole runs.
 
-Sources: docs/training/codecs.md, docs/training/aggregation.md, and `spec.aggregation` and `spec.protocol` in
+Sources: docs/training/slow-lines.md, docs/training/aggregation.md, and `spec.aggregation` and `spec.protocol` in
 docs/reference/api.md. Nothing of the product is imported. A model is one float64 vector of all trainable values, and
 `spec` is that of a Federation, as in its file.
 """

@@ -1,5 +1,5 @@
 """This module has the base classes for your own aggregation rules, selection policies and analyses: see
-docs/training/extensions.md."""
+docs/training/aggregation.md."""
 
 from metisfl.analyses.interface import Analysis, AnalysisError, Question, Rows
 from metisfl.extensions.interfaces import Aggregation, Candidate, Selection, Update, Weights

@@ -9,6 +9,9 @@ Tensors that are not trained are sent as the training has left them, because v +
 next training starts from v + u for these, too. Otherwise, k-means would never see the centres of other sites.
 
 Integers keep the site's own values.
+
+The update of an early training is uploaded once its task has arrived. After a restart or a missed round, the learner
+starts from the version in the task instead. In the ledger, the ID of an early training ends in `/next`.
 """
 
 from __future__ import annotations

@@ -16,7 +16,7 @@ from tests.combinations.plan import LEARNING_RATE
 
 
 def check_control_variates(record: Record) -> None:
-    """SCAFFOLD (docs/training/local-training.md): a learner gets c − c_k, with c the weighted mean of all c_k."""
+    """SCAFFOLD (docs/training/aggregation.md): a learner gets c − c_k, with c the weighted mean of all c_k."""
     plan = record.plan
     if plan.row["rule"] != "Scaffold":
         return
