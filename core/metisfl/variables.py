@@ -325,7 +325,7 @@ class LearnerVariable(Variable):
     SPLIT_KEY = (
         "METISFL_SPLIT_KEY",
         "a secret text that keeps others from predicting which rows of a table are "
-        "[held out](../tables/statistics.md#held-out-rows)",
+        "[held out](../tables/columns.md#held-out-rows)",
     )
     TERMINATION_LOG = "METISFL_TERMINATION_LOG", "file that the learner writes the reason for a fatal error to"
     CONNECT_DEADLINE_SECONDS = (

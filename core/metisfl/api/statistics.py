@@ -1,4 +1,4 @@
-"""The document of `/v1/statistics`: what the learners' training rows look like together (docs/tables/statistics.md)."""
+"""The document of `/v1/statistics`: what the learners' training rows look like together (docs/tables/columns.md)."""
 
 from __future__ import annotations
 

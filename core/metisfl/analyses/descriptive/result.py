@@ -1,4 +1,9 @@
-"""Builds the team's baseline table, and hides the cells that would show a few persons or sites."""
+"""Builds the team's baseline table, and hides the cells that would show a few persons or sites.
+
+A row with a hidden cell has no standardised difference, and its total is rounded or hidden. If a numeric column has a
+small number of missing values, its count, mean and deviation are rounded. If a whole group is hidden, the number of
+rows is rounded (`roundedRows`), and the totals are omitted, because even rounded totals could reveal that group.
+"""
 
 from __future__ import annotations
 

@@ -5,6 +5,11 @@ subtracting them from the KaplanMeier's counts would give the time and outcome o
 
 The curve and each site's consent travel with the queries of the fit, so the test needs no query of its own. Without
 this curve, each site uses its own (`cox`).
+
+The KaplanMeier must have the model's `time` and `event`, and the model's `where` must include its criteria. If several
+qualify, the one with the most criteria is used, then the one with the smallest `timeStep`, and then the first. Its
+curve needs at least ten steps, and covers rows that the model leaves out. A site accepts the curve only if its fall at
+the site's events has a correlation of at least 0.7 with the ranks of their times.
 """
 
 from __future__ import annotations

@@ -3,6 +3,10 @@
 The estimate is computed on all cells of time, but shown only at some. Most cells have at most one event, and a step at
 each would show each person's time. The points of the curve and the estimates at chosen times are selected together,
 because their differences are counts too. A curve from `rounded` counts gives ranges for the gaps.
+
+Curves are reported on a grid, whose spacing is about 1/200 of the follow-up and at least twice `timeStep`. The number
+of events between two exact points, the number after each point, and the number still at risk are 0 or at least
+`minCount`. The last exact point can therefore be well before the end of the follow-up.
 """
 
 from __future__ import annotations

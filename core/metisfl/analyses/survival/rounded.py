@@ -1,6 +1,10 @@
 """A Kaplan-Meier curve from rounded counts, for figures. Tables take only ranges from it. Pure.
 
 The running totals of events and of censored rows are rounded, so the errors of the counts do not add up over time.
+
+The steps become taller as patients are censored. So that it shows no misleadingly large drop, the curve ends before
+they are three times as tall as the first, but never before the last of the chosen `times`. `roundingError` holds at the
+points of the grid. Between them, the error can be larger, because a drop is not drawn until the next point.
 """
 
 from __future__ import annotations

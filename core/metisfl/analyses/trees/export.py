@@ -1,4 +1,9 @@
-"""A forest in XGBoost's JSON format (doc/model.schema in XGBoost's repository)."""
+"""A forest in XGBoost's JSON format (doc/model.schema in XGBoost's repository).
+
+A node's cover comes from row counts that are rounded to multiples of `minCount`. Gains are rounded to one significant
+digit, or to three with `minCount: 1`. For a Gaussian outcome, they are then converted back to its scale, so an exported
+gain can have more digits without being more precise.
+"""
 
 from __future__ import annotations
 
