@@ -13,8 +13,8 @@ _HEAD = """\
 # Python API
 
 `hack/python-docs` generates this page from the docstrings. For an introduction, see [learners](../learners/writing.md)
-and [Python and notebooks](../start/local.md#python-and-notebooks). Modules that are not listed here are internal, and may change with any
-release.
+and [Python and notebooks](../start/local.md#python-and-notebooks). Modules that are not listed here are internal, and
+may change with any release.
 """
 _ADAPTERS = ("numpy", "torch", "lightning", "transformers", "keras", "jax", "sklearn", "flower")
 MODULES = (

@@ -624,7 +624,7 @@ class Learner(ABC):
         or None. You do not have to implement this method.
 
         The result is used to detect a faulty split of the data, such as held-out examples that are also used for
-        training (docs/learners/writing.md). The training set and the held-out set are compared with each other, and with
+        training (docs/learners/writing.md). The training and held-out sets are compared with each other, and with
         the sets that the learner had before a restart. In a local run, they are also compared with the other learners'
         sets. Framework adapters such as `TorchLearner` return the data that you passed to them.
         """
