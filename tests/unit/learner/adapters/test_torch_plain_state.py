@@ -50,3 +50,19 @@ def test_a_tensor_of_another_shape_is_not_broadcast():
     model = nn.Linear(3, 3)
     with pytest.raises(RuntimeError, match="size mismatch for weight"):
         load(model, {"weight": torch.ones(1, 3).numpy()})
+
+
+def test_autograd_notices_that_a_load_has_changed_the_weights():
+    model = nn.Linear(3, 3)
+    loss = model(torch.ones(3, requires_grad=True)).sum()
+    load(model, weights_of(nn.Linear(3, 3), ["weight"]))
+    with pytest.raises(RuntimeError, match="modified by an inplace operation"):
+        loss.backward()
+
+
+def test_a_module_in_channels_last_keeps_its_memory_format():
+    model = nn.Conv2d(2, 3, 2).to(memory_format=torch.channels_last)
+    other = nn.Conv2d(2, 3, 2)
+    load(model, weights_of(other, ["weight", "bias"]))
+    assert torch.equal(model.weight, other.weight)
+    assert model.weight.is_contiguous(memory_format=torch.channels_last)

@@ -7,6 +7,8 @@ examined on each call, so it may gain hooks or layers at any time.
 
 from __future__ import annotations
 
+from operator import itemgetter
+
 import torch
 from torch import Tensor, nn
 from torch.nn.modules.batchnorm import _NormBase
@@ -16,6 +18,7 @@ from metisfl_learner.adapters.torch.tensors.buffers import is_expanded
 _METHODS = frozenset({"state_dict", "load_state_dict", "_save_to_state_dict", "get_extra_state", "set_extra_state"})
 _LOADER = "_load_from_state_dict"
 _HOOKS = ("_state_dict_hooks", "_state_dict_pre_hooks", "_load_state_dict_pre_hooks", "_load_state_dict_post_hooks")
+_hooks_in = itemgetter(*_HOOKS)
 
 # The loader of BatchNorm only adds a counter that old checkpoints lack.
 _PLAIN_LOADERS = (nn.Module._load_from_state_dict, _NormBase._load_from_state_dict)
@@ -26,14 +29,16 @@ def plain_state(module: nn.Module) -> dict[str, Tensor] | None:
 
     Return None if a layer has its own code or hooks for its state, or has a tensor that is not an ordinary one.
     """
-    layers = dict(module.named_modules(remove_duplicate=False))
-    if not all(map(_is_plain_class, set(map(type, layers.values())))):
-        return None
-    state = {}
-    for path, layer in layers.items():
+    state: dict[str, Tensor] = {}
+    plain_classes = set()
+    unvisited = [("", module)]
+    while unvisited:
+        prefix, layer = unvisited.pop()
+        if type(layer) not in plain_classes and not _is_plain_class(type(layer)):
+            return None
+        plain_classes.add(type(layer))
         if not _is_plain_instance(layer):
             return None
-        prefix = f"{path}." if path else ""
         for name, parameter in layer._parameters.items():
             if parameter is not None:
                 state[prefix + name] = parameter
@@ -43,6 +48,9 @@ def plain_state(module: nn.Module) -> dict[str, Tensor] | None:
             if is_expanded(buffer):
                 return None
             state[prefix + name] = buffer
+        for name, child in reversed(layer._modules.items()):
+            if child is not None:
+                unvisited.append((f"{prefix}{name}.", child))
     return state if all(map(_is_ordinary, state.values())) else None
 
 
@@ -55,8 +63,11 @@ def _is_plain_instance(layer: nn.Module) -> bool:
     attributes = vars(layer)
     if _LOADER in attributes or not attributes.keys().isdisjoint(_METHODS):
         return False
-    # A wrapper that lacks these attributes may take them from the module that it wraps.
-    return not any(attributes.get(name, True) for name in _HOOKS)
+    try:
+        return not any(_hooks_in(attributes))
+    except KeyError:
+        # A wrapper that lacks these attributes may take them from the module that it wraps.
+        return False
 
 
 def _is_ordinary(tensor: Tensor) -> bool:

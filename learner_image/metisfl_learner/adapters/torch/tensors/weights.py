@@ -15,7 +15,7 @@ from metisfl_learner.adapters.torch.tensors.buffers import is_expanded, unexpand
 from metisfl_learner.adapters.torch.tensors.parameter_names import memory_of
 from metisfl_learner.adapters.torch.tensors.plain_state import plain_state
 from metisfl_learner.adapters.torch.tensors.quantized import load_scales, scale_names
-from metisfl_learner.learner import Weights
+from metisfl_learner.learner import Array, Weights
 
 
 def weights_of(module: nn.Module, names: Iterable[str]) -> Weights:
@@ -39,15 +39,24 @@ def load(module: nn.Module, weights: Weights) -> list[str]:
     state = plain_state(module)
     if state is None or not _has_place_for(state, weights):
         return _load_through_module(module, weights)
-    with torch.no_grad():
-        for name, tensor in state.items():
-            if name in weights:
-                tensor.copy_(tensor_of(weights[name]))
+    for name, tensor in state.items():
+        if name in weights:
+            _copy_into(tensor.detach(), np.asarray(weights[name]))
+    # PyTorch does not notice what NumPy writes, and caches such as that of autocast rely on these counters.
+    torch.autograd.graph.increment_version(tuple(state.values()))
     return []
 
 
 def _has_place_for(state: Mapping[str, Tensor], weights: Weights) -> bool:
     return all(name in state and state[name].shape == np.shape(array) for name, array in weights.items())
+
+
+def _copy_into(tensor: Tensor, array: Array) -> None:
+    """NumPy handles the usual case, because making a tensor of a read-only array takes longer than a small copy."""
+    if tensor.is_cpu and tensor.dtype is torch.float32 and array.dtype == np.float32:
+        tensor.numpy()[...] = array
+    else:
+        tensor.copy_(tensor_of(array))
 
 
 def _load_through_module(module: nn.Module, weights: Weights) -> list[str]:
