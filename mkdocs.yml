@@ -119,6 +119,7 @@ nav:
       - Testing whole federations: internals/testing.md
   - Reference:
       - Federation: reference/api.md
+      - A site's files: reference/site.md
       - Features that work together: reference/compatibility.md
       - Python API: reference/python-api.md
       - REST API: reference/rest.md

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from hack._generate import compatibility_docs, metrics_docs, python_docs
+from hack._generate import compatibility_docs, metrics_docs, python_docs, site_docs
 
 ROOT = Path(__file__).parents[2]
 
@@ -18,6 +18,7 @@ ROOT = Path(__file__).parents[2]
         pytest.param(python_docs.TARGET, python_docs.python_docs, id="python-docs"),
         pytest.param(compatibility_docs.TARGET, compatibility_docs.compatibility_docs, id="compatibility-docs"),
         pytest.param(metrics_docs.TARGET, metrics_docs.page, id="metrics-docs"),
+        pytest.param(site_docs.TARGET, site_docs.page, id="site-docs"),
     ],
 )
 def test_a_generated_page_is_up_to_date(file, generate):

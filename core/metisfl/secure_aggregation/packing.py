@@ -17,6 +17,10 @@ What the controller learns:
 - No shift gives finer values than 32 bits do. A large one adds noise, and favours no learner.
 - The random numbers must be secret. With known ones and a large shift, a sum would tell for each value whether the
   learner with the largest number has rounded up.
+
+Updates keep 32 bits in a controller's first round, in repeated rounds, with `aggregation.deterministic`, and with
+shared noise unless its sum fits into 16 bits without rounding. So does a tensor whose rounding error would exceed 10 %
+of the root mean square of its changes in the previous round, or be about as large as their median.
 """
 
 from __future__ import annotations

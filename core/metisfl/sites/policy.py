@@ -64,7 +64,8 @@ _Exception = Annotated[str, Field(max_length=300), AfterValidator(_study_and_cod
 
 class MaskingPolicy(SpecModel):
     min_contributors: Annotated[int, Field(ge=3, le=MAX_LEARNERS)] = 3
-    """Minimum number of updates in a sum."""
+    """Minimum number of updates in a sum. A modified controller could pose as the other contributors, unless the site
+    uses identity keys."""
 
     require_attestations: bool | None = None
     """With identity keys: refuse learners and controllers of releases without attestations."""
@@ -72,19 +73,24 @@ class MaskingPolicy(SpecModel):
 
 class SharedNoisePolicy(SpecModel):
     min_colluders: Annotated[int, Field(ge=1, le=MAX_LEARNERS)] = 1
-    """Least `sharedNoise.colluders` of a federation."""
+    """The lowest `sharedNoise.colluders` that a federation may set."""
 
 
 class BudgetPolicy(SpecModel):
     """The site's own privacy budget, for all federations together."""
 
     max_epsilon: PositiveDecimalString
+    """The largest ε that all federations together may spend on the data set."""
+
     delta: Annotated[PositiveFraction, AfterValidator(_below_one)] = "0.00001"
+    """The δ of the site's budget, and the largest that a federation may set."""
+
     unit: Literal["Example", "Person"] | None = None
-    """Person: the budget is that of a person, and federations must have this unit. Otherwise, it is that of a row."""
+    """`Person`: the budget is that of a person, and federations must have this unit. Otherwise, it is that of a row,
+    and both units are charged to it."""
 
     metrics: MetricsMode | None = None
-    """Private: no exact metric may be sent."""
+    """`Private`: no exact metric may be sent."""
 
     shared_noise: SharedNoisePolicy | None = None
     """Allows federations in which the site adds only a share of the noise. The learner needs an identity key."""
@@ -94,14 +100,15 @@ class TablePolicy(SpecModel):
     """Limits for `spec.table`, with which a federation chooses what is read from the site's file."""
 
     columns: Annotated[list[Text], Field(max_length=10_000)] | None = None
-    """Columns of the file that may be read, also by expressions."""
+    """Columns of the file that may be read, also by expressions. A federation then cannot change the options for
+    reading the file."""
 
     person: Text | None = None
     """The column that identifies persons. A federation with a table must have it as its `table.person`."""
 
     min_count: _Count = 0
-    """Least `table.minCount` for statistics: the number of values in a column below which none of them is counted.
-    The metrics calibration and c_index respect it too."""
+    """The lowest `table.minCount` that a federation may set. Results hide counts below that value, and so do the
+    metrics `calibration` and `c_index`."""
 
 
 class PolicySpec(SpecModel):
@@ -115,61 +122,74 @@ class PolicySpec(SpecModel):
 
     parameters: Annotated[dict[ParameterKey, _Values], Field(max_length=1000)] | None = None
     """Parameters that the federation may set for the learner's class or for a custom analysis, each with its allowed
-    values. The value "*" allows all."""
+    values. `"*"` allows any value, and `{}` allows no parameters. Those that the site sets itself need not be
+    listed."""
 
     metrics: Annotated[list[MetricName], Field(max_length=1000)] | None = None
-    """Metrics that may be sent. Others are dropped."""
+    """Metrics that may be sent, so `[]` withholds all. Masks do not hide metrics."""
 
     min_examples: _Count = 0
-    """Minimum number of examples behind an update or a metric."""
+    """Minimum number of distinct examples behind an update, a metric or statistics. A learner with fewer held-out
+    examples withholds its metrics, and continues."""
 
     min_batch_size: _Count = 0
+    """Minimum number of examples in one training step."""
+
     max_trainings: _Count | None = None
+    """How many training tasks may run, over all federations."""
+
     max_evaluations: _Count | None = None
-    """Both count all tasks in the data set's record, also repeated ones and those of other federations."""
+    """How many evaluation tasks may run, over all federations."""
 
     max_statistics: _Count | None = None
-    """How often the statistics of a table may be collected, over all federations."""
+    """How often the statistics of a table may be collected, over all federations. A collection during which the learner
+    restarts counts twice."""
 
     analyses: Annotated[list[_Analysis], Field(max_length=1000)] = []
     """Types of analyses that may run, and entrypoints of custom ones. Without this field, none may."""
 
     max_sums: _Count | None = None
-    """How many queries of analyses may be answered, over all federations."""
+    """How many queries of analyses may be answered, over all federations. A refusal by `rowSets` counts too."""
 
     expressions: bool | None = None
     """Whether a federation may have `where` and `derived`. Without this field, it may not."""
 
     row_sets: Literal["Warn", "Distinct"] | None = None
     """What happens if the rows of an analysis differ from those of an earlier one by fewer than `table.minCount`
-    persons, or if a condition in an expression singles out so few. Warn: the steward is told. Distinct: the study is
-    refused. Default: Distinct with `expressions`, and otherwise Warn."""
+    persons, or if a condition in an expression singles out so few. `Warn`: the steward is told. `Distinct`: the study
+    is refused, and no study may set the options for reading the file. The default is `Distinct` with `expressions`, and
+    otherwise `Warn`."""
 
     row_set_exceptions: Annotated[list[_Exception], Field(max_length=1000)] | None = None
     """Studies that Distinct does not refuse, each as its refusal has named it."""
 
     min_time_step: PositiveDecimalString | None = None
-    """The smallest `timeStep` of a KaplanMeier analysis, and the shortest interval of a Cox analysis's `baseline`. If
-    it is set, the site also refuses `medians` of the columns that the study uses as `time` or `exposure`."""
+    """The smallest `timeStep` of a survival curve, and the shortest interval of a Cox analysis's `baseline`. If it is
+    set, the site also refuses `medians` of the columns that the study uses as `time` or `exposure`. Other histograms
+    are not limited."""
 
     show_own_sums: bool = False
-    """Whether results may show a group or a value that fewer than minContributors sites have, despite masks. All the
-    sites that have it must consent."""
+    """Whether results may show a group or a value that fewer than `minContributors` sites have, despite masks. All
+    the sites that have it must consent."""
 
     send_initial_model: bool = True
+    """Whether the learner may supply the initial model."""
+
     send_statistics: bool = True
-    """Whether the learner may contribute to the statistics of `spec.table`."""
+    """Whether the learner may contribute to the statistics of `spec.table`. If not, it can still join a federation that
+    has already collected them."""
 
     merge: bool = True
     """Whether the learner may merge the updates of a swarm, for which it downloads and reads all of them."""
 
     table: TablePolicy | None = None
+    """Limits for `spec.table`, with which a federation chooses what is read from the site's file."""
 
     secure_aggregation: MaskingPolicy | None = None
-    """Updates must be masked."""
+    """Updates must be masked. CKKS and swarms do not satisfy this."""
 
     differential_privacy: BudgetPolicy | None = None
-    """Training must have differential privacy for each example or person."""
+    """Training must have differential privacy for each example or person, within the site's own budget."""
 
     @property
     def refuses_similar_rows(self) -> bool:

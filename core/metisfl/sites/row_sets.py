@@ -1,6 +1,10 @@
 """Sets of a table's rows, and by how many persons two of them differ. Pure.
 
 Sums over two sets that differ by a few persons give these persons' values by subtraction.
+
+A row is recognised by a hash of all its cells, whatever the order of rows and columns. If many hashes have changed,
+edited rows cannot be told from new ones, and as few persons as possible are assumed to be new. A copy with only the
+allowed columns counts as such an edit.
 """
 
 from __future__ import annotations

@@ -1,5 +1,10 @@
 """Charges each training and each noisy answer to the federation's privacy budget and to the site's, before it begins.
-Nothing is refunded."""
+Nothing is refunded.
+
+If several learners of one federation use the same site's budget, they may hold the same rows. With shared noise, only
+the first of them therefore adds just its share, and each of the others adds the full noise. A learner whose budget file
+is damaged or cannot be written stops.
+"""
 
 from __future__ import annotations
 

@@ -33,51 +33,82 @@ class ConfinementMode(StrEnum):
 
 class Identity(SpecModel):
     key: _Text
+    """The file with the site's private identity key."""
+
     peers: _Text
+    """The file with the public identity keys of all sites."""
 
 
 class Dataset(SpecModel):
     """The fields are options of `metisfl join`. Files, and the parameter `data`, are relative to the site's folder."""
 
     parameters: Parameters = {}
+    """Parameters that the site passes to the learner, such as the path in `data`."""
+
     readable: Annotated[list[_Text], Field(max_length=200)] = []
     """Files and folders that a confined study may read besides `data`."""
 
     policy: PolicySpec = PolicySpec()
+    """The `spec` of a SitePolicy. Its limits apply to all studies on the data set together. An empty policy allows
+    training, but no analyses."""
+
     model_key: _Text | None = None
-    """Used in studies whose models are encrypted."""
+    """The file with the key for studies whose models are encrypted. Other studies run without it."""
 
     identity: Identity | None = None
-    """Used in studies whose updates are masked."""
+    """The keys for studies whose updates are masked. Other studies run without them."""
 
     share_errors: bool = False
+    """Whether to send the messages of exceptions, which may contain data."""
+
     share_metrics: bool = True
+    """Whether the controller may show this site's own metrics. To send none at all, set `metrics: []` in the policy."""
+
     share_sums: bool = True
+    """Whether to send the counts and sums from which metrics over all sites are computed."""
 
 
 class SiteSpec(SpecModel):
     inbox: _Text
-    """A folder, or an HTTP(S) address."""
+    """The folder or HTTP(S) address where offers arrive."""
 
     coordinator: Annotated[_Text, AfterValidator(lambda line: public_line(coordinator_key(line)))]
+    """The public key of the coordinator whose offers are accepted."""
+
     approval: ApprovalMode = ApprovalMode.EACH_STUDY
+    """`EachStudy`: the steward approves every study. `KnownCode`: code that was approved for a data set may run on it
+    again, with any settings within the policy."""
+
     max_running: Annotated[int, Field(ge=1, le=100)] = 2
+    """How many studies may run at the same time. The others wait, and the oldest offer starts first."""
+
     poll_seconds: Annotated[int, Field(ge=1, le=86_400)] = 30
+    """How often the service looks for offers."""
+
     confinement: ConfinementMode = ConfinementMode.DISABLED
+    """`Required`: each study runs in a sandbox."""
+
     accepted_gaps: Annotated[list[Gap], Field(max_length=len(Gap))] = []
+    """Restrictions of the sandbox that this machine need not enforce."""
+
     variables: Annotated[list[_VariableName], Field(max_length=200)] = []
     """The service's environment variables that a confined study gets, besides the usual ones."""
 
     script_launcher: Annotated[list[_Text], Field(min_length=1, max_length=200)] = ["python"]
-    """A command that starts a study's script, whose file and arguments are appended."""
+    """A command that starts a study's script, such as `[torchrun, --standalone]`. The script's file and arguments are
+    appended."""
 
     launcher: Annotated[list[_Text], Field(max_length=200)] = []
-    """A command that starts each learner. {study}, {records} and {data} are replaced by paths."""
+    """A command that starts each learner, such as another sandbox. The learner's command is appended, and `{study}`,
+    `{records}` and `{data}` are replaced by paths. It must not change the working directory or the process group. With
+    a launcher, every accepted gap is assumed to apply."""
 
     notify: Annotated[list[_Text], Field(max_length=200)] = []
     """A command that gets each event as JSON on its standard input."""
 
     datasets: Annotated[dict[ObjectName, Dataset], Field(max_length=1000)] = {}
+    """The site's data sets, by the names that studies use in `learner.dataset`. Files, and the parameter `data`, are
+    relative to the site's folder."""
 
     @property
     def confines(self) -> bool:

@@ -1,4 +1,8 @@
-"""Reads and writes a federation's Workload, and decides whether its pods may run."""
+"""Reads and writes a federation's Workload, and decides whether its pods may run.
+
+A Federation with `spec.parent` needs no queue, because its pods count in its parent's quota. A federation whose queue
+label is removed runs at once outside of the quota, or stops if a queue is required.
+"""
 
 from __future__ import annotations
 

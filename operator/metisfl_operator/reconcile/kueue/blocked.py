@@ -1,4 +1,8 @@
-"""Follows the queue for a federation whose spec cannot be applied, and may not even be readable."""
+"""Follows the queue for a federation whose spec cannot be applied, and may not even be readable.
+
+A waiting federation whose spec becomes invalid leaves the queue. A running one keeps its quota until it is preempted or
+suspended.
+"""
 
 from __future__ import annotations
 

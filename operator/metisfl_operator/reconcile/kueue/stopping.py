@@ -1,4 +1,8 @@
-"""Stops the pods that were admitted, and confirms that they are gone."""
+"""Stops the pods that were admitted, and confirms that they are gone.
+
+The quota does not count pods that stop because their Federation or its Workload was deleted, or pods that are still
+terminating a minute after their grace period.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""Notices when the data of a study changes, because a learner reads it only when it starts."""
+"""Notices when the data of a study changes, because a learner reads it only when it starts.
+
+A change is found by size, modification time and inode. A new export with the same content causes no `dataChanged`, for
+data of up to 1 GiB and 10,000 files.
+"""
 
 from __future__ import annotations
 
