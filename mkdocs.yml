@@ -64,52 +64,29 @@ nav:
   - Privacy:
       - Choosing a protection: privacy/overview.md
       - MetisFL in a hospital: privacy/hospital.md
-      - What leaves a site: privacy/what-leaves-a-site.md
-      - Results for the team, and for publication: privacy/publication.md
       - What results can show: privacy/disclosure.md
-      - Limits of the rules on disclosure: privacy/disclosure-limits.md
       - Secure aggregation with masks: privacy/masks.md
-      - Identity keys: privacy/identity-keys.md
       - Encrypted models: privacy/encryption.md
       - Differential privacy: privacy/differential-privacy.md
-      - Private statistics and metrics: privacy/private-studies.md
-      - Shared noise: privacy/shared-noise.md
-      - Protecting persons: privacy/persons.md
-      - Hiding whole learners: privacy/hidden-learners.md
+      - Private studies: privacy/private-studies.md
       - Site policy: privacy/site-policy.md
-      - The ledger: privacy/ledger.md
-      - Row sets: privacy/row-sets.md
       - Certificates and access: privacy/security.md
   - Operations:
       - Running federations in a cluster: operations/cluster.md
       - Queues: operations/queues.md
-      - Changing a federation: operations/changes.md
-      - Sites outside of the cluster: operations/sites.md
-      - Joining as a site: operations/joining.md
+      - Changes and backups: operations/changes.md
+      - External sites: operations/sites.md
       - Offers: operations/offers.md
       - Confinement: operations/confinement.md
-      - Preparing a study for sites: operations/preparing.md
       - Deciding on studies: operations/stewards.md
-      - A coordinator on one machine: operations/coordinator.md
-      - Proxies and load balancers: operations/proxies.md
-      - Model delivery: operations/output.md
-      - Tracking with MLflow and TensorBoard: operations/tracking.md
-      - Notebooks and pipelines in a cluster: operations/pipelines.md
-      - Monitoring and alerts: operations/alerts.md
-      - Troubleshooting: operations/troubleshooting.md
-      - Backups and archives: operations/backups.md
-      - OpenShift, Istio and GitOps: operations/platforms.md
+      - Delivering models and metrics: operations/output.md
+      - Troubleshooting and alerts: operations/alerts.md
       - Upgrading: operations/upgrading.md
-      - Going back to an earlier release: operations/rollback.md
   - Measurements:
       - Benchmarks: measurements/benchmarks.md
-      - Private statistics and metrics: measurements/private-statistics.md
       - Speed of features: measurements/speed.md
-      - The operator: measurements/operator.md
       - Accuracy: measurements/accuracy.md
-      - Slow network links: measurements/slow-lines.md
       - Analyses against the libraries: measurements/analyses.md
-      - Refused row sets: measurements/row-sets.md
       - Cost of privacy: measurements/cost-of-privacy.md
   - Internals:
       - Architecture: internals/architecture.md
@@ -125,7 +102,4 @@ nav:
       - REST API: reference/rest.md
       - Settings and exit statuses: reference/settings.md
       - Warnings: reference/warnings.md
-      - Details of privacy protections: reference/privacy.md
-      - The site service: reference/site-service.md
-      - Details of confinement: reference/confinement.md
       - Prometheus metrics: reference/metrics.md

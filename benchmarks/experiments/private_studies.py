@@ -1,4 +1,4 @@
-"""What private statistics and metrics cost (docs/measurements/private-statistics.md).
+"""What private statistics and metrics cost (docs/measurements/cost-of-privacy.md).
 
     python -m benchmarks.experiments.private_studies [scaling] [metrics] [noise] [epsilon]
 

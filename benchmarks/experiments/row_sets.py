@@ -1,4 +1,4 @@
-"""The share of honest studies that `rowSets: Distinct` refuses, for docs/measurements/row-sets.md.
+"""The share of honest studies that `rowSets: Distinct` refuses, for docs/measurements/cost-of-privacy.md.
 
 python -m benchmarks.experiments.row_sets
 """

@@ -235,7 +235,7 @@ class LearnerVariable(Variable):
     )
     IDENTITY = (
         "METISFL_IDENTITY",
-        "file with this learner's [identity key](../privacy/identity-keys.md), a private key of "
+        "file with this learner's [identity key](../privacy/masks.md#identity-keys), a private key of "
         "OpenSSH; needs "
         "`METISFL_PEERS`",
         "none",
@@ -253,7 +253,7 @@ class LearnerVariable(Variable):
     )
     BUDGET_DIR = (
         "METISFL_BUDGET_DIR",
-        "directory with the [records](../privacy/ledger.md#the-record-of-a-data-set) of the site's data sets",
+        "directory with the [records](../privacy/site-policy.md#the-record-of-a-data-set) of the site's data sets",
         "`metisfl/budgets` in `XDG_STATE_HOME` or `~/.local/state`; in a pod, `budgets` in `METISFL_STATE_DIR`",
     )
     CONFINEMENT = (
@@ -298,7 +298,7 @@ class LearnerVariable(Variable):
     DIVIDE_ROWS = (
         "METISFL_DIVIDE_ROWS",
         "`true`: the learners of `metisfl join --aggregate` [divide the "
-        "rows](../operations/joining.md#many-learners-at-a-site) of "
+        "rows](../operations/sites.md#many-learners-at-a-site) of "
         "each table",
         "`false`",
     )
@@ -309,7 +309,7 @@ class LearnerVariable(Variable):
     )
     LEDGER = (
         "METISFL_LEDGER",
-        "`false`: keep no [ledger](../privacy/ledger.md) in the state directory, unless there "
+        "`false`: keep no [ledger](../privacy/site-policy.md#the-ledger) in the state directory, unless there "
         "is a policy. "
         "`metisfl run` sets this",
         "`true`",

@@ -1,4 +1,4 @@
-# Trains again on the first day of each month, starting from the newest complete model: docs/operations/pipelines.md.
+# Trains again on the first day of each month, starting from the newest complete model: docs/operations/cluster.md.
 #   kubectl apply -f examples/monthly/cronjob.yaml
 #   kubectl create job now --from=cronjob/monthly      # to try it at once
 apiVersion: v1

@@ -1,4 +1,4 @@
-# Shows a federation's state in Argo CD: docs/operations/platforms.md.
+# Shows a federation's state in Argo CD: docs/operations/cluster.md.
 #   kubectl patch configmap argocd-cm -n argocd --patch-file examples/platforms/argocd-cm.yaml
 data:
   resource.customizations.health.metisfl.dev_Federation: |

@@ -1,4 +1,4 @@
-# Add this to a Flux Kustomization, so that it waits for the end of a federation: docs/operations/platforms.md.
+# Add this to a Flux Kustomization, so that it waits for the end of a federation: docs/operations/cluster.md.
 spec:
   wait: true
   healthCheckExprs:

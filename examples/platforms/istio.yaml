@@ -1,4 +1,4 @@
-# Allows plain HTTP to the controllers' REST port in a mesh with mode STRICT: docs/operations/platforms.md.
+# Allows plain HTTP to the controllers' REST port in a mesh with mode STRICT: docs/operations/cluster.md.
 apiVersion: security.istio.io/v1
 kind: PeerAuthentication
 metadata: {name: metisfl-controllers, namespace: team-a}

@@ -91,9 +91,9 @@ FEATURES = (
     Feature("masks", "masks", {"privacy.secureAggregation.type": "Masks"}),
     Feature("CKKS", "encryption", {"privacy.secureAggregation.type": "Ckks"}),
     Feature("differential privacy for examples", "differential-privacy", _PRIVATE),
-    Feature("differential privacy for persons", "persons", _PRIVATE | _PERSONS),
+    Feature("differential privacy for persons", "differential-privacy", _PRIVATE | _PERSONS),
     Feature("private metrics", "private-studies", _PRIVATE | {"privacy.differentialPrivacy.metrics": "Private"}),
-    Feature("differential privacy for learners", "hidden-learners", _PRIVATE | _HIDDEN_LEARNERS),
+    Feature("differential privacy for learners", "differential-privacy", _PRIVATE | _HIDDEN_LEARNERS),
 )
 
 

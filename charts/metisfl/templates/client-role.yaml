@@ -1,4 +1,4 @@
-{{- /* For notebooks and pipelines in pods. Nothing is bound to it: see docs/operations/pipelines.md. */}}
+{{- /* For notebooks and pipelines in pods. Nothing is bound to it: see docs/operations/cluster.md. */}}
 {{- if .Values.rbac.create }}
 {{- range .Values.namespaces | default (list "") }}
 ---

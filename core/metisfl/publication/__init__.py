@@ -1,4 +1,4 @@
-"""Makes the results for publication from those for the team (docs/privacy/publication.md). Pure.
+"""Makes the results for publication from those for the team (docs/privacy/disclosure.md). Pure.
 
 Each published number is the true value at ordinary precision, or a range that contains it, or absent.
 """

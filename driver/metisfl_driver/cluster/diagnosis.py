@@ -24,7 +24,7 @@ ADVICE: Mapping[str, str] = {
     "InvalidSpec": "correct the spec as the message says: kubectl edit mfed NAME -n NS",
     "NameConflict": "create the federation under another name, or do what the message says; deleting a volume claim or "
     "a Secret destroys its data",
-    "NewerReleaseNeeded": "upgrade the operator again, and see docs/operations/rollback.md",
+    "NewerReleaseNeeded": "upgrade the operator again, and see docs/operations/upgrading.md",
     "WaitingForCleanup": "wait until the objects of the deleted federation of this name are gone",
     "ApplyRejected": "correct the field that the message names, or request a larger quota",
     "PlanUnreadable": "restore the volume claim's annotation from a backup: a new plan would reassign the data",
@@ -53,7 +53,7 @@ ADVICE: Mapping[str, str] = {
     "Crashed": "read the end of its log: metisfl logs NAME -n NS --previous",
     "SettingsInvalid": "read the end of its log: metisfl logs NAME -n NS --previous",
     "StateUnusable": "the message says what is wrong with the controller's volume",
-    "StateLost": "restore an archive, or retry, as the message says; see docs/operations/backups.md",
+    "StateLost": "restore an archive, or retry, as the message says; see docs/operations/changes.md",
     "EntrypointInvalid": "correct spec.learner.entrypoint, the learner image, or the ConfigMap of learner.sourceRef",
     "LearnerCodeFailed": "the learner's own code failed; read its log: metisfl logs NAME -n NS --learner LEARNER",
     "RefusedByPolicy": "the message names the field of the site's policy: change the federation, or ask the site",

@@ -1,4 +1,4 @@
-"""Compares the rows of each analysis with those of all earlier ones on the data set (docs/privacy/row-sets.md)."""
+"""Compares the rows of each analysis with those of all earlier ones on the data set (docs/privacy/site-policy.md)."""
 
 from __future__ import annotations
 

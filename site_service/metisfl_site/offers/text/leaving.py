@@ -40,7 +40,7 @@ _LIMITS = (
     "some sums of a few sites are not withheld, such as counts of missing values",
     "the manual's page 'Limits of the rules on disclosure' lists the other limits",
 )
-"""The chief ones of docs/privacy/disclosure-limits.md."""
+"""The chief ones of "Limits" in docs/privacy/disclosure.md."""
 _TRUSTED = "the coordinator sees exact totals, also of groups that results hide, and is trusted with them"
 _NOT_MASKED = "not masked: the coordinator reads this site's own values, which can show counts of a few persons"
 

@@ -1,4 +1,4 @@
-"""The promises of docs/privacy/identity-keys.md, with a controller that tells sites different things and asks each."""
+"""The promises of docs/privacy/masks.md, with a controller that tells sites different things and asks each."""
 
 from __future__ import annotations
 
