@@ -7,20 +7,23 @@ from importlib.metadata import PackageNotFoundError, version
 from pathlib import Path
 from typing import Any
 
+from metisfl import __version__
 from metisfl.host.platforms import physical_memory, usable_processors
 
-_PACKAGES = ("metisfl-operator", "grpcio", "numba", "numpy", "protobuf")
+_PACKAGES = ("grpcio", "numba", "numpy", "protobuf")
 
 
 def machine() -> dict[str, Any]:
     """CPU, memory and versions."""
+    # The metadata of an editable installation keeps the version that the checkout had when it was installed.
+    own_version = {"metisfl-operator": __version__}
     return {
         "cpu": _cpu(),
         "cores": usable_processors(),
         "memory_gib": round(physical_memory() / 2**30, 1),
         "kernel": platform.release().split("-")[0],
         "python": platform.python_version(),
-        "versions": {name: _version(name) for name in _PACKAGES},
+        "versions": own_version | {name: _version(name) for name in _PACKAGES},
     }
 
 
