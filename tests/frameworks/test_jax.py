@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable
 from dataclasses import replace
 from functools import partial
@@ -12,11 +13,13 @@ import ml_dtypes
 import numpy as np
 import pandas as pd
 import pytest
+from safetensors.numpy import save_file
 from sklearn.metrics import f1_score
 
 from metisfl.metrics.pooled import values_of
 from metisfl_learner import LearnerContext, TaskCancelled, TrainingTask
 from metisfl_learner.learner import Progress
+from tests.support.doc_pages import ROOT
 
 jax = pytest.importorskip("jax", reason="needs the extra jax")
 optax = pytest.importorskip("optax", reason="needs the extra jax")
@@ -372,3 +375,31 @@ def test_the_cpu_beside_a_gpu_gets_a_warning(
     monkeypatch.setattr("metisfl_learner.context.devices.visible_gpus", lambda environment: ["0"])
     learner = JaxLearner(make_context(device=device), parameters(), loss, optax.sgd, (X, Y), (X, Y))
     assert ("GpuNotUsed" in learner.context.warnings.messages) == warns
+
+
+def test_the_guides_batch_norm_trains_and_loads_its_statistics(make_context: Context, tmp_path: Path) -> None:
+    section = (ROOT / "docs/learners/frameworks.md").read_text().partition("### BatchNorm with NNX")[2]
+    code = re.findall(r"```python\n(.*?)```", section, re.DOTALL)[0]
+    random = np.random.default_rng(0)
+    x = random.normal(3, 2, size=(40, 64)).astype(np.float32)
+    y = random.integers(0, 10, 40)
+    guide = {"load_share": lambda partition: ((x, y), (x, y))}
+    exec(code, guide)
+    site = guide["DigitsLearner"](make_context())
+    start = site.initial_weights()
+
+    trained = site.train(start, task(epochs=1, batch_size=40)).weights
+
+    hidden = x @ start["layers.0.kernel.value"] + start["layers.0.bias.value"]
+    mean = 0.1 * hidden.mean(axis=0)
+    variance = 0.9 + 0.1 * hidden.var(axis=0)
+    np.testing.assert_allclose(trained["state.layers.1.mean.value"], mean, atol=1e-4)
+    np.testing.assert_allclose(trained["state.layers.1.var.value"], variance, atol=1e-4)
+
+    hidden = x @ trained["layers.0.kernel.value"] + trained["layers.0.bias.value"]
+    normalised = (hidden - mean) / np.sqrt(variance + 1e-5)
+    activations = np.maximum(normalised * trained["layers.1.scale.value"] + trained["layers.1.bias.value"], 0)
+    logits = activations @ trained["layers.3.kernel.value"] + trained["layers.3.bias.value"]
+    assert site.evaluate(trained).metrics["accuracy"] == pytest.approx((logits.argmax(axis=1) == y).mean())
+    save_file(dict(trained), tmp_path / "model.safetensors")
+    np.testing.assert_allclose(guide["trained_model"](tmp_path / "model.safetensors")(x), logits, atol=1e-3)
