@@ -13,6 +13,9 @@ momentum had multiplied it, the variates would grow in every round.
 
 A learner without a variate, or with one of another generation, starts with c_i = 0, so Δc_i = c_i⁺. The stamp contains
 this information.
+
+If a PyTorch scheduler or a Keras callback lowers the learning rate, the correction is lowered by the same factor. With
+`ReduceLROnPlateau` in PyTorch, or a schedule inside an Optax or Keras optimiser, it adapts only in the next round.
 """
 
 from __future__ import annotations
