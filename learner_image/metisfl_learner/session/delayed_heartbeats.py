@@ -13,14 +13,14 @@ DELAY_SECONDS = 1.0
 
 
 class DelayedHeartbeats:
-    """Belongs to one stream. Times are seconds on a clock that never goes back."""
+    """The heartbeats that wait to be sent on one stream. Times are seconds on a clock that never goes back."""
 
     def __init__(self, interval: float, now: float) -> None:
-        """`interval`: maximum time between two messages."""
+        """`interval` is the maximum time between two messages."""
         self._interval = interval
         self._waiting: list[tuple[float, pb.Heartbeat]] = []
         self._unresponsive = False
-        """What the last heartbeat that was sent has said."""
+        """Whether the last heartbeat that was sent reported the learner as unresponsive."""
         self.due_at = now + interval
         """When the next message must be sent."""
 
@@ -36,8 +36,10 @@ class DelayedHeartbeats:
         return True
 
     def attach(self, message: pb.LearnerMessage, now: float) -> pb.LearnerMessage:
-        """The message with the heartbeats that have waited. Call it for each message that is sent."""
-        waiting, self._waiting, self.due_at = self._waiting, [], now + self._interval
+        """Return the message with the heartbeats that have waited. Call it for each message that is sent."""
+        waiting = self._waiting
+        self._waiting = []
+        self.due_at = now + self._interval
         if message.HasField("heartbeat"):
             self._unresponsive = message.heartbeat.activity == pb.ACTIVITY_UNRESPONSIVE
         if not waiting:

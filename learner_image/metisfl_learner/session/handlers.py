@@ -48,7 +48,7 @@ class RunningTask:
     on_evaluation: Callable[[pb.Evaluation], None]
     activity: pb.Activity.ValueType = pb.ACTIVITY_IDLE
     fraction: Callable[[], float] = lambda: 0.0
-    """Progress of the activity, 0 … 1."""
+    """Returns the progress of the activity, from 0 to 1."""
     handle: asyncio.Task[None] | None = None
     _upload_seconds: float = 0.0
 
@@ -61,17 +61,18 @@ class RunningTask:
         return self.steps.task
 
     def set_deadline(self, seconds: float) -> None:
-        """The result must arrive within this time from now."""
+        """Set the deadline, so that the result arrives within `seconds` from now."""
         self.steps.progress.deadline = time.monotonic() + seconds - self._upload_seconds
 
     def reserve_upload_time(self, seconds: float) -> None:
-        """The model has arrived. Leave this much time for the upload."""
+        """Leave `seconds` before the deadline for the upload. Call this method when the model has arrived."""
         if self.steps.progress.deadline is not None:
             self.steps.progress.deadline -= seconds - self._upload_seconds
         self._upload_seconds = seconds
 
     def set_activity(self, activity: pb.Activity.ValueType, fraction: Callable[[], float] = lambda: 0.0) -> None:
-        self.activity, self.fraction = activity, fraction
+        self.activity = activity
+        self.fraction = fraction
         self.on_activity()
 
 
@@ -116,7 +117,8 @@ class TaskHandlers:
         await self._report_metrics(running, await self._download_model(running))
 
     async def _train(self, running: RunningTask) -> Result:
-        task, steps = running.task, running.steps
+        task = running.task
+        steps = running.steps
         await asyncio.to_thread(steps.begin)
         received = await self._download_model(running)
         evaluation = await self._report_metrics(running, received) if task.evaluate else None
@@ -130,32 +132,39 @@ class TaskHandlers:
         return replace(result, task_id=task.task_id, trained_from=trained_from)
 
     async def _merge(self, running: RunningTask) -> Result:
-        task, encoder = running.task, running.steps.prepared.encoder
+        task = running.task
+        encoder = running.steps.prepared.encoder
         if not isinstance(self._protection, Swarm):
             raise RefusedError("this learner has not joined a swarm")
         await _begin_or_refuse(running)
         downloaded: list[str] = []
 
-        async def update(task_id: str) -> Buffer:
+        async def download_update(task_id: str) -> Buffer:
             download = UpdateDownload(task_id, task.model_version, encoder.uploads, self._memory.allocate)
             await self._transfers.download(download, running.steps.log)
             downloaded.append(task_id)
             return download.buffer
 
-        async def base() -> Buffer:
+        async def download_base() -> Buffer:
             download = Download(task.model_version, encoder.download_of(task.model_version), self._memory.allocate)
             await self._transfers.download(download, running.steps.log)
-            return (await self._protection.read(download.received(), task.model_version, encoder.layout)).model
+            received = await self._protection.read(download.received(), task.model_version, encoder.layout)
+            return received.model
 
         running.set_activity(pb.ACTIVITY_MERGING, lambda: len(downloaded) / max(1, len(task.updates)))
-        unchanged = partial(
+        warn_of_unchanged = partial(
             running.steps.prepared.context.warn, "ModelUnchanged", "the mean equals the previous version"
         )
-        mean = await self._protection.merge(task, encoder.layout, update, base, unchanged)
+        mean = await self._protection.merge(task, encoder.layout, download_update, download_base, warn_of_unchanged)
         running.steps.log.info("merged %d updates", len(task.updates))
         content = await asyncio.to_thread(encoder.whole, mean)
         return Result(
-            task.task_id, task.model_version, task.model_version + 1, content, pb.TrainingReport(), merged=True
+            task_id=task.task_id,
+            base_version=task.model_version,
+            produces=task.model_version + 1,
+            content=content,
+            report=pb.TrainingReport(),
+            merged=True,
         )
 
     async def _report_metrics(self, running: RunningTask, received: ReceivedModel) -> pb.Evaluation:
@@ -165,9 +174,11 @@ class TaskHandlers:
         return evaluation
 
     async def _download_model(self, running: RunningTask, *, beside_training: bool = False) -> ReceivedModel:
-        """`beside_training`: the learner's thread is busy, so another one decodes the model."""
+        """Download and decode the task's model. With `beside_training`, the learner's thread is busy, so another thread
+        decodes the model."""
         await self._ensure_frozen(running)
-        version, encoder = running.task.model_version, running.steps.prepared.encoder
+        version = running.task.model_version
+        encoder = running.steps.prepared.encoder
         if encoder.transport.holds and running.task.kind == pb.TASK_KIND_TRAIN:
             return await self._held.fetch(
                 version, encoder.downloads, partial(self._receive, running), running.steps.log
@@ -192,8 +203,11 @@ class TaskHandlers:
     async def _ensure_frozen(self, running: RunningTask) -> None:
         """Make sure that the learner has the federation's frozen tensors, and download them if it has others."""
         prepared = running.steps.prepared
-        own, sha256 = prepared.description.unsent.frozen, running.task.frozen_sha256.hex()
-        if own is None or sha256 in ("", self._loaded_sha256 or own.sha256):
+        own = prepared.description.unsent.frozen
+        sha256 = running.task.frozen_sha256.hex()
+        if own is None or not sha256:
+            return
+        if sha256 == (self._loaded_sha256 or own.sha256):
             return
         copy = FederationCopy(prepared.context.state_dir, sha256)
         file = await asyncio.to_thread(copy.kept)
@@ -217,7 +231,8 @@ class TaskHandlers:
 
 
 async def _begin_or_refuse(running: RunningTask) -> None:
-    """For a task that another learner can do instead. If the policy forbids it, this learner can still train."""
+    """Begin a task that another learner could do instead. If the site's policy forbids it, only the task is refused,
+    and this learner can still train."""
     try:
         await asyncio.to_thread(running.steps.begin)
     except PolicyError as error:
@@ -225,7 +240,7 @@ async def _begin_or_refuse(running: RunningTask) -> None:
 
 
 async def _take_attached(running: RunningTask, into: Incoming) -> bool:
-    """Whether the whole model came with the task."""
+    """Read the model that is attached to the task, and return whether all of it has arrived."""
     if not running.task.download:
         return False
     try:

@@ -33,7 +33,7 @@ class HangWatch:
 
     def __init__(self, worker: Worker, lease: Lease, log: ContextLogger) -> None:
         self.patience_seconds = 0.0
-        """Set by the code that gives tasks to the worker."""
+        """The minimum time for which a cancelled call may continue. The code that gives tasks to the worker sets it."""
         self._worker = worker
         self._lease = lease
         self._log = log
@@ -102,7 +102,7 @@ def log_when_slow(worker: Worker, what: str, log: ContextLogger) -> Iterator[Non
 
 
 async def _returns_before(call: Call, deadline: float) -> bool:
-    """Whether the call returns before the deadline."""
+    """Return whether the call returns before the deadline."""
     while not call.result.done() and (left := deadline - time.monotonic()) > 0:  # noqa: ASYNC110 - a thread tells nobody
         await asyncio.sleep(min(POLL_SECONDS, left))
     return call.result.done()

@@ -59,7 +59,7 @@ MAX_UNANSWERED = 2
 proxies lose the status that says that the lease has ended."""
 
 _OTHER_LAYOUT = "another layout than the federation's"
-"""Part of the refusal, in the controllers of all releases."""
+"""The words by which the controllers of all releases refuse a learner's layout."""
 
 _BROKEN_STREAM = (grpc.aio.AioRpcError, asyncio.InvalidStateError, TimeoutError)
 
@@ -121,7 +121,8 @@ class Session:
         self._runner: TaskRunner | None = None
         self._served = False
         self._trains = False
-        """Only then are heartbeats delayed. No further message may follow those of a final evaluation."""
+        """Whether the learner is in a round of training. Only then are heartbeats delayed, because no further message
+        may follow those of a final evaluation."""
         self._has_earlier_layout = False
         self._layout_refusal = ""
         """Why the controller has refused the learner's layout, once it tries that of an earlier release."""
@@ -160,7 +161,7 @@ class Session:
             await runner.publish(output.stored)
 
     def _add_personal_output(self) -> None:
-        """Raises FatalError."""
+        """Create an output for a learner that has personal tensors, unless it has one. Raises FatalError."""
         if self.output is not None or self._personal_output is None:
             return
         if not self._joined.HasField("sends_model"):
@@ -182,15 +183,7 @@ class Session:
                         if reason := await self._await_statistics(needed):
                             return reason
                         continue
-                lease = await self.lease.current()
-                stop = await self._run_stream(self._runner, lease)
-                if self._runner.has_personal_tensors:
-                    self._add_personal_output()
-                if self.output is not None:
-                    # If this is interrupted, the controller sends STOP again on the next stream.
-                    self._runner.cancel_all()
-                    await self.output.receive(self._client, lease.id, stop.task)
-                return stop.reason
+                return await self._serve_until_stop(self._runner)
             except _RenewedError:
                 self._log.info("the certificate was renewed: reconnecting")
                 await self._client.reopen()
@@ -198,6 +191,18 @@ class Session:
                 await self._recover(error.code(), error.details() or "")
             except StreamClosedError as error:
                 await self._recover(None, str(error))
+
+    async def _serve_until_stop(self, runner: TaskRunner) -> str:
+        """Execute tasks until STOP, receive the final model if the site wants it, and return the reason of STOP."""
+        lease = await self.lease.current()
+        stop = await self._run_stream(runner, lease)
+        if runner.has_personal_tensors:
+            self._add_personal_output()
+        if self.output is not None:
+            # If this is interrupted, the controller sends STOP again on the next stream.
+            runner.cancel_all()
+            await self.output.receive(self._client, lease.id, stop.task)
+        return stop.reason
 
     async def _join(self, group: asyncio.TaskGroup) -> TaskRunner:
         """Get a lease. Returns the runner for its terms, which is the current one if they have not changed."""
@@ -215,6 +220,10 @@ class Session:
             self._runner.cancel_all()
             self._runner = None
         self._terms = terms
+        return await self._create_runner(group, terms, response)
+
+    async def _create_runner(self, group: asyncio.TaskGroup, terms: Terms, response: pb.JoinResponse) -> TaskRunner:
+        """Set up a new learner for `terms`, check it against the site's policy, and return the runner of its tasks."""
         prepared = await self._set_up(terms)
         _require(prepared.needs, response)
         self._has_earlier_layout = prepared.context.layouts.differ
@@ -224,15 +233,15 @@ class Session:
         self._watch.patience_seconds = prepared.context.cancel_seconds
         self._warnings = prepared.context.warnings
         return TaskRunner(
-            group,
-            self._client,
-            self._worker,
-            prepared,
-            self._gate.protection(terms, prepared.context.threads, self._log, prepared.context.warn),
-            self.lease,
-            self._outbox,
-            self._watch,
-            self._log,
+            group=group,
+            client=self._client,
+            worker=self._worker,
+            prepared=prepared,
+            protection=self._gate.protection(terms, prepared.context.threads, self._log, prepared.context.warn),
+            lease=self.lease,
+            outbox=self._outbox,
+            watch=self._watch,
+            log=self._log,
             share_errors=self._share_errors,
             evaluator=terms.evaluator,
             gate=self._gate,
@@ -240,7 +249,9 @@ class Session:
 
     async def _await_statistics(self, needed: StatisticsNeeded) -> str:
         """Contribute to the statistics or analyses until they are known. Returns the reason if the federation ends."""
-        terms, contribution, warnings = self._terms, needed.contribution, needed.warnings
+        contribution = needed.contribution
+        warnings = needed.warnings
+        terms = self._terms
         assert terms is not None
         gate = self._gate.begin_sums(terms, contribution.rows, self._log, warnings, needed.used_rows)
 
@@ -249,13 +260,13 @@ class Session:
                 self._log.warning("%s", f"{message} ({private})" if private else message)
 
         sums = SumsSession(
-            None if terms.evaluator else contribution,
-            self._gate.protection(terms, 1, self._log, warn).for_sums(),
-            self._worker,
-            self._log,
-            self._retries.contact,
-            gate,
-            WarningSender(warnings, share_text=self._share_errors),
+            contribution=None if terms.evaluator else contribution,
+            protection=self._gate.protection(terms, 1, self._log, warn).for_sums(),
+            worker=self._worker,
+            log=self._log,
+            on_contact=self._retries.contact,
+            gate=gate,
+            warnings=WarningSender(warnings, share_text=self._share_errors),
         )
         lease_id = (await self.lease.current()).id
         stream = self._client.sums()
@@ -298,7 +309,8 @@ class Session:
 
     async def _run_stream(self, runner: TaskRunner, lease: pb.Lease) -> _End:
         """Run one Tasks stream. Returns after a STOP, and raises if the stream breaks."""
-        stream, opened = self._client.tasks(), time.monotonic()
+        stream = self._client.tasks()
+        opened = time.monotonic()
         answered = asyncio.Event()
         reader = asyncio.create_task(self._read(stream, runner, answered))
         writer = asyncio.create_task(self._write(stream, runner, lease, answered))
@@ -334,10 +346,12 @@ class Session:
             self._retries.contact()
             self._served = True
             if task.kind == pb.TASK_KIND_TRAIN:
-                self._warnings.round, self._trains = task.round, True
+                self._warnings.round = task.round
+                self._trains = True
             elif task.kind == pb.TASK_KIND_EVALUATE:
                 self._trains = False
-            for action in (actions := runner.tracker.receive(task)):
+            actions = runner.tracker.receive(task)
+            for action in actions:
                 if isinstance(action, Stop):
                     return _End(action.reason, task)
             runner.carry_out(actions)
@@ -355,12 +369,14 @@ class Session:
         delayed = DelayedHeartbeats(max(lease.heartbeat_seconds, 1), time.monotonic())
         while True:
             queued = await self._outbox.get(delayed.due_at - time.monotonic())
-            message, now = warnings.attach(queued or runner.heartbeat()), time.monotonic()
+            message = warnings.attach(queued or runner.heartbeat())
+            now = time.monotonic()
             message.has_personal_tensors = runner.has_personal_tensors and self._personal_output is not None
             if self._trains and message.HasField("evaluation"):
                 # The training has begun by now. In short rounds, the learner would otherwise always seem to evaluate.
                 delayed.delay(runner.heartbeat(), now)
-            if not (queued and self._trains and delayed.delay(message, now)):
+            is_delayed = queued and self._trains and delayed.delay(message, now)
+            if not is_delayed:
                 await stream.send(delayed.attach(message, now))
             if queued is not None:
                 self._outbox.done()

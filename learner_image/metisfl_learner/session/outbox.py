@@ -18,7 +18,7 @@ class Outbox:
         self._messages.put_nowait(message)
 
     async def get(self, seconds: float) -> pb.LearnerMessage | None:
-        """The next message, or None if there is none within this time. Call `done` after sending it."""
+        """Return the next message, or None if there is none within this time. Call `done` after sending it."""
         try:
             async with asyncio.timeout(seconds):
                 return await self._messages.get()

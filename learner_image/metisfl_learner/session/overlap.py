@@ -30,6 +30,8 @@ from metisfl_learner.user_code.checks import LearnerError
 
 @dataclass(frozen=True)
 class _Ahead:
+    """A training that has begun before its task, and its future outcome."""
+
     training: EarlyTraining
     outcome: asyncio.Future[Trained]
 
@@ -40,7 +42,8 @@ class _Ahead:
 
 
 class OverlappingHandlers(TaskHandlers):
-    """The same as `TaskHandlers`, as long as no task has `next_training`."""
+    """Handlers that begin the next round's training early. They behave like `TaskHandlers` as long as no task has
+    `next_training`."""
 
     _ahead: _Ahead | None = None
     _masked: EarlyTraining | None = None
@@ -60,7 +63,8 @@ class OverlappingHandlers(TaskHandlers):
             ahead.cancel()
 
     async def _train(self, running: RunningTask) -> Result:
-        ahead, self._ahead = self._ahead, None
+        ahead = self._ahead
+        self._ahead = None
         if self._masked is not None and not self._masked.is_for(running.task):
             self._masked = None
         if ahead is None and self._masked is not None:
@@ -79,7 +83,8 @@ class OverlappingHandlers(TaskHandlers):
         return await self._finish(steps, lambda: steps.encode(trained, received), evaluation, start)
 
     async def _take_over(self, running: RunningTask, ahead: _Ahead) -> Result:
-        early, progress = ahead.training, ahead.training.steps.progress
+        early = ahead.training
+        progress = early.steps.progress
         progress.deadline = running.steps.progress.deadline
         steps = running.steps = replace(running.steps, progress=progress)
         try:
@@ -104,7 +109,8 @@ class OverlappingHandlers(TaskHandlers):
         return await self._finish(steps, lambda: steps.encode(trained, received), evaluation, start)
 
     def _start(self, early: EarlyTraining) -> _Ahead:
-        return _Ahead(early, asyncio.ensure_future(self._worker.run(early.train, early.steps.prepared.method("train"))))
+        training = self._worker.run(early.train, early.steps.prepared.method("train"))
+        return _Ahead(early, asyncio.ensure_future(training))
 
     async def _finish(
         self, steps: TaskSteps, encode: Callable[[], Result], evaluation: pb.Evaluation | None, start: Buffer
@@ -126,7 +132,8 @@ class OverlappingHandlers(TaskHandlers):
         return replace(result, task_id=steps.task.task_id)
 
     def _may_overlap(self, steps: TaskSteps) -> bool:
-        """Validation cannot know these reasons, or the site cannot rely on it."""
+        """Return whether this learner can train during the transfers, and warn if it cannot. The spec's validation
+        cannot know the reasons, or the site cannot rely on that validation."""
         prepared = steps.prepared
         if self._protection.compares_trainings:
             # Otherwise, a controller could make all updates but one negligible through the models of earlier rounds.

@@ -76,7 +76,7 @@ class ModelOutput:
         self.version: int | None = None
         """The version of that model; None if the site's aggregator has received it."""
         self.result = ""
-        """What has become of the model, once the federation has ended."""
+        """A message that says what has become of the model, once the federation has ended."""
         try:
             folder.mkdir(parents=True, exist_ok=True)
             tempfile.TemporaryFile(dir=folder).close()
@@ -95,7 +95,8 @@ class ModelOutput:
             self._log.warning("no model will be stored in %s: %s", self._file.parent, self._why_not)
 
     async def receive(self, client: ControllerClient, lease_id: str, stop: pb.Task) -> None:
-        """After AioRpcError and StreamClosedError, the next call continues the download. Also raises FatalError."""
+        """Download and store the models that the STOP task announces. After AioRpcError and StreamClosedError, the next
+        call continues the download. Also raises FatalError."""
         if not stop.HasField("published"):
             if self._link is not None and self._link.exists():
                 self.stored = self._link
@@ -136,7 +137,7 @@ class ModelOutput:
         self._log.info("%s", result)
 
     def note_personal_model(self) -> None:
-        """The learner has written `personal_file`."""
+        """Record that the learner has written `personal_file`."""
         where = f"the complete model with this site's personal tensors is stored in {self.personal_file}"
         self.result = "; ".join(filter(None, [self.result, where]))
         self._log.info("%s", where)
@@ -156,7 +157,7 @@ class ModelOutput:
             raise
 
     def _store(self, arrived: BinaryIO, published: pb.PublishedModel, path: Path) -> str:
-        """Returns the SHA-256 of the stored file."""
+        """Check and decrypt the downloaded file, store it at `path`, and return the SHA-256 of the stored file."""
         # Imported only here, because learners start faster without the libraries for encryption.
         from metisfl.encryption.downloads import decrypting
 

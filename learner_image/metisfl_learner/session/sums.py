@@ -29,8 +29,8 @@ _COMPUTING = "computing statistics"
 
 @dataclass(eq=False)
 class SumsSession:
-    """`contribution`: None for an evaluator, which only waits. `on_contact`: called for each message that arrives.
-    Each reply takes along any new `warnings`."""
+    """Answers the questions on one Sums stream. `contribution` is None for an evaluator, which only waits. `on_contact`
+    is called for each message that arrives. Each reply includes any new `warnings`."""
 
     contribution: Contribution | None
     protection: Protection
@@ -44,9 +44,13 @@ class SumsSession:
     _logged: str = ""
 
     async def run(self, stream: SumStream, lease_id: str) -> pb.SumsEnd:
-        """Raises AioRpcError and StreamClosedError if the stream breaks."""
+        """Answer questions until the controller ends the call, and return its last message. Raises AioRpcError and
+        StreamClosedError if the stream breaks."""
         await stream.send(pb.SumMessage(lease_id=lease_id))
-        while not (task := await stream.receive()).HasField("end"):
+        while True:
+            task = await stream.receive()
+            if task.HasField("end"):
+                return task.end
             self.on_contact()
             if not task.HasField("wait"):
                 reply = await self._reply(task)
@@ -56,7 +60,6 @@ class SumsSession:
             elif task.wait != self._logged:
                 self._logged = task.wait
                 self.log.info("%s", task.wait)
-        return task.end
 
     async def _reply(self, task: pb.SumTask) -> pb.SumMessage:
         try:
@@ -89,6 +92,7 @@ class SumsSession:
             self._question = question
 
     def _answer(self, contribution: Contribution, question: str, rows: int) -> NDArray[np.uint32]:
-        """One call in the learner's thread, because each change of threads takes as long as a small answer."""
+        """Compute the answer and pass it through the gate. This is a single call in the learner's thread, because each
+        change of threads takes as long as a small answer."""
         self.gate.begin_answer(question, rows)
         return self.gate.release_answer(question, contribution.answer(question)).words()

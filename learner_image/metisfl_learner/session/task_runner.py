@@ -116,14 +116,16 @@ class TaskRunner:
 
     @property
     def has_personal_tensors(self) -> bool:
-        """A learner may only get them in a training."""
+        """Whether the learner has personal tensors now. It may only get them during a training."""
         return self._prepared.learner.has_personal_weights is True
 
     def ready(self, lease_id: str) -> pb.LearnerMessage:
-        """The first message of a new Tasks stream. From now on, results are sent as soon as they are finished."""
+        """Return the first message of a new Tasks stream. From now on, results are sent as soon as they are
+        finished."""
         self._connected = True
         held, running = self.tracker.ready()
-        description, context = self._prepared.description, self._prepared.context
+        description = self._prepared.description
+        context = self._prepared.context
         return pb.LearnerMessage(
             ready=pb.Ready(
                 lease_id=lease_id,
@@ -139,19 +141,23 @@ class TaskRunner:
         )
 
     def unacknowledged(self) -> list[pb.LearnerMessage]:
-        """Messages that were not acknowledged, and are sent again on a new stream."""
-        evaluation = self.tracker.evaluation
-        messages = [] if evaluation is None else [pb.LearnerMessage(evaluation=evaluation)]
+        """Return the messages that were not acknowledged, which are sent again on a new stream."""
+        messages = []
+        if self.tracker.evaluation is not None:
+            messages.append(pb.LearnerMessage(evaluation=self.tracker.evaluation))
         reply = self._protection.unacknowledged()
-        return messages if reply is None else [*messages, reply]
+        if reply is not None:
+            messages.append(reply)
+        return messages
 
     def disconnected(self) -> None:
-        """The Tasks stream was interrupted. Unsent results are kept until the controller requests them."""
+        """Cancel the uploads, because the Tasks stream was interrupted. Unsent results are kept until the controller
+        requests them."""
         self._connected = False
         self._cancel_uploads()
 
     def heartbeat(self) -> pb.LearnerMessage:
-        """The current activity."""
+        """Return the current activity."""
         if self._watch.unresponsive:
             waiting = self._running.task.task_id if self._running is not None else ""
             beat = pb.Heartbeat(activity=pb.ACTIVITY_UNRESPONSIVE, task_id=waiting)
@@ -195,7 +201,8 @@ class TaskRunner:
                 case Answer(message):
                     self._outbox.put(message)
                 case Log(text, warning):
-                    (self._log.warning if warning else self._log.info)("%s", text)
+                    log = self._log.warning if warning else self._log.info
+                    log("%s", text)
                 case Stop():
                     pass
                 case _:
@@ -218,7 +225,8 @@ class TaskRunner:
 
     async def publish(self, file: Path) -> None:
         """Give a script the final model. It may first have to finish a cancelled task, or start again."""
-        if not isinstance(learner := self._prepared.learner, ScriptLearner):
+        learner = self._prepared.learner
+        if not isinstance(learner, ScriptLearner):
             return
         learner.published = True
         try:

@@ -109,7 +109,7 @@ class TaskTracker:
     """The latest evaluation. Evaluations are not acknowledged, so it is sent again after a stream was interrupted."""
 
     def receive(self, task: pb.Task) -> list[Action]:
-        """What to do about a task, in this order."""
+        """Return what to do about a task, in this order."""
         if task.kind in _WORK:
             return [*self._accepted(task), *self._forget_committed(task), *self._begin(task)]
         if task.kind == pb.TASK_KIND_WAIT:
@@ -126,24 +126,25 @@ class TaskTracker:
         return [Log(f"a task of unknown kind {task.kind} was ignored; this learner may be too old", warning=True)]
 
     def trained(self, result: Result) -> list[Action]:
-        """The running task has a result, which is kept and sent."""
+        """Keep the result of the running task, and return the actions that send it."""
         self.running = None
         self.held[result.task_id] = result
         oldest = list(self.held)[:-MAX_HELD_TASKS]
-        return [*(self._forget(task_id, "too many results are held") for task_id in oldest), Send(result)]
+        forgotten = [self._forget(task_id, "too many results are held") for task_id in oldest]
+        return [*forgotten, Send(result)]
 
     def evaluated(self, evaluation: pb.Evaluation) -> list[Action]:
-        """A model has been evaluated."""
+        """Keep an evaluation, and return the action that sends it."""
         self.evaluation = evaluation
         return [Answer(pb.LearnerMessage(evaluation=evaluation))]
 
     def ended(self, task_id: str) -> None:
-        """This task is no longer in progress."""
-        if self.running is not None and self.running.task_id == task_id:
+        """Record that this task is no longer in progress."""
+        if self._is_running(task_id):
             self.running = None
 
     def received(self, task_id: str, receipt: pb.Receipt) -> list[Action]:
-        """The controller's response to an upload. Accepted results are kept until they are committed."""
+        """Return what to do about the receipt of an upload. Accepted results are kept until they are committed."""
         if task_id not in self.held or receipt.outcome in (pb.OUTCOME_ACCEPTED, pb.OUTCOME_DUPLICATE):
             return []
         if receipt.outcome == pb.OUTCOME_LATE:
@@ -154,17 +155,21 @@ class TaskTracker:
         ]
 
     def opened(self, task_id: str) -> list[Action]:
-        """The sum that contains this result will become known. The result must not be part of another sum, because the
+        """Forget a result whose sum is about to become known. The result must not be part of another sum, because the
         difference of the two would reveal single updates."""
         return [self._forget(task_id, "its sum is opened")] if task_id in self.held else []
 
     def ready(self) -> tuple[list[str], str]:
-        """For the message Ready: the results that the learner holds, and the task in progress."""
-        return list(self.held), self.running.task_id if self.running is not None else ""
+        """Return the ids of the results that the learner holds and of the task in progress, for the message Ready."""
+        running = "" if self.running is None else self.running.task_id
+        return list(self.held), running
+
+    def _is_running(self, task_id: str) -> bool:
+        return self.running is not None and self.running.task_id == task_id
 
     def _begin(self, task: pb.Task) -> list[Action]:
         extend: list[Action] = [Extend(task.deadline_seconds)] if task.deadline_seconds else []
-        if self.running is not None and self.running.task_id == task.task_id:
+        if self._is_running(task.task_id):
             return extend
         if task.task_id in self.held:
             return [Send(self.held[task.task_id])]
@@ -174,23 +179,28 @@ class TaskTracker:
             and self.evaluation.task_id == task.task_id
         ):
             return [Answer(pb.LearnerMessage(evaluation=self.evaluation))]
-        if task.continues in self.held and not self.held[task.continues].can_continue_as(task):
-            return [self._forget(task.continues, "the new sum needs new noise"), *self._begin(task)]
         if task.continues in self.held:
-            result = replace(self.held[task.continues], task_id=task.task_id)
-            forget = self._forget(task.continues, "it goes on as another task")
-            self.held[task.task_id] = result
-            return [forget, Continue(task.task_id), Send(result)]
-        is_same_step = self.running is not None and self.running.privacy.shared == task.privacy.shared
-        if task.continues and self.running is not None and self.running.task_id == task.continues and is_same_step:
-            self.running.task_id = task.task_id
-            return [Continue(task.task_id), *extend]
+            return self._continue_result(task)
+        if task.continues and self._is_running(task.continues):
+            assert self.running is not None
+            if self.running.privacy.shared == task.privacy.shared:
+                self.running.task_id = task.task_id
+                return [Continue(task.task_id), *extend]
         actions = self._cancel("another task replaces it")
         self.running = task
         return [*actions, Start(task)]
 
+    def _continue_result(self, task: pb.Task) -> list[Action]:
+        """Use the held result of the task that `task` continues, or begin `task` anew if that is not allowed."""
+        if not self.held[task.continues].can_continue_as(task):
+            return [self._forget(task.continues, "the new sum needs new noise"), *self._begin(task)]
+        result = replace(self.held[task.continues], task_id=task.task_id)
+        forget = self._forget(task.continues, "it goes on as another task")
+        self.held[task.task_id] = result
+        return [forget, Continue(task.task_id), Send(result)]
+
     def _accepted(self, task: pb.Task) -> list[Action]:
-        """The task contains information about results whose receipts may not have arrived."""
+        """Return an action for each held result that the task names as accepted. Its receipt may not have arrived."""
         return [Accepted(task_id) for task_id in self.held if task_id in (task.counted, *task.uncommitted)]
 
     def _forget_committed(self, task: pb.Task) -> list[Action]:
@@ -205,7 +215,7 @@ class TaskTracker:
     def _resend(self, task_id: str) -> list[Action]:
         if task_id in self.held:
             return [Send(self.held[task_id])]
-        if self.running is not None and self.running.task_id == task_id:
+        if self._is_running(task_id):
             return []
         failure = pb.TaskFailure(task_id=task_id, message="the result of this task is no longer available")
         return [Answer(pb.LearnerMessage(failure=failure))]
@@ -213,14 +223,15 @@ class TaskTracker:
     def _discard(self, task_id: str, reason: str) -> list[Action]:
         if task_id in self.held:
             return [self._forget(task_id, reason)]
-        if self.running is not None and self.running.task_id == task_id:
+        if self._is_running(task_id):
             return self._cancel(reason)
         return []
 
     def _cancel(self, reason: str) -> list[Action]:
         if self.running is None:
             return []
-        task_id, self.running = self.running.task_id, None
+        task_id = self.running.task_id
+        self.running = None
         return [Cancel(task_id, reason)]
 
     def _forget(self, task_id: str, reason: str) -> Forget:
