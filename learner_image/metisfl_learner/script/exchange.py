@@ -38,20 +38,22 @@ from metisfl_learner.learner import Array, PartitionPlace, Weights
 Message: TypeAlias = dict[str, Any]
 
 PROTOCOL = 1
-"""The script may be in another environment, with another release."""
+"""The version of the exchange. The script may run in another environment, with another release."""
 
 ASKED_PARAMETERS: set[str] = set()
 """The names that this process has looked up in the parameters of any `script.context()`."""
 
-_CONTEXT, _SETTINGS = "context.json", "settings.json"
+_CONTEXT = "context.json"
+_SETTINGS = "settings.json"
 
 
 class Tensors(StrEnum):
+    """The files of tensors in the folder. Rank 0 writes the first four, and the learner writes the global ones."""
+
     INITIAL = "initial"
     FROZEN = "frozen"
     TRAINED = "trained"
     PERSONAL = "personal"
-    """These four are written by rank 0."""
     GLOBAL = "global"
     GLOBAL_FROZEN = "global-frozen"
 
@@ -88,13 +90,13 @@ class Settings:
 
 @dataclass(frozen=True)
 class Exchange:
-    """Methods raise OSError."""
+    """Reads and writes the files in the shared folder. Its methods raise OSError."""
 
     folder: Path
 
     @classmethod
     def of_script(cls) -> Exchange | None:
-        """None if this process was not started by a learner."""
+        """Return the exchange of this script, or None if this process was not started by a learner."""
         if not (folder := os.environ.get(LearnerVariable.EXCHANGE_DIR)):
             return None
         exchange = cls(Path(folder))
@@ -102,7 +104,7 @@ class Exchange:
         return exchange
 
     def exit_if_missing(self) -> None:
-        """For scripts. Raises SystemExit if the folder does not exist."""
+        """End the script with SystemExit if the folder does not exist."""
         if not self.folder.is_dir():
             raise SystemExit(
                 f"metisfl: {self.folder} does not exist: the learner has ended, or this machine does not share its "
@@ -124,8 +126,9 @@ class Exchange:
     def read_context(self) -> ScriptContext:
         found = self.read(_CONTEXT)
         found["parameters"] = Parameters(found["parameters"], ASKED_PARAMETERS)
-        state_dir = found["state_dir"] and Path(found["state_dir"])
-        return ScriptContext(**found | {"partition": PartitionPlace(**found["partition"]), "state_dir": state_dir})
+        found["state_dir"] = found["state_dir"] and Path(found["state_dir"])
+        found["partition"] = PartitionPlace(**found["partition"])
+        return ScriptContext(**found)
 
     def write_settings(self, settings: Settings) -> None:
         self.write(_SETTINGS, asdict(settings))
@@ -152,7 +155,7 @@ class Exchange:
         self.write_each(kind, specs, (weights[spec.name] for spec in specs))
 
     def write_each(self, kind: Tensors, specs: Sequence[TensorSpec], arrays: Iterable[Array]) -> None:
-        """Writes each array before it asks for the next. `specs`: in the order of `widest_first`."""
+        """Write each array before asking for the next. `specs` must be in the order of `widest_first`."""
         self._file(kind).touch()
         with self._file(kind).open("r+b") as file:
             file.write(header(specs, {}))
@@ -161,11 +164,12 @@ class Exchange:
                 del array
 
     def read_each(self, kind: Tensors) -> Weights:
-        """Like `read_tensors`, but a tensor counts as this process's memory only while it has a reference to it."""
+        """Return the tensors like `read_tensors`, but so that each counts as this process's memory only while the
+        process has a reference to it."""
         return _SeparateMaps(self._file(kind))
 
     def read_tensors(self, kind: Tensors) -> Weights:
-        """Read-only memory maps, which are valid until the file is written again."""
+        """Return read-only memory maps, which are valid until the file is written again."""
         with self._file(kind).open("rb") as file:
             return mapped(file)
 
@@ -181,10 +185,11 @@ class _SeparateMaps(Mapping[str, Array]):
 
     def __getitem__(self, name: str) -> Array:
         found = self._locations[name]
-        dtype, shape = numpy_dtype(found.tensor.dtype), found.tensor.shape
+        dtype = numpy_dtype(found.tensor.dtype)
         if not found.nbytes:
-            return np.zeros(shape, dtype)
-        return np.asarray(np.memmap(self._path, np.uint8, "r", found.start, found.nbytes)).view(dtype).reshape(shape)
+            return np.zeros(found.tensor.shape, dtype)
+        content = np.memmap(self._path, np.uint8, mode="r", offset=found.start, shape=found.nbytes)
+        return np.asarray(content).view(dtype).reshape(found.tensor.shape)
 
     def __iter__(self) -> Iterator[str]:
         return iter(self._locations)
@@ -221,8 +226,9 @@ def parameters_name(rank: int) -> str:
 
 
 def polls() -> Iterator[float]:
-    """The seconds since the first item, endlessly. The pause between items grows from 1 ms to 50 ms."""
+    """Yield the seconds since the first item, endlessly. The pause between items grows from 1 ms to 50 ms."""
     started = time.monotonic()
     while True:
-        yield (waited := time.monotonic() - started)
+        waited = time.monotonic() - started
+        yield waited
         time.sleep(min(0.05, max(0.001, waited / 50)))

@@ -8,7 +8,8 @@ from typing import Any
 def run_early(owner: Any, hook: str, *arguments: Any) -> None:
     """Call a method now, and skip the trainer's next call of it. What the hook does, such as clipping the weights or
     updating their moving average, belongs to the round that ends."""
-    result, own = getattr(owner, hook)(*arguments), vars(owner).get(hook)
+    result = getattr(owner, hook)(*arguments)
+    own = vars(owner).get(hook)
 
     def skip(*_: Any, **__: Any) -> Any:
         if own:

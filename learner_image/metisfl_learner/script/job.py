@@ -47,7 +47,8 @@ _LOG_SECONDS = 60.0
 
 
 class ScriptError(ConfidentialError):
-    """The message has none of the script's output, so the controller always gets it, without `private`."""
+    """An error of a script. The message has none of the script's output, so the controller always gets it, without
+    `private`."""
 
     def __init__(self, message: str, private: str = "") -> None:
         super().__init__(f"{message} ({private})" if private else message, shared=message)
@@ -58,7 +59,7 @@ class ScriptRefusedError(ScriptError):
 
 
 class Job:
-    """Methods raise ScriptError, after which the job is stopped, and OSError."""
+    """One run of a script's command. Its methods raise ScriptError, after which the job is stopped, and OSError."""
 
     def __init__(self, command: Command, context: LearnerContext, states: KeptStates | None = None) -> None:
         """Start the command."""
@@ -67,20 +68,15 @@ class Job:
         self._ranks = 1
         path = os.pathsep.join([*os.get_exec_path(), str(Path(sys.executable).parent)])
         program = command.arguments[0]
-        if not shutil.which(str(command.folder / program) if os.sep in program else program, path=path):
+        executable = str(command.folder / program) if os.sep in program else program
+        if not shutil.which(executable, path=path):
             raise ScriptError("the script's command was not found or is not executable", f"{program} in PATH={path}")
         if context.state_dir is not None:
             context.state_dir.mkdir(parents=True, exist_ok=True)
         self.exchange = Exchange(Path(tempfile.mkdtemp(prefix="exchange-", dir=context.state_dir)).absolute())
         self.exchange.alive.touch()
-        place = context.learner_id, context.federation, unobserved(context.parameters), context.partition
-        self.exchange.write_context(ScriptContext(*place, context.state_dir, context.evaluator))
-        self.settings = Settings(context.evaluator, context.all_trainable, context.earlier_layout)
-        if states is not None and states.root is not None and not context.evaluator:
-            current = name if states.exists(name := states.current()) else ""
-            self.settings = replace(
-                self.settings, states=str(states.root), initial_state=states.initial, current_state=current
-            )
+        self.exchange.write_context(_script_context(context))
+        self.settings = _settings(context, states)
         self.exchange.write_settings(self.settings)
         variables = {"PATH": path, LearnerVariable.EXCHANGE_DIR: str(self.exchange.folder)}
         self._guard = subprocess.Popen(
@@ -96,13 +92,15 @@ class Job:
         return not self._stopped and self.status() is None
 
     def status(self) -> int | None:
-        """The command's exit status, negative for a signal; None while it runs."""
+        """Return the command's exit status, negative for a signal; None while it runs."""
         with suppress(FileNotFoundError):
             return int((self.exchange.folder / process_guard.STATUS).read_text())
-        return None if self._guard.poll() is None else self._guard.returncode or -signal.SIGTERM
+        if self._guard.poll() is None:
+            return None
+        return self._guard.returncode or -signal.SIGTERM
 
     def description(self, progress: Progress) -> Message:
-        """The first reply of rank 0, once all ranks have begun their loop."""
+        """Return the first reply of rank 0, once all ranks have begun their loop."""
         self._ranks = self._replies("before its first round", progress)[0]["ranks"]
         first, *others = self._replies("before its first round", progress)
         if any(other["examples"] != first["examples"] for other in others):
@@ -112,18 +110,20 @@ class Job:
         return first
 
     def examples(self) -> LearnerExamples | None:
-        """The script's examples, once it has begun its loop; None if its release does not describe them."""
+        """Return the script's examples, once it has begun its loop; None if its release does not describe them."""
         return LearnerExamples.load(self.exchange.examples) if self.exchange.examples.exists() else None
 
     def tell(self, request: Message) -> None:
-        answered = [request_name(self._number), *(reply_name(self._number, rank) for rank in range(self._ranks))]
-        for name in (*answered, cancelled_name(self._number)):
+        """Remove the files of the previous request, and write the next request."""
+        replies = [reply_name(self._number, rank) for rank in range(self._ranks)]
+        for name in (request_name(self._number), *replies, cancelled_name(self._number)):
             (self.exchange.folder / name).unlink(missing_ok=True)
         self._number += 1
         self.exchange.write(request_name(self._number), request)
 
     def ask(self, request: Message, when: str, progress: Progress) -> list[Message]:
-        """The replies of all ranks. A cancelled task still gets them, because one rank cannot be interrupted alone."""
+        """Write a request, and return the replies of all ranks. A cancelled task still waits for them, because one rank
+        cannot be interrupted alone."""
         self.tell(request)
         return self._replies(when, progress)
 
@@ -151,9 +151,11 @@ class Job:
         return self._guard.stdin is None or self._guard.stdin.closed
 
     def _replies(self, when: str, progress: Progress) -> list[Message]:
+        """Wait for the reply of each rank to the current request. `when` says in messages what the script is doing."""
         wanted = [reply_name(self._number, rank) for rank in range(self._ranks)]
         replies: dict[str, Message] = {}
-        limit, logged = None, 0.0
+        limit = None
+        logged = 0.0
         for waited in polls():
             # The status is read first, because a script may reply and then exit.
             status = self.status()
@@ -161,10 +163,7 @@ class Job:
             if REFUSAL in names:
                 raise self.refusal(f"the script cannot be federated: {self.exchange.read(REFUSAL)['reason']}")
             replies |= {name: self.exchange.read(name) for name in wanted if name in names and name not in replies}
-            if any("left" in reply for reply in replies.values()):
-                raise self.failure(self._why_left(when))
-            if status is not None:
-                raise self.failure(_ending(status, when, began=self._number > 0))
+            self._check_running(replies, status, when)
             if len(replies) == len(wanted):
                 break
             if limit is None and progress.cancelled:
@@ -172,21 +171,36 @@ class Job:
                 # A little less than the learner's own limit for code that hangs, which would end the learner.
                 limit = waited + 0.8 * max(self._context.cancel_seconds, waited)
             if limit is not None and waited > limit:
-                silent = ", ".join(str(rank) for rank, name in enumerate(wanted) if name not in replies)
-                message = (
-                    f"the script hangs {when}: rank {silent} has not finished after {waited:.0f} s, and its task was "
-                    "cancelled, so it is stopped. If it is only slow, raise parameter cancelSeconds"
-                )
-                self._context.warn("ScriptHangs", message)
-                raise self.failure(message)
+                silent_ranks = [rank for rank, name in enumerate(wanted) if name not in replies]
+                raise self._hang(silent_ranks, when, waited)
             if self._number == 0 and waited - logged > _LOG_SECONDS:
                 logged = waited
                 self._context.logger.info("waiting for the script to begin its loop (%.0f s)", waited)
-        for name in set(names).intersection(map(warnings_name, range(self._ranks))):
-            for reason, message in self.exchange.read(name).items():
-                self._context.warn(reason, message)
+        self._pass_on_warnings(names)
         self._note_parameters(names)
         return [replies[name] for name in wanted]
+
+    def _check_running(self, replies: dict[str, Message], status: int | None, when: str) -> None:
+        """Raise ScriptError if a rank has left its loop, or if the command has ended."""
+        if any("left" in reply for reply in replies.values()):
+            raise self.failure(self._why_left(when))
+        if status is not None:
+            raise self.failure(_ending(status, when, began=self._number > 0))
+
+    def _hang(self, silent_ranks: list[int], when: str, waited: float) -> ScriptError:
+        """Warn of ranks that have not replied to a cancelled request, stop the job, and return the error."""
+        silent = ", ".join(map(str, silent_ranks))
+        message = (
+            f"the script hangs {when}: rank {silent} has not finished after {waited:.0f} s, and its task was "
+            "cancelled, so it is stopped. If it is only slow, raise parameter cancelSeconds"
+        )
+        self._context.warn("ScriptHangs", message)
+        return self.failure(message)
+
+    def _pass_on_warnings(self, files: list[str]) -> None:
+        for name in set(files).intersection(map(warnings_name, range(self._ranks))):
+            for reason, message in self.exchange.read(name).items():
+                self._context.warn(reason, message)
 
     def _note_parameters(self, files: list[str]) -> None:
         """Record which parameters the ranks have read. A script whose release does not say may have read all."""
@@ -204,11 +218,32 @@ class Job:
         return f"the script left its loop {when}, by an exception or a break, and has not exited yet; see its output"
 
     def wait(self, seconds: float) -> int | None:
-        """The exit status, if the command ends in this time."""
+        """Return the exit status, if the command ends in this time."""
         deadline = time.monotonic() + seconds
         while (status := self.status()) is None and time.monotonic() < deadline:
             time.sleep(0.05)
         return status
+
+
+def _script_context(context: LearnerContext) -> ScriptContext:
+    return ScriptContext(
+        learner_id=context.learner_id,
+        federation=context.federation,
+        parameters=unobserved(context.parameters),
+        partition=context.partition,
+        state_dir=context.state_dir,
+        evaluator=context.evaluator,
+    )
+
+
+def _settings(context: LearnerContext, states: KeptStates | None) -> Settings:
+    settings = Settings(context.evaluator, context.all_trainable, context.earlier_layout)
+    if states is None or states.root is None or context.evaluator:
+        return settings
+    current = states.current()
+    if not states.exists(current):
+        current = ""
+    return replace(settings, states=str(states.root), initial_state=states.initial, current_state=current)
 
 
 def described_status(status: int) -> str:

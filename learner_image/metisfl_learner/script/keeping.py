@@ -30,7 +30,8 @@ class _Part(NamedTuple):
 
 
 class Kept:
-    """States by name, which the learner chooses. Methods raise ValueError, TypeError and OSError."""
+    """Saves and restores the script's state under names that the learner chooses. Its methods raise ValueError,
+    TypeError and OSError."""
 
     rewinds = True
     """Whether the running script can return to an earlier state. Otherwise, the learner has to restart it for that."""
@@ -45,10 +46,11 @@ class Kept:
         """The name of the state in memory; empty once training has changed it."""
 
     def begin(self, model: Model, rank: int, ranks: int) -> None:
-        """Call it before the other methods."""
-        self._model, self._file_name = model, f"rank-{rank}-of-{ranks}"
+        """Take the model and the rank, and set up the first state. Call this method before the others."""
+        self._model = model
+        self._file_name = f"rank-{rank}-of-{ranks}"
         self._outside = model.trained_outside(self._objects)
-        """An optimiser's state does not include the tensors that it trains."""
+        """The trained tensors outside the model. They are saved because an optimiser's state does not include them."""
         self._first_state()
 
     def save(self, name: str) -> None:
@@ -61,20 +63,23 @@ class Kept:
         }
         self.folder(name).mkdir(parents=True, exist_ok=True)
         with (self.folder(name) / self._file_name).open("wb") as file:
-            getattr(sys.modules.get("torch"), "save", pickle.dump)(state, file)
+            dump = getattr(sys.modules.get("torch"), "save", pickle.dump)
+            dump(state, file)
             file.flush()
             os.fsync(file.fileno())
         self._held = name
 
     def restore(self, name: str, *, trains: bool = False) -> None:
-        """Before a request. `trains`: it will change the state."""
+        """Load the state `name` before a request, unless it is in memory. `trains` says that the request will change
+        it."""
         if name != self._held:
             self._load(self.folder(name) / self._file_name)
         self._held = "" if trains else name
 
     @contextmanager
     def evaluating(self) -> Iterator[None]:
-        """Training continues with the random numbers that were saved, however often the script has evaluated."""
+        """Restore the random generators after an evaluation, so that training continues with the saved random numbers
+        however often the script has evaluated."""
         states = [(part, part.get()) for part in _generators(self._model).values()]
         yield
         for part, state in states:
@@ -96,7 +101,7 @@ class Kept:
         with path.open("rb") as file:
             by_torch = file.read(len(_ZIP)) == _ZIP
             file.seek(0)
-            state = (partial(sys.modules["torch"].load, weights_only=False) if by_torch else pickle.load)(file)
+            state = sys.modules["torch"].load(file, weights_only=False) if by_torch else pickle.load(file)
         if state["kinds"] != self._kinds():
             raise ValueError(f"the kept state is that of {state['kinds']}, and keep has {self._kinds()}; {remedy}")
         try:
@@ -115,7 +120,7 @@ class Kept:
 
 
 def generators_of(loader: Any) -> list[Any]:
-    """The generators that a DataLoader uses instead of the global one, or None in their place."""
+    """Return the generators that a DataLoader uses instead of the global one, or None in their place."""
     return [getattr(each, "generator", None) for each in (loader, getattr(loader, "sampler", None))]
 
 
@@ -142,7 +147,7 @@ def _replace_items(kept: dict[Any, Any], items: dict[Any, Any]) -> None:
 
 
 def _generators(model: Model) -> dict[str, _Part]:
-    """The global ones."""
+    """Return the global random generators and those of the model's devices, by name."""
     found = {"python": _part_of(random), "numpy": _part_of(np.random)}
     if (torch := sys.modules.get("torch")) is not None:
         found["torch"] = _part_of(torch.default_generator)

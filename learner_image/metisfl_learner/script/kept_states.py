@@ -19,7 +19,7 @@ FOLDER = "script-states"
 
 
 class KeptStates:
-    """The folders in `root`, which is None without a state directory."""
+    """The script's saved states. Each is a folder in `root`, which is None without a state directory."""
 
     def __init__(self, context: LearnerContext) -> None:
         self._context = context
@@ -33,7 +33,7 @@ class KeptStates:
         self._names.require()
 
     def current(self) -> str:
-        """The name of the state that the task in progress starts from."""
+        """Return the name of the state that the task in progress starts from."""
         history = self._history()
         if history and not self.exists(history[0]):
             self._context.warn("LearnerStateLost", "the script's kept state is gone, so its optimiser begins anew")
@@ -47,17 +47,19 @@ class KeptStates:
         return f"{round_}-{secrets.token_hex(8)}"
 
     def commit(self, name: str) -> None:
-        """All ranks have saved this state. Removes the states that no task can start from any more."""
+        """Make `name` the current state once all ranks have saved it, and remove the states that no task can start from
+        any more."""
         assert self.root is not None
         now = self._context.timeline.now
         # After an early training, the round before it is not committed yet.
-        history = [name, *self._history()][: 3 if now and now.overlaps else 2]
+        length = 3 if now and now.overlaps else 2
+        history = [name, *self._history()][:length]
         self._names.save(np.frombuffer(" ".join(history).encode(), np.uint8))
         for folder in self.root.iterdir():
             if folder.name not in (*history, self.initial):
                 shutil.rmtree(folder, ignore_errors=True)
 
     def _history(self) -> list[str]:
-        """The current state and those before it."""
+        """Return the names of the current state and of those before it."""
         stored = self._names.load(None)
         return [] if stored is None else stored.tobytes().decode().split()

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import atexit
+import math
 import os
 from collections.abc import Iterable
 from dataclasses import replace
@@ -43,7 +44,8 @@ class ScriptLearner(Learner):
     framework = "script"
 
     _current: ClassVar[ScriptLearner | None] = None
-    """A process runs one script at a time, because that may need all GPUs. New terms create a new learner."""
+    """The learner whose script is running. A process runs one script at a time, because a script may need all GPUs. New
+    terms create a new learner."""
 
     def __init__(self, context: LearnerContext) -> None:
         super().__init__(context)
@@ -65,21 +67,15 @@ class ScriptLearner(Learner):
         self._described = described = self._job.description(Progress())
         if described["protocol"] != PROTOCOL:
             raise self._job.refusal("the script imports another release of metisfl; install that of the learner")
-        self.train_examples, self.test_examples = described["examples"], described["test_examples"]
+        self.train_examples = described["examples"]
+        self.test_examples = described["test_examples"]
         self._examples = self._job.examples()
-        self.not_trainable, self.ties = described["not_trainable"], described["ties"]
-        self.has_personal_weights = bool(described.get("personal"))
-        self.input_names = InputNames.from_json(described.get("input_names", "{}")).lists
-        context.layouts.differ = described.get("has_earlier_layout", False)
-        context.layouts.can_mix = described.get("can_mix_layouts", False)
-        # Without a model, all_trainable implies plain_mean, in which statistics are treated like other tensors.
-        if context.layouts.differ and (context.earlier_layout or (context.all_trainable and not context.plain_mean)):
-            warn_of_earlier_layout(context)
+        self._declare_layout(described)
         self._keeps: bool = described.get("keeps", False)
         if self._keeps:
             self._states.require()
         self.smallest_batch: int | None = described["smallest_batch"]
-        """As the script declares it."""
+        """The size of the smallest batch, as the script declares it."""
         self._initial = self._read(Tensors.INITIAL, described["sent"])
         self._frozen = self._read(Tensors.FROZEN, described["frozen"])
         self._frozen_pending = False
@@ -91,9 +87,23 @@ class ScriptLearner(Learner):
         if is_marked or (context.state_warnings.has_contributed and not self._keeps):
             self._warn_of_restart()
 
+    def _declare_layout(self, described: Message) -> None:
+        """Declare the tensors and input names as the script has described them."""
+        self.not_trainable = described["not_trainable"]
+        self.ties = described["ties"]
+        self.has_personal_weights = bool(described.get("personal"))
+        self.input_names = InputNames.from_json(described.get("input_names", "{}")).lists
+        context = self.context
+        context.layouts.differ = described.get("has_earlier_layout", False)
+        context.layouts.can_mix = described.get("can_mix_layouts", False)
+        # Without a model, all_trainable implies plain_mean, in which statistics are treated like other tensors.
+        if context.layouts.differ and (context.earlier_layout or (context.all_trainable and not context.plain_mean)):
+            warn_of_earlier_layout(context)
+
     @classmethod
     def finish(cls) -> None:
-        """When the learner's process ends: wait for the code after the script's loop, and end the script.
+        """Wait for the code after the script's loop, and end the script. This is called when the learner's process
+        ends.
 
         Raises ScriptError if the site has the final model, and that code has not run to its end.
         """
@@ -110,7 +120,8 @@ class ScriptLearner(Learner):
         return self._frozen
 
     def load_frozen_weights(self, weights: Weights) -> None:
-        self._frozen, self._frozen_pending = weights, True
+        self._frozen = weights
+        self._frozen_pending = True
 
     def personal_weights(self) -> Weights:
         progress = Progress()
@@ -126,8 +137,8 @@ class ScriptLearner(Learner):
     def train_without_copy(self, weights: Weights, task: TrainingTask) -> TrainingResult:
         epochs = 1 if task.steps else task.epochs
         settings = {"steps": task.steps, "learningRate": task.learning_rate, "seed": task.seed}
-        request = {"kind": "train", "round": task.round, "epochs": epochs, "settings": settings}
-        request["save"] = state = self._states.new_name(task.round)
+        state = self._states.new_name(task.round)
+        request = {"kind": "train", "round": task.round, "epochs": epochs, "settings": settings, "save": state}
         if self._must_rewind():
             self._job.stop()
         first, *others = self._ask(request, weights, f"in round {task.round}", task.progress)
@@ -139,22 +150,35 @@ class ScriptLearner(Learner):
         if self._marker:
             self._marker.write_text(self.context.federation_uid)
         self._warn_of_ignored(task, first)
-        steps, size = first["steps"], self._described["batch_size"]
-        if task.usage is not None and steps and size:
-            follows_steps = task.steps and "steps" in first["read"]
-            for each in _batch_sizes(self.train_examples, size, steps, None if follows_steps else epochs):
-                task.usage.add_next(each, self.train_examples)
+        self._count_used_rows(task, first, epochs)
         trained = self._read(Tensors.TRAINED, self._described["sent"])
         check_steps(self, task, weights, trained)
         if self._keeps:
             self._keep(state, trained)
-        return TrainingResult(
-            trained,
-            self.train_examples,
-            steps or task.steps or (size and epochs * -(-self.train_examples // size)),
-            metric_names(training_metrics([first, *others]), self.context.warn),
-            steps * size / self.train_examples if task.steps and steps and size else epochs,
-        )
+        batches, passes = self._work_done(task, first["steps"], epochs)
+        metrics = metric_names(training_metrics([first, *others]), self.context.warn)
+        return TrainingResult(trained, self.train_examples, batches, metrics, passes)
+
+    def _count_used_rows(self, task: TrainingTask, reply: Message, epochs: int) -> None:
+        """Add the script's steps to `task.usage`, if their number and size are known."""
+        steps = reply["steps"]
+        batch_size = self._described["batch_size"]
+        if task.usage is None or not steps or not batch_size:
+            return
+        follows_steps = task.steps and "steps" in reply["read"]
+        for size in _batch_sizes(self.train_examples, batch_size, steps, None if follows_steps else epochs):
+            task.usage.add_next(size, self.train_examples)
+
+    def _work_done(self, task: TrainingTask, counted_steps: int, epochs: int) -> tuple[int | None, float]:
+        """Return the numbers of batches and of passes over the data. Steps that the script has not counted are derived
+        from the task."""
+        batch_size = self._described["batch_size"]
+        batches = counted_steps or task.steps
+        if not batches:
+            batches = epochs * math.ceil(self.train_examples / batch_size) if batch_size else None
+        if task.steps and counted_steps and batch_size:
+            return batches, counted_steps * batch_size / self.train_examples
+        return batches, epochs
 
     def evaluate(self, weights: Weights) -> Evaluation:
         return self.evaluate_without_training(weights, Progress())
@@ -204,13 +228,15 @@ class ScriptLearner(Learner):
 
     def _provide(self, weights: Weights, progress: Progress) -> Message:
         """Write the model for the next request to a running script. Returns the request's fields that describe it."""
-        evaluated, self._evaluated = self._evaluated, None
+        evaluated = self._evaluated
+        self._evaluated = None
         if not self._job.running:
             evaluated = None
             self._restart(progress)
         if evaluated is not progress:
             self._write(Tensors.GLOBAL, weights)
-        frozen, self._frozen_pending = self._frozen_pending, False
+        frozen = self._frozen_pending
+        self._frozen_pending = False
         if frozen:
             self._write(Tensors.GLOBAL_FROZEN, self._frozen)
         return {"frozen": frozen, "restore": self._state_to_restore()}
@@ -223,11 +249,12 @@ class ScriptLearner(Learner):
         self._untrained_state = self._job.settings.current_state or self._states.initial
 
     def _must_rewind(self) -> bool:
-        """Whether a Trainer has to start again to train from the right state, as it has when a round is repeated."""
+        """Return whether a Trainer has to start again to train from the right state, as it has when a round is
+        repeated."""
         return not self._described.get("rewinds", True) and self._untrained_state not in (None, self._states.current())
 
     def _keep(self, name: str, trained: Weights) -> None:
-        """The state after a diverged training is not kept, because its NaN would spoil all later rounds."""
+        """Commit the state `name`, unless the training has diverged: its NaN would spoil all later rounds."""
         if all(np.isfinite(array).all() for array in trained.values()):
             self._states.commit(name)
         else:
@@ -237,11 +264,13 @@ class ScriptLearner(Learner):
         self._job.close()
         self._start()
         self._warn_of_restart()
+        # The number of ranks may change with a restart.
         if self._job.description(progress) | {"ranks": 0} != self._described | {"ranks": 0}:
             raise self._job.refusal(
                 "the restarted script has other tensors, examples or names; start the learner again"
             )
-        earlier, self._examples = self._examples, self._job.examples()
+        earlier = self._examples
+        self._examples = self._job.examples()
         if earlier and self._examples:
             compare_with_earlier(self._examples, earlier, self.context.warn)
         self._frozen_pending = bool(self._frozen)
@@ -273,11 +302,13 @@ class ScriptLearner(Learner):
         }
         if not self.context.federation_uid:
             del ignored["steps"]  # `metisfl check` asks for one step, whatever the spec says.
-        if names := " and ".join(f"training.{name}" for name in ignored if ignored[name]):
+        names = " and ".join(f"training.{name}" for name, is_ignored in ignored.items() if is_ignored)
+        if names:
             self.context.warn("ScriptSettingsIgnored", f"the script's loop has its own settings, and ignores {names}")
 
     def _close(self) -> str:
-        """Returns why the code after the script's loop has not run to its end; empty if it has, or was not to run."""
+        """End the script. Return why the code after its loop has not run to its end, or an empty string if it has, or
+        was not meant to run."""
         atexit.unregister(self._close)
         ScriptLearner._current = None
         try:
@@ -293,7 +324,8 @@ class ScriptLearner(Learner):
 
 
 def _batch_sizes(examples: int, size: int, steps: int, epochs: int | None) -> list[int]:
-    """The examples in each step. If whole epochs took one step more than they have full batches, that was the rest."""
+    """Return the number of examples in each step. If each whole epoch took one step more than it has full batches, that
+    step had the remaining examples."""
     whole, rest = divmod(examples, size)
     if epochs and rest and steps == epochs * (whole + 1):
         return ([size] * whole + [rest]) * epochs

@@ -24,7 +24,7 @@ _REFUSED_CALLBACKS = {
 
 
 def add_rounds(trainer: Any, exchange: Exchange, *, keep: bool, send: Any, input_names: GivenNames) -> None:
-    """Raises ValueError for a trainer that cannot be federated."""
+    """Add the callback that runs the rounds to a trainer. Raises ValueError for a trainer that cannot be federated."""
     with refusals(exchange):
         _check(trainer)
     # Lightning has two packages, each of which only accepts its own callbacks.
@@ -41,7 +41,7 @@ class _Rounds:
         self._send = send
         self._ended = False
         self._steps_left: int | None = None
-        """In the current round; None if that ends with an epoch."""
+        """The number of steps that are left in the current round; None if the round ends with an epoch."""
         self._global_step = 0
         self._position: dict[str, Any] = {}
         """Lightning's counters at the end of the last round. They are kept, and only applied after a restart."""
@@ -51,7 +51,8 @@ class _Rounds:
     def on_train_start(self, trainer: Any, module: Any) -> None:
         with refusals(self._exchange):
             _check(trainer)  # The module may have added callbacks.
-            loader, held_out = _one_loader(trainer.train_dataloader, "training"), _held_out(trainer)
+            loader = _one_loader(trainer.train_dataloader, "training")
+            held_out = _held_out(trainer)
         examples = count_examples(loader)
         size, smallest = step_sizes(loader, examples, trainer.num_training_batches, trainer.accumulate_grad_batches)
         schedulers = [each.scheduler for each in trainer.lr_scheduler_configs]
@@ -73,7 +74,8 @@ class _Rounds:
         if self._ended or self._steps_left is None:
             return
         # Lightning counts the steps of each optimiser, so that one batch of a GAN would count twice.
-        self._steps_left -= trainer.global_step > self._global_step
+        if trainer.global_step > self._global_step:
+            self._steps_left -= 1
         self._global_step = trainer.global_step
         if not self._steps_left:
             run_early(module, "on_train_batch_end", *arguments)
@@ -106,13 +108,15 @@ class _Rounds:
             self._best_values.add_local(trainer.callback_metrics, sanity_check=trainer.sanity_checking)
 
     def _evaluate(self, trainer: Any) -> dict[str, Any]:
-        """What the module logs in a validation, as the mean of all ranks."""
+        """Run a validation, and return the metrics that the module logs, as the mean of all ranks."""
         connector = trainer._logger_connector
-        first_iteration, trainer.validating = connector._first_loop_iter, True
+        first_iteration = connector._first_loop_iter
+        trainer.validating = True
         self._evaluates_version = True
         (metrics,) = trainer.fit_loop.epoch_loop.val_loop.run() or [{}]
         self._evaluates_version = False
-        connector._first_loop_iter, trainer.training = first_iteration, True
+        connector._first_loop_iter = first_iteration
+        trainer.training = True
         self._best_values.add_global(metrics, self._loop.warn)
         device = trainer.strategy.root_device
         return {name: trainer.strategy.reduce(metrics[name].to(device, copy=True)) for name in sorted(metrics)}
@@ -125,7 +129,8 @@ class _Rounds:
         )
 
     def _continue(self, trainer: Any) -> None:
-        """After a restart. In any epoch but the first, Lightning also shuffles with the restored random numbers."""
+        """Restore Lightning's counters after a restart. In any epoch but the first, Lightning also shuffles with the
+        restored random numbers."""
         if trainer.ckpt_path:
             self._loop.warn_of_inexact_restart("Lightning counts epochs and steps from those in ckpt_path")
             return
@@ -148,23 +153,25 @@ class _Rounds:
             self._ended = trainer.should_stop = True
             trainer.fit_loop.min_epochs = trainer.fit_loop.epoch_loop.min_steps = None
         else:
-            self._steps_left, self._global_step = epoch.steps or None, trainer.global_step
+            self._steps_left = epoch.steps or None
+            self._global_step = trainer.global_step
 
 
 def _counters(trainer: Any) -> list[Any]:
-    """Those of batches and of optimiser steps."""
+    """Return Lightning's counters of batches and of optimiser steps."""
     loop = trainer.fit_loop.epoch_loop
     steps = [loop.automatic_optimization.optim_progress, loop.manual_optimization.optim_step_progress]
     return [loop.batch_progress, *steps]
 
 
 def _has_own_state(callback: Any) -> bool:
-    """Whether it has a `state_dict` other than those of Lightning's callbacks, such as timers and checkpoints."""
+    """Return whether a callback has a `state_dict` other than those of Lightning's own callbacks, such as timers and
+    checkpoints."""
     return not callback.state_dict.__module__.startswith(("lightning.", "pytorch_lightning."))
 
 
 def _held_out(trainer: Any) -> Any:
-    """The DataLoader of the validation, or no examples."""
+    """Return the DataLoader of the validation, or an empty tuple if there is no validation."""
     if not trainer.enable_validation:
         return ()
     if trainer.limit_val_batches != 1.0 or isinstance(trainer.limit_val_batches, int):

@@ -75,7 +75,8 @@ class Epoch(int):
 
     def __new__(cls, index: int, number: int = 0, shared: _Round | None = None) -> Self:
         epoch = super().__new__(cls, index)
-        epoch.number, epoch._round = number, shared or _Round()
+        epoch.number = number
+        epoch._round = shared or _Round()
         return epoch
 
     def __reduce__(self) -> Any:
@@ -120,7 +121,8 @@ class Epoch(int):
 
 
 class Loop:
-    """Runs in every rank. Ranks wait for files and not in a collective, whose time-out may be shorter than a round."""
+    """Answers the learner's requests in every rank. Ranks wait for files and not in a collective, whose time-out may be
+    shorter than a round."""
 
     def __init__(
         self,
@@ -151,7 +153,8 @@ class Loop:
         smallest_batch: int | None = None,
         not_trainable: Collection[str] = (),
     ) -> Generator[Epoch, None, None]:
-        """See `script.rounds`. `smallest_batch`: if steps continue over the ends of epochs, the size of the last."""
+        """Describe the model to the learner, and yield the epochs of all rounds, as `script.rounds` documents. If steps
+        continue over the ends of epochs, `smallest_batch` is the size of an epoch's last step."""
         complete(trained, self._evaluate)
         with refusals(self._exchange):
             described = LearnerExamples(_described("examples", examples), _described("test_examples", test_examples))
@@ -172,12 +175,12 @@ class Loop:
             raise
 
     def load_published_again(self) -> None:
-        """After the loop, for a trainer that may have changed the model since."""
+        """Load the final model again after the loop, for a trainer that may have changed it since."""
         assert self._model is not None
         self._load(self._model, Tensors.GLOBAL)
 
     def warn_of_inexact_restart(self, difference: str) -> None:
-        """For a trainer that continues with its kept state, but not exactly as if it had never stopped."""
+        """Warn that a trainer continues with its kept state, but not exactly as if it had never stopped."""
         self.warn("ScriptRestarted", f"the script was started again with its kept state, but {difference}")
 
     def warn(self, reason: str, message: str) -> None:
@@ -218,17 +221,30 @@ class Loop:
             examples.save(self._exchange.examples)
         self._send(Tensors.INITIAL, model, model.sent)
         self._send(Tensors.FROZEN, model, model.frozen)
-        names = {"sent": model.sent, "frozen": model.frozen, "not_trainable": model.not_trainable, "ties": model.ties}
-        layout = {**names, "has_earlier_layout": model.has_earlier_layout, "can_mix_layouts": model.can_mix_layouts}
-        layout["personal"] = model.personal
-        layout["input_names"] = self._names.declared(model, examples).to_json()
+        description = {
+            "protocol": PROTOCOL,
+            "ranks": ranks,
+            **counts,
+            "sent": model.sent,
+            "frozen": model.frozen,
+            "not_trainable": model.not_trainable,
+            "ties": model.ties,
+            "has_earlier_layout": model.has_earlier_layout,
+            "can_mix_layouts": model.can_mix_layouts,
+            "personal": model.personal,
+            "input_names": self._names.declared(model, examples).to_json(),
+            "keeps": self._kept is not None,
+            "rewinds": self._kept is None or self._kept.rewinds,
+        }
         if self._kept is not None:
             self._kept.begin(model, self._rank, ranks)
-        keeping = {"keeps": self._kept is not None, "rewinds": self._kept is None or self._kept.rewinds}
-        self._reply(0, {"protocol": PROTOCOL, "ranks": ranks, **counts, **layout, **keeping})
+        self._reply(0, description)
 
     def _receive(self, number: int, model: Model) -> Message:
-        next(True for _ in polls() if request_name(number) in self._exchange.names())
+        """Wait for request `number`, load the state and the model that belong to it, and return it."""
+        for _ in polls():
+            if request_name(number) in self._exchange.names():
+                break
         request = self._exchange.read(request_name(number))
         if request["kind"] == "abort":
             raise SystemExit(f"metisfl: {request['reason']}")
@@ -315,7 +331,7 @@ def _numbers(metrics: Any) -> dict[str, float]:
 
 
 def _evaluation(result: Mapping[str, Any] | Evaluation) -> Message:
-    """Arguments of `Evaluation`."""
+    """Return the arguments of an `Evaluation` for what the script's `evaluate` has returned."""
     if not isinstance(result, Evaluation):
         return {"metrics": _numbers(result)}
     return {
@@ -327,7 +343,7 @@ def _evaluation(result: Mapping[str, Any] | Evaluation) -> Message:
 
 
 def _optional_evaluation(result: Any) -> Message:
-    """Only rank 0 has to return metrics."""
+    """Convert like `_evaluation`, but accept any result, because only rank 0 has to return metrics."""
     try:
         return _evaluation(result)
     except (TypeError, ValueError):
@@ -335,20 +351,25 @@ def _optional_evaluation(result: Any) -> Message:
 
 
 def _report_crash(exchange: Exchange) -> None:
-    """When the process exits. The loop itself cannot tell an exception in its body from a break."""
+    """Tell the learner if an exception ends this process. The loop itself cannot tell an exception in its body from a
+    break."""
     if hasattr(sys, "last_value"):
         with suppress(OSError):
             (exchange.folder / CRASHED).touch()
 
 
 def _end_with_learner(exchange: Exchange) -> None:
-    """For processes that the learner cannot signal, such as those on other machines. Their clocks may differ."""
-    touched, since = 0, time.monotonic()
+    """End this process when the learner shows no more sign of life. This is for processes that the learner cannot
+    signal, such as those on other machines, whose clocks may differ."""
+    touched = 0
+    since = time.monotonic()
     while time.monotonic() - since < ORPHAN_SECONDS:
         try:
             with exchange.alive.open("rb") as file:
-                if (now := os.fstat(file.fileno()).st_mtime_ns) != touched:
-                    touched, since = now, time.monotonic()
+                modified = os.fstat(file.fileno()).st_mtime_ns
+            if modified != touched:
+                touched = modified
+                since = time.monotonic()
         except FileNotFoundError:
             break
         except OSError:

@@ -18,7 +18,7 @@ from metisfl_learner.script.exchange import Settings
 
 
 class Model(Protocol):
-    """Methods raise ValueError and TypeError for what cannot be federated."""
+    """A model that a script trains. The methods raise ValueError and TypeError for what cannot be federated."""
 
     sent: Sequence[str]
     frozen: Sequence[str]
@@ -30,29 +30,29 @@ class Model(Protocol):
     sharded: bool
     """Whether each rank has only a part of some tensors."""
     has_earlier_layout: bool
-    """Whether `Settings.earlier_layout` changes the above."""
+    """Whether `Settings.earlier_layout` changes which tensors are sent, frozen or not trainable."""
     can_mix_layouts: bool
     """See `Layouts.can_mix`."""
     warnings: dict[str, str]
-    """Messages by reason, so far."""
+    """The messages of the warnings so far, by reason."""
 
     def specs(self, names: Collection[str]) -> list[TensorSpec]: ...
 
     def arrays(self, names: Collection[str]) -> Iterator[Array]:
-        """The whole tensors, one at a time. If the model is sharded, all ranks must iterate together."""
+        """Yield the whole tensors, one at a time. If the model is sharded, all ranks must iterate together."""
 
     def load(self, weights: Weights) -> None: ...
 
     def personal_state(self) -> dict[str, Any]:
-        """This rank's tensors that are trained and not sent."""
+        """Return this rank's tensors that are trained and not sent."""
 
     def load_personal_state(self, state: Mapping[str, Any], /) -> None: ...
 
     def trained_outside(self, optimizers: Iterable[Any], /) -> list[Any]:
-        """The tensors that these optimisers train and the model does not have. Other objects are skipped."""
+        """Return the tensors that these optimisers train and the model does not have. Other objects are skipped."""
 
     def device_generators(self) -> list[Any]:
-        """The generators of random numbers on the model's devices, except for the CPU."""
+        """Return the generators of random numbers on the model's devices, except for the CPU."""
 
     def evaluating(self) -> AbstractContextManager[object]: ...
 
@@ -62,10 +62,11 @@ class Model(Protocol):
         """From now on, warn if the script saves the model after it has trained it in a round."""
 
     def end_training(self) -> tuple[int, str]:
-        """The number of optimiser steps, or 0 if it is not known, and a digest that must be equal in all ranks."""
+        """Return the number of optimiser steps, or 0 if it is not known, and a digest that must be equal in all
+        ranks."""
 
     def process_group(self) -> tuple[int, int] | None:
-        """The rank of this process and the number of ranks, if the framework knows them."""
+        """Return the rank of this process and the number of ranks, if the framework knows them."""
 
 
 def complete(model: Any, evaluate: Callable[[], object] | None) -> None:
@@ -77,7 +78,7 @@ def complete(model: Any, evaluate: Callable[[], object] | None) -> None:
 
 
 def model_of(model: Any, send: Any, not_trainable: Collection[str], settings: Settings) -> Model:
-    """Raises ValueError and TypeError."""
+    """Return the `Model` for a torch module or a dictionary of arrays. Raises ValueError and TypeError."""
     if isinstance(model, dict):
         return Arrays(model, not_trainable, settings)
     if not hasattr(model, "named_parameters"):
@@ -95,7 +96,7 @@ def model_of(model: Any, send: Any, not_trainable: Collection[str], settings: Se
 
 
 def place_of(model: Model) -> tuple[int, int]:
-    """The rank of this process, and the number of ranks."""
+    """Return the rank of this process, and the number of ranks."""
     return model.process_group() or (int(os.environ.get("RANK", 0)), int(os.environ.get("WORLD_SIZE", 1)))
 
 
@@ -109,7 +110,8 @@ class Arrays:
     can_mix_layouts = False
 
     def __init__(self, arrays: dict[str, Any], not_trainable: Collection[str], settings: Settings) -> None:
-        if other := [name for name, array in arrays.items() if not isinstance(array, np.ndarray)]:
+        other = [name for name, array in arrays.items() if not isinstance(array, np.ndarray)]
+        if other:
             raise TypeError(
                 f"'{other[0]}' is not a NumPy array; with PyTorch, pass the module instead of its state, and put "
                 "several modules into a torch.nn.ModuleDict"
@@ -141,10 +143,10 @@ class Arrays:
 
     def load(self, weights: Weights) -> None:
         for name, values in weights.items():
-            if name not in self.frozen and not _is_writable(self._arrays[name]):
-                # The script has assigned a result of its framework, such as np.asarray() of a JAX array.
-                self._arrays[name] = np.array(self._arrays[name])
             if name not in self.frozen:
+                if not _is_writable(self._arrays[name]):
+                    # The script has assigned a result of its framework, such as np.asarray() of a JAX array.
+                    self._arrays[name] = np.array(self._arrays[name])
                 self._arrays[name][...] = values
             elif _checksum(values) != _checksum(self._arrays[name]):
                 self._load_frozen(name, values)
@@ -183,14 +185,17 @@ class Arrays:
                     "had integers of 2^40 or more; pass a copy from np.array(), and name such integers in not_trainable"
                 )
         for name, first in self.ties.items():
-            if self._arrays[name] is not self._arrays[first] and len({*self._checksums([name, first]).values()}) > 1:
+            if self._arrays[name] is self._arrays[first]:
+                continue
+            if _checksum(self._arrays[name]) != _checksum(self._arrays[first]):
                 raise ValueError(
                     f"'{name}' and '{first}' were one array when the loop began, so only one is sent, but now they "
                     "differ; give each name an array of its own"
                 )
         # Like the buffers of a module, statistics are those of rank 0.
         statistics = buffers({name: self._arrays[name] for name in self.sent}, self.not_trainable)
-        return 0, str(hash(tuple(self._checksums([name for name in self.sent if name not in statistics]).values())))
+        checksums = self._checksums([name for name in self.sent if name not in statistics])
+        return 0, str(hash(tuple(checksums.values())))
 
     def process_group(self) -> None:
         return None
@@ -200,8 +205,9 @@ class Arrays:
 
     def _load_frozen(self, name: str, values: Array) -> None:
         array = self._arrays[name]
+        writeable = array.flags.writeable
         try:
-            writeable, array.flags.writeable = array.flags.writeable, True
+            array.flags.writeable = True
         except ValueError:
             raise ValueError(
                 f"frozen array '{name}' differs from the federation's, and its memory cannot be written; load the same "
@@ -209,7 +215,8 @@ class Arrays:
             ) from None
         array[...] = values
         array.flags.writeable = writeable
-        self._constants |= self._checksums([name, *(second for second, first in self.ties.items() if first == name)])
+        tied = [second for second, first in self.ties.items() if first == name]
+        self._constants |= self._checksums([name, *tied])
 
 
 def _is_writable(array: Any) -> bool:

@@ -23,7 +23,7 @@ from pathlib import Path
 
 STATUS = "status"
 GRACE_SECONDS = 10.0
-"""Between SIGTERM and SIGKILL."""
+"""The time between SIGTERM and SIGKILL."""
 
 _PR_SET_CHILD_SUBREAPER = 36
 _CLOCK_SECONDS = 60
@@ -47,28 +47,42 @@ def main(folder: Path, command: list[str]) -> None:
     reader = threading.Thread(target=_find_jobs, args=(process.stdout or (), jobs), daemon=True)
     reader.start()
     try:
-        touched = 0.0
-        while not stopped.is_set() and not select.select([0], [], [], 0.1)[0]:
-            with suppress(OSError):
-                if process.returncode is None and process.poll() is not None:
-                    (folder / f"{STATUS}.tmp").write_text(str(process.returncode))
-                    (folder / f"{STATUS}.tmp").replace(folder / STATUS)
-                if time.monotonic() - touched > 5:
-                    touched = time.monotonic()
-                    os.utime(folder / "alive")
+        _watch(process, folder, stopped)
     finally:
         # A script that has run to its end may have submitted jobs of its own, which stay.
         finished = process.poll() == 0 and (folder / "rank-0").exists()
         _end(process)
         reader.join(1)
         # Ending `sbatch --wait` does not cancel its job.
-        for cluster, number in jobs or (() if finished else _jobs_of_session(began)):
-            _slurm("scancel", "--quiet", *([f"--clusters={cluster}"] if cluster else []), number)
+        if not jobs and not finished:
+            jobs = _jobs_of_session(began)
+        for cluster, number in jobs:
+            options = [f"--clusters={cluster}"] if cluster else []
+            _slurm("scancel", "--quiet", *options, number)
         shutil.rmtree(folder, ignore_errors=True)
 
 
+def _watch(process: subprocess.Popen[bytes], folder: Path, stopped: threading.Event) -> None:
+    """Record the command's exit status and the learner's signs of life, until `stopped` or the end of the input."""
+    touched = 0.0
+    while not stopped.is_set() and not _input_closes_within(0.1):
+        with suppress(OSError):
+            if process.returncode is None and process.poll() is not None:
+                (folder / f"{STATUS}.tmp").write_text(str(process.returncode))
+                (folder / f"{STATUS}.tmp").replace(folder / STATUS)
+            if time.monotonic() - touched > 5:
+                touched = time.monotonic()
+                os.utime(folder / "alive")
+
+
+def _input_closes_within(seconds: float) -> bool:
+    # The learner writes nothing, so standard input only becomes readable when it is closed.
+    readable, _, _ = select.select([0], [], [], seconds)
+    return bool(readable)
+
+
 def _find_jobs(lines: Iterable[bytes], jobs: set[_SlurmJob]) -> None:
-    """In the output of sbatch, also with --parsable."""
+    """Add the jobs that the output of sbatch names, also with --parsable, to `jobs`, and pass the output on."""
     for line in lines:
         if found := re.fullmatch(rb"(?:Submitted batch job )?(\d+)(?:(?:;| on cluster )(\S+))?\s*", line):
             jobs.add(((found[2] or b"").decode(), found[1].decode()))
@@ -77,11 +91,13 @@ def _find_jobs(lines: Iterable[bytes], jobs: set[_SlurmJob]) -> None:
 
 
 def _jobs_of_session(began: float) -> set[_SlurmJob]:
-    """The jobs that the command has submitted, also with --quiet or through a wrapper. Slurm records the host and the
-    session of each submission, and this process leads a session of its own."""
+    """Return the jobs that the command has submitted, also with --quiet or through a wrapper. Slurm records the host
+    and the session of each submission, and this process leads a session of its own."""
     query = ["squeue", "--noheader", "--all", f"--user={os.getuid()}"]
     query.append("--Format=ArrayJobID:32,AllocSID:32,AllocNodes:256,SubmitTime:32")
-    host, cluster, jobs = socket.gethostname().partition(".")[0], "", set()
+    host = socket.gethostname().partition(".")[0]
+    cluster = ""
+    jobs = set()
     # Other clusters are only known with an accounting database.
     for line in (_slurm(*query, "--clusters=all") or _slurm(*query)).splitlines():
         match line.split():
@@ -95,7 +111,7 @@ def _jobs_of_session(began: float) -> set[_SlurmJob]:
 
 
 def _slurm(*command: str) -> str:
-    """The output of one of Slurm's programs; empty if it fails or is not installed."""
+    """Return the output of one of Slurm's programs; empty if it fails or is not installed."""
     # The user's SQUEUE_STATES and the like would hide jobs.
     variables = {name: value for name, value in os.environ.items() if not name.startswith(("SQUEUE_", "SCANCEL_"))}
     variables["SLURM_TIME_FORMAT"] = "%s"
@@ -109,7 +125,10 @@ def _slurm(*command: str) -> str:
 def _end(process: subprocess.Popen[bytes]) -> None:
     for number in (signal.SIGTERM, signal.SIGKILL):
         # torchrun starts each rank in a process group of its own.
-        for target in _descendants() or ([-process.pid] if process.poll() is None else []):
+        targets = _descendants()
+        if not targets and process.poll() is None:
+            targets = [-process.pid]
+        for target in targets:
             with suppress(OSError):
                 os.kill(target, number)
         deadline = time.monotonic() + GRACE_SECONDS
@@ -118,7 +137,7 @@ def _end(process: subprocess.Popen[bytes]) -> None:
 
 
 def _descendants() -> list[int]:
-    """Those that still run. Empty on systems without /proc."""
+    """Return the ids of this process's descendants that still run. The list is empty on systems without /proc."""
     children: dict[int, list[int]] = {}
     for entry in Path("/proc").glob("[0-9]*"):
         with suppress(OSError, ValueError):

@@ -15,7 +15,7 @@ from metisfl_learner.warnings.pending_warnings import Warn
 
 
 def training_metrics(replies: Sequence[Message]) -> dict[str, float]:
-    """The mean of the ranks that report each metric. Ranks take their steps together, so they count equally."""
+    """Return the mean of the ranks that report each metric. Ranks take their steps together, so they count equally."""
     means = ExampleMeans()
     for reply in replies:
         means.add(reply["metrics"], 1)
@@ -23,7 +23,7 @@ def training_metrics(replies: Sequence[Message]) -> dict[str, float]:
 
 
 def site_evaluation(replies: Sequence[Message], test_examples: int, warn: Warn) -> Message:
-    """The arguments of the site's `Evaluation`.
+    """Return the arguments of the site's `Evaluation`.
 
     Ranks whose examples add up to the site's have each evaluated a part. Otherwise, different values cannot be
     combined: rank 0 may have only its own part, or already the total.
@@ -50,7 +50,8 @@ def site_evaluation(replies: Sequence[Message], test_examples: int, warn: Warn) 
 
 
 def _combined(parts: Sequence[Message]) -> Message:
-    means, counts = ExampleMeans(), Counter[str]()
+    means = ExampleMeans()
+    counts = Counter[str]()
     sums: Message = {}
     for part in parts:
         for name, value in part["metrics"].items():

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Sized
 from pathlib import Path
 from typing import Any
@@ -22,7 +23,7 @@ _POSITION = "trainer_state.json"
 
 
 class Rounds(TrainerCallback):
-    """Raises ValueError for a trainer that cannot be federated."""
+    """The callback that runs the rounds. Raises ValueError for a trainer that cannot be federated."""
 
     def __init__(
         self,
@@ -39,7 +40,7 @@ class Rounds(TrainerCallback):
         self._exchange = exchange
         self._epoch_steps = 0
         self._last_step: int | None = None
-        """Of the current round; None after the last one."""
+        """The last step of the current round; None after the last round."""
         with refusals(exchange):
             _check(trainer)
         self._settings = exchange.read_settings()
@@ -48,15 +49,19 @@ class Rounds(TrainerCallback):
             _resume(trainer, Path(self._settings.states, self._settings.current_state))
 
     def on_train_begin(self, args: Any, state: Any, control: Any, **given: Any) -> None:
-        trainer, accumulated = self._trainer, args.gradient_accumulation_steps
-        train, test = _as_read(trainer.train_dataset, args), _as_read(trainer.eval_dataset or [], args)
-        examples, held_out = count_examples(train), count_examples(test)
+        trainer = self._trainer
+        accumulated = args.gradient_accumulation_steps
+        train = _as_read(trainer.train_dataset, args)
+        test = _as_read(trainer.eval_dataset or [], args)
+        examples = count_examples(train)
+        held_out = count_examples(test)
         loader = given["train_dataloader"]
         size, smallest = step_sizes(loader, examples, len(loader), accumulated)
         if size and smallest:  # Some trainers of TRL divide a loader's batch into several steps.
             most = args.train_batch_size * args.world_size * accumulated
-            size, smallest = min(size, most), min(smallest, most)
-        self._epoch_steps = -(-len(loader) // accumulated)
+            size = min(size, most)
+            smallest = min(smallest, most)
+        self._epoch_steps = math.ceil(len(loader) / accumulated)
         kept = _KeptTrainer(trainer, loader, self._settings) if self._keeps else None
         names = ScriptNames(self._input_names, _tokenizer(trainer))
         self._loop = Loop(self._exchange, self._evaluate if held_out else None, kept, names)
@@ -66,7 +71,8 @@ class Rounds(TrainerCallback):
             self._continue(args, state, loader)
         # Other callbacks may still change the weights at the end of a round.
         handler = trainer.callback_handler
-        handler.callbacks = [*(each for each in handler.callbacks if each is not self), self]
+        others = [each for each in handler.callbacks if each is not self]
+        handler.callbacks = [*others, self]
 
     def on_step_end(self, args: Any, state: Any, control: Any, **_: Any) -> None:
         if state.global_step == self._last_step:
@@ -84,9 +90,11 @@ class Rounds(TrainerCallback):
         self._loop.load_published_again()
 
     def _continue(self, args: Any, state: Any, loader: Any) -> None:
-        """After a restart. The state was saved before the Trainer's own evaluation of that step, which draws random
-        numbers and gives ReduceLROnPlateau its metric. So it is made up for, once the random numbers are restored."""
-        trainer, flow, due = self._trainer, DefaultFlowCallback(), TrainerControl()
+        """Make up for the Trainer's own evaluation after a restart, once the random numbers are restored. The state was
+        saved before that evaluation, which draws random numbers and gives ReduceLROnPlateau its metric."""
+        trainer = self._trainer
+        flow = DefaultFlowCallback()
+        due = TrainerControl()
         within_epoch = state.global_step % self._epoch_steps
         flow.on_step_end(args, state, due)
         if not within_epoch:
@@ -113,7 +121,8 @@ class Rounds(TrainerCallback):
             if self._last_step is None:
                 # A Trainer takes one step before it looks at the flag, which would change the final model.
                 self._trainer.optimizer.step = lambda *_, **__: None
-            self._last_step, control.should_training_stop = None, True
+            self._last_step = None
+            control.should_training_stop = True
             return
         self._last_step = state.global_step + (epoch.steps or self._epoch_steps)
         if self._last_step > state.max_steps:
@@ -131,8 +140,9 @@ class Rounds(TrainerCallback):
 
 
 class _KeptTrainer(Kept):
-    """The Trainer itself restores its step, its place in the data and its random numbers, when it resumes from the
-    state's folder. Its own files of the optimiser are not used, because it gathers a sharded one in one rank."""
+    """The kept state of a Trainer. The Trainer itself restores its step, its place in the data and its random numbers
+    when it resumes from the state's folder. Its own files of the optimiser are not used, because it gathers a sharded
+    optimiser in one rank."""
 
     rewinds = False
 
@@ -149,7 +159,7 @@ class _KeptTrainer(Kept):
                 self._trainer.state.save_to_json(str(self.folder(name) / _POSITION))
 
     def restore(self, name: str, *, trains: bool = False) -> None:
-        """A running Trainer cannot go back in its data, so it continues after a cancelled round."""
+        """Do nothing. A running Trainer cannot go back in its data, so it continues after a cancelled round."""
 
     def _first_state(self) -> None:
         if self._settings.current_state and self._trainer.state.global_step:
@@ -159,14 +169,14 @@ class _KeptTrainer(Kept):
 
 
 def _as_read(dataset: Any, args: Any) -> Any:
-    """A loader that says which examples the Trainer has, and whether it reads them in workers."""
+    """Return a loader that says which examples the Trainer has, and whether it reads them in workers."""
     if isinstance(dataset, dict) and all(isinstance(name, str) for name in dataset):
         return {name: _as_read(part, args) for name, part in dataset.items()}
     return DataLoader(dataset, num_workers=min(1, args.dataloader_num_workers))
 
 
 def _tokenizer(trainer: Any) -> Any:
-    """The Trainer's own, that of its processor, or that of its collator; None if there is none."""
+    """Return the tokenizer of the Trainer, of its processor, or of its collator; None if there is none."""
     processor = getattr(trainer, "processing_class", None)
     candidates = (processor, getattr(processor, "tokenizer", None), getattr(trainer.data_collator, "tokenizer", None))
     return next((each for each in candidates if hasattr(each, "get_vocab")), None)
