@@ -30,19 +30,20 @@ from metisfl_learner.updates.results import ReceivedModel, Trained
 
 @dataclass(frozen=True)
 class EarlyTraining:
-    """The methods block, belong in the learner's thread, and raise what `TaskSteps` raises.
+    """A training that runs before its task. The methods block, belong in the learner's thread, and raise what
+    `TaskSteps` raises.
 
     What the learner keeps from this training only stays if `adopt` is called before another task runs its code. What
     the gate has counted and charged stays in any case.
     """
 
     steps: TaskSteps
-    """Of the task that is expected."""
+    """The steps of the task that is expected."""
     start: Buffer
 
     @classmethod
     def after(cls, steps: TaskSteps, start: Buffer) -> EarlyTraining:
-        """The training that the task of `steps` has announced. `start`: a copy of that task's result."""
+        """Return the training that the task of `steps` has announced. `start`: a copy of that task's result."""
         task = steps.task
         expected = pb.Task(
             task_id=f"{task.task_id}/next",
@@ -59,7 +60,8 @@ class EarlyTraining:
         return cls(replace(steps, task=expected, log=log, progress=Progress()), start)
 
     def is_for(self, task: pb.Task) -> bool:
-        """Whether this is the training that the task asks for, and so the one that the gate would allow for it."""
+        """Return whether this is the training that the task asks for, and so the one that the gate would allow for
+        it."""
         names = ("kind", "round", "model_version", "training", "local_baseline", "frozen_sha256", "without_ties")
         return all(getattr(task, name) == getattr(self.steps.task, name) for name in names)
 
@@ -71,7 +73,7 @@ class EarlyTraining:
         return steps.fit(ReceivedModel(copy_of(self.start)), steps.charge())
 
     def evaluate(self, steps: TaskSteps, version: Buffer) -> pb.Evaluation:
-        """The evaluation in the task of `steps`, with the state that the learner had before this training."""
+        """Return the evaluation in the task of `steps`, with the state that the learner had before this training."""
         asked = steps.task
         task = pb.Task(
             task_id=asked.task_id,
@@ -89,18 +91,23 @@ class EarlyTraining:
         layout = steps.prepared.layout
         for segment in layout.segments:
             if segment.trainable and is_float(segment.dtype):
-                _rebase(*map(segment.of, (trained.model, self.start, version)))
+                _rebase(segment.of(trained.model), segment.of(self.start), segment.of(version))
         following = copy_of(trained.model)
-        views = [layout.views(each) for each in (following, self.start, version)]
+        following_views = layout.views(following)
+        start_views = layout.views(self.start)
+        version_views = layout.views(version)
         for tensor in layout.tensors:
-            if not tensor.trainable and is_float(views[0][tensor.name].dtype):
-                _rebase_statistics(*(each[tensor.name].reshape(-1) for each in views))
+            values = following_views[tensor.name]
+            if not tensor.trainable and is_float(values.dtype):
+                _rebase_statistics(
+                    values.reshape(-1), start_views[tensor.name].reshape(-1), version_views[tensor.name].reshape(-1)
+                )
         steps.prepared.context.timeline.confirm(steps.task)
         return following
 
 
 def announces_next(task: pb.Task) -> bool:
-    """Whether a task has the settings of a next round, whose numbers fit into a task."""
+    """Return whether a task has the settings of a next round, whose numbers fit into a task."""
     return task.HasField("next_training") and max(task.round, task.model_version) < 2**32 - 1
 
 
@@ -111,7 +118,7 @@ def copy_of(model: Buffer) -> Buffer:
 
 
 def _rebase(values: Array, start: Array, version: Array) -> None:
-    """values ← version + (values − start), for flat arrays, in at least float32."""
+    """Set the flat array `values` to version + (values − start), computed in at least float32."""
     # Values that overflow are found like those of a training that has diverged.
     with np.errstate(over="ignore", invalid="ignore"):
         for tile, change in Floats(values, start).wide_tiles():
@@ -119,7 +126,7 @@ def _rebase(values: Array, start: Array, version: Array) -> None:
 
 
 def _rebase_statistics(values: Array, start: Array, version: Array) -> None:
-    """The same, but a tensor without negative values, such as variances or counts, gets none."""
+    """Rebase like `_rebase`, but give no negative values to a tensor that has none, such as variances or counts."""
     own = values.copy()
     _rebase(values, start, version)
     if (own >= 0).all() and (version >= 0).all():

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import time
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
@@ -105,7 +106,7 @@ class PreparedLearner:
 
     @cached_property
     def _second_names(self) -> Mapping[str, str]:
-        """From names that are not sent to the names of the same tensors that are."""
+        """A mapping from the names of tied tensors that are not sent to the names under which they are sent."""
         ties = self.description.unsent.tied_to(tensor.name for tensor in self.layout.tensors)
         return ties if self.without_ties else {}
 
@@ -118,20 +119,20 @@ class PreparedLearner:
         return (Need(PARTIAL_MODELS, "this learner's model has tensors that are not sent in each round", otherwise),)
 
     def pack(self, source: str, weights: Weights, into: Buffer | None = None) -> Buffer:
-        """The weights that the method `source` returned, as a flat buffer. Raises LearnerError."""
+        """Return the weights that the method `source` returned, as a flat buffer. Raises LearnerError."""
         if isinstance(weights, Mapping):
             weights = frozen.without(self._second_names, weights)
         return checks.pack(self.layout, source, weights, into)
 
     def weights(self, model: Buffer) -> Weights:
-        """A flat buffer as read-only arrays for the learner's code."""
+        """Return a flat buffer as read-only arrays for the learner's code."""
         views: dict[str, Any] = self.layout.views(model)
         for view in views.values():
             view.flags.writeable = False
         return views | {name: views[same_as] for name, same_as in self._second_names.items()}
 
     def method(self, name: str) -> str:
-        """The name of a method in messages, such as "mine:Mine.train()"."""
+        """Return the name of a method in messages, such as "mine:Mine.train()"."""
         kind = type(self.learner)
         return f"{kind.__module__}:{kind.__qualname__}.{name}()"
 
@@ -145,7 +146,7 @@ def context_of(
     fixed_seeds: bool,
     parameters: Mapping[str, str],
 ) -> LearnerContext:
-    """What a learner's code knows of its terms. `parameters`: override those of the federation."""
+    """Return the context that a learner's code gets for its terms. `parameters` override those of the federation."""
     splitting = replace(
         tables.splitting,
         by_position=not terms.stable_split,
@@ -232,16 +233,17 @@ def prepare(
         if first:
             _call("a first try with a few examples", documented(learner).check_one_batch, learner)
         prepared = PreparedLearner(
-            learner,
-            context,
-            description,
-            lambda layout: UpdateEncoder(transport, layout, _stores(context, layout)),
-            lambda prepared: _baseline(prepared, entrypoint, learner_class, context),
+            learner=learner,
+            context=context,
+            description=description,
+            encoder_for=lambda layout: UpdateEncoder(transport, layout, _stores(context, layout)),
+            create_baseline=lambda prepared: _baseline(prepared, entrypoint, learner_class, context),
             untrained=untrained,
             examples=_describe_examples(learner, context) if first else LearnerExamples(),
         )
         compare_train_and_test(prepared.examples, context.warn)
-        _ = prepared.encoder, context.threads, context.cancel_seconds  # raises now what is invalid
+        # Reading these properties raises now if a setting is invalid.
+        _ = prepared.encoder, context.threads, context.cancel_seconds
         if first and context.private_metrics and description.test_examples and learner.framework != AGGREGATOR:
             # Otherwise, a model without classes would fail when the training has spent the budget.
             histogram(prepared, pb.Task(), prepared.pack("initial_weights()", untrained or weights), Progress())
@@ -281,16 +283,16 @@ def _baseline(
         return learner
 
     return LocalBaseline(
-        create,
-        prepared.pack,
-        prepared.weights,
-        Checkpoints(context, "model", kind=prepared.layout.digest, essential=True),
-        context.warn,
+        create=create,
+        pack=prepared.pack,
+        unpack=prepared.weights,
+        store=Checkpoints(context, "model", kind=prepared.layout.digest, essential=True),
+        warn=context.warn,
     )
 
 
 def initialise(prepared: PreparedLearner, task: pb.Task) -> Result:
-    """The learner's own initial weights, as version 0. Raises LearnerError."""
+    """Return the learner's own initial weights, as version 0. Raises LearnerError."""
     if not prepared.learner.has_untrained_weights:
         raise checks.DivergedError("this learner only has trained weights, which it does not send as an initial model")
     weights = prepared.untrained or _call("initial_weights()", prepared.learner.initial_weights)
@@ -304,11 +306,11 @@ def initialise(prepared: PreparedLearner, task: pb.Task) -> Result:
         file = frozen.file_of(arrays, prepared.context.state_dir)
         frozen_content = Content.of(pb.UPLOAD_KIND_FROZEN, FrozenSection(file.size), file)
     return Result(
-        task.task_id,
-        task.model_version,
-        0,
-        prepared.encoder.whole(model),
-        pb.TrainingReport(),
+        task_id=task.task_id,
+        base_version=task.model_version,
+        produces=0,
+        content=prepared.encoder.whole(model),
+        report=pb.TrainingReport(),
         frozen=frozen_content,
         unsent=unsent,
     )
@@ -326,12 +328,11 @@ def _load_frozen(prepared: PreparedLearner, untied: Weights) -> None:
 
 
 def personal_weights(prepared: PreparedLearner) -> Weights:
-    """The learner's personal tensors, as the task in progress would start with them. Raises LearnerError."""
+    """Return the learner's personal tensors, as the task in progress would start with them. Raises LearnerError."""
     if not prepared.learner.has_personal_weights:
         return {}
-    return checks.copy_of(
-        "personal_weights()", _call("personal_weights()", documented(prepared.learner).personal_weights)
-    )
+    weights = _call("personal_weights()", documented(prepared.learner).personal_weights)
+    return checks.copy_of("personal_weights()", weights)
 
 
 def export(prepared: PreparedLearner, weights: Weights, frozen_weights: Weights, folder: Path, *, merge: bool) -> None:
@@ -345,8 +346,7 @@ def export(prepared: PreparedLearner, weights: Weights, frozen_weights: Weights,
 def evaluate(
     prepared: PreparedLearner, task: pb.Task, model: Buffer, progress: Progress | None = None
 ) -> pb.Evaluation:
-    """Metrics of a downloaded model. Raises LearnerError, and TaskCancelled
-    when `progress` was cancelled."""
+    """Return the metrics of a downloaded model. Raises LearnerError, and TaskCancelled if `progress` was cancelled."""
     if prepared.description.test_examples == 0:
         return pb.Evaluation(task_id=task.task_id, model_version=task.model_version)
     evaluation = checks.evaluation(_evaluated(prepared, task, model, progress), task.task_id, task.model_version)
@@ -356,10 +356,11 @@ def evaluate(
 
 
 def histogram(prepared: PreparedLearner, task: pb.Task, model: Buffer, progress: Progress) -> list[int]:
-    """The exact counts behind private metrics. Raises as `evaluate` does."""
+    """Return the exact counts behind private metrics. Raises as `evaluate` does."""
     sums = _evaluated(prepared, task, model, progress).sums
     try:
-        if not isinstance(predictions := sums.get(PREDICTIONS), Predictions):
+        predictions = sums.get(PREDICTIONS)
+        if not isinstance(predictions, Predictions):
             raise ValueError(f'evaluate() must return the sums of PooledMetrics(["{PREDICTIONS}"])')
         if (persons := prepared.description.persons) is not None:
             return predictions.histogram(persons.test.rows, persons.test.of_rows)
@@ -371,7 +372,8 @@ def histogram(prepared: PreparedLearner, task: pb.Task, model: Buffer, progress:
 def _evaluated(prepared: PreparedLearner, task: pb.Task, model: Buffer, progress: Progress | None) -> Evaluation:
     prepared.context.timeline.enter(task)
     _seed(prepared, task)
-    members, weights = documented(prepared.learner), prepared.weights(model)
+    members = documented(prepared.learner)
+    weights = prepared.weights(model)
     if progress is None or task.kind != pb.TASK_KIND_TRAIN:
         outcome = _call(
             "evaluate()", lambda: members.evaluate_without_training(weights, progress or Progress()), prepared.learner
@@ -401,12 +403,14 @@ def fit(
     `usage`: counts the rows of the steps.
     """
     prepared.context.timeline.enter(task)
-    control, model = prepared.encoder.control, received.model
+    control = prepared.encoder.control
+    model = received.model
     training = replace(_training(prepared, task, progress), privacy=privacy, usage=usage)
     if control is not None:
         training = replace(training, correction=control.correction(received.variate))
     _seed(prepared, task)
-    members, started = documented(prepared.learner), clock()
+    members = documented(prepared.learner)
+    started = clock()
     with observed_task(prepared.context, training) as observed:
         outcome = _call(
             "train()", lambda: members.train_without_copy(prepared.weights(model), observed), prepared.learner
@@ -431,21 +435,28 @@ def fit(
 
 
 def encode(prepared: PreparedLearner, task: pb.Task, outcome: Trained, received: ReceivedModel) -> Result:
-    """What to upload for a trained model, which this may overwrite. Raises DivergedError."""
-    control, model, trained, report = prepared.encoder.control, received.model, outcome.model, outcome.report
+    """Return the upload for a trained model, whose buffer may be overwritten. Raises DivergedError."""
+    control = prepared.encoder.control
     change = None
     if control is not None:
         change = control.change(
             task.task_id,
-            trained,
-            model,
+            outcome.model,
+            received.model,
             received.variate,
             version=task.model_version,
-            steps=report.batches,
+            steps=outcome.report.batches,
             rate=task.training.learning_rate,
         )
-    content = prepared.encoder.trained(task.task_id, trained, model, change)
-    return Result(task.task_id, task.model_version, task.model_version + 1, content, report, share=outcome.share)
+    content = prepared.encoder.trained(task.task_id, outcome.model, received.model, change)
+    return Result(
+        task_id=task.task_id,
+        base_version=task.model_version,
+        produces=task.model_version + 1,
+        content=content,
+        report=outcome.report,
+        share=outcome.share,
+    )
 
 
 def train_baseline(
@@ -456,21 +467,23 @@ def train_baseline(
     usage: Usage | None = None,
     check: Callable[[], object] = lambda: None,
 ) -> None:
-    """The same training for the model that only uses this learner's data. `check`: called before that model is kept.
-    Raises what it raises, and TaskCancelled."""
+    """Run the task's training for the local baseline, the model that only uses this learner's data. `check` is called
+    before that model is kept. Raises what `check` raises, and TaskCancelled."""
     prepared.context.timeline.enter(task)
     training = replace(_training(prepared, task, progress), usage=usage)
     prepared.baseline.train(received.model, task.model_version, training, check)
 
 
 def private_steps(prepared: PreparedLearner, task: pb.Task) -> tuple[float, int]:
-    """The sampling rate and the number of steps of a training with differential privacy."""
-    training, examples = _training(prepared, task, Progress()), prepared.description.train_examples
+    """Return the sampling rate and the number of steps of a training with differential privacy."""
+    training = _training(prepared, task, Progress())
+    examples = prepared.description.train_examples
     return min(1.0, training.batch_size / examples), training.batch_count(examples)
 
 
 def _seed(prepared: PreparedLearner, task: pb.Task) -> None:
-    """These learners begin with the same random numbers whenever they are created, so each task needs new ones."""
+    """Seed the random generators for a task, if the learner is seeded or reusable. Such a learner begins with the same
+    random numbers whenever it is created, so each task needs new ones."""
     if prepared.context.seed is not None or isinstance(prepared.learner, Reusable):
         seed_task(prepared.context, task.training.seed)
 
@@ -479,8 +492,8 @@ def _training(prepared: PreparedLearner, task: pb.Task, progress: Progress) -> T
     settings = TrainingSettings.of(task.training)
     if not settings.batch_size:
         raise LearnerError("the controller asks for training with batchSize 0; it must be at least 1")
-    batches_per_epoch = -(-prepared.description.train_examples // settings.batch_size)
-    epochs = -(-settings.steps // batches_per_epoch) if settings.steps else settings.epochs
+    batches_per_epoch = math.ceil(prepared.description.train_examples / settings.batch_size)
+    epochs = math.ceil(settings.steps / batches_per_epoch) if settings.steps else settings.epochs
     return TrainingTask(
         round=task.round,
         progress=progress,

@@ -14,8 +14,10 @@ from metisfl_learner.user_code.checks import Description, LearnerError
 
 
 def export_model(prepared: PreparedLearner, model: Model, folder: Path, *, merge: bool) -> None:
-    """`model`: a published model, with frozen and tied tensors, or a site's complete one. Raises LearnerError."""
-    learner, description = prepared.learner, prepared.description
+    """Let the learner write `model` to `folder`. The model is a published one, with frozen and tied tensors, or a
+    site's complete one. Raises LearnerError."""
+    learner = prepared.learner
+    description = prepared.description
     personal = personal_weights(prepared)
     model = _with_own_names(description, model, personal)
     personal = {name: array for name, array in personal.items() if name in model}
@@ -30,7 +32,7 @@ def export_model(prepared: PreparedLearner, model: Model, folder: Path, *, merge
 
 
 def _with_own_names(description: Description, model: Model, personal: Weights) -> Model:
-    """The model may come from learners with other wrappers."""
+    """Return the model under this learner's tensor names. It may come from learners with other wrappers."""
     names = counterparts(model, [*description.unsent.names(description.layout), *personal])
     result = Model({names.get(name, name): array for name, array in model.items()})
     result.input_names = model.input_names
@@ -38,16 +40,15 @@ def _with_own_names(description: Description, model: Model, personal: Weights) -
 
 
 def _differences(description: Description, model: Model, personal: Weights) -> list[str]:
-    """Frameworks skip tensors that they do not know, so the export would silently have untrained weights."""
-    tensors = description.unsent.whole(description.unsent.agreed(description.layout, without_ties=True)[0])
+    """Describe how the model differs from the learner's. Frameworks skip tensors that they do not know, so the export
+    would silently have untrained weights."""
+    layout, _ = description.unsent.agreed(description.layout, without_ties=True)
+    tensors = description.unsent.whole(layout)
     tensors |= {name: TensorSpec(name, array.dtype.name, array.shape) for name, array in personal.items()}
-    return [
-        *(f"it has no tensor '{name}'" for name in tensors if name not in model),
-        *(f"the learner has no tensor '{name}'" for name in model if name not in tensors),
-        *(
-            f"'{name}' has shape {model[name].shape}, and the learner's {tuple(tensor.shape)}"
-            for name, tensor in tensors.items()
-            if name in model and model[name].shape != tuple(tensor.shape)
-        ),
-        *model.input_names.difference(description.input_names),
-    ]
+    problems = [f"it has no tensor '{name}'" for name in tensors if name not in model]
+    problems += [f"the learner has no tensor '{name}'" for name in model if name not in tensors]
+    for name, tensor in tensors.items():
+        if name in model and model[name].shape != tuple(tensor.shape):
+            problems.append(f"'{name}' has shape {model[name].shape}, and the learner's {tuple(tensor.shape)}")
+    problems += model.input_names.difference(description.input_names)
+    return problems

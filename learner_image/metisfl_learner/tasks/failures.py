@@ -16,7 +16,7 @@ MAX_FAILURES = 3
 @dataclass(frozen=True)
 class Failure:
     message: str
-    """For the controller."""
+    """The text that the controller gets."""
     in_a_row: int
     """Number of tasks in which the learner's code has raised an exception since the last one that succeeded."""
     budget_spent: bool = False
@@ -25,19 +25,22 @@ class Failure:
 
 
 def failure_of(steps: TaskSteps, error: LearnerError | TaskCancelled, in_a_row: int, *, share_text: bool) -> Failure:
-    """Log the error of a task that was not cancelled. `in_a_row`: before this task."""
+    """Log the error of a task that was not cancelled, and decide whether the learner continues. `in_a_row` counts the
+    consecutive failures before this task."""
     if isinstance(error, OutOfBudgetError):
         steps.log.info("not training, because that would exceed the privacy budget: %s", error)
         return Failure(str(error), in_a_row, budget_spent=True)
     if isinstance(error, TaskCancelled):
         error = RaisedError("the learner's code cancelled a task that is still needed")
     steps.log.error("the learner's code failed: %s", error, exc_info=error.__cause__)
-    where, text = f"(task of round {steps.task.round})", steps.gate.release_error(error, share_text=share_text)
+    where = f"(task of round {steps.task.round})"
+    text = steps.gate.release_error(error, share_text=share_text)
     confidential = steps.prepared.context.private_training and error.__cause__ is not None
     if confidential:
         # The text of an exception may quote an example.
         text = f"{type(error.origin).__name__}; with differential privacy, only the learner's log has more"
-    in_a_row += isinstance(error, RaisedError)
+    if isinstance(error, RaisedError):
+        in_a_row += 1
     if isinstance(error, DivergedError) or (isinstance(error, RaisedError) and in_a_row < MAX_FAILURES):
         steps.log.warning("this update is lost; the learner continues with the next task")
         return Failure(f"{text} {where}", in_a_row)

@@ -33,8 +33,10 @@ class LocalTerms:
         layout_flags = LayoutFlags.of_new_federation(plain_mean=is_plain_mean(spec))
         self._partitions = partitions
         self._sources = Sources(spec, partitions, on_one_machine=True)
-        self._groups = {
-            group.name: Terms(
+        self._groups: dict[str, Terms] = {}
+        for group in spec.learner_groups:
+            privacy = None if group.evaluates_only else differential_privacy_of(spec.differential_privacy)
+            self._groups[group.name] = Terms(
                 learner_id="",
                 federation=federation.metadata.name,
                 federation_uid=uid,
@@ -44,27 +46,25 @@ class LocalTerms:
                 evaluator=group.evaluates_only,
                 transport=transport_of(spec),
                 secure_aggregation=None,
-                differential_privacy=None
-                if group.evaluates_only
-                else differential_privacy_of(spec.differential_privacy),
+                differential_privacy=privacy,
                 seed=spec.training.seed,
                 table=table_of(spec),
                 analyses=analyses_json(spec.analyses),
                 trained_on=trained_on(spec, group.name),
                 layout_flags=layout_flags,
             )
-            for group in spec.learner_groups
-        }
 
     def of(self, group: str, ordinal: int) -> Terms:
-        terms, plan = self._groups[group], self._partitions
+        terms = self._groups[group]
+        plan = self._partitions
         share = terms.partition if terms.evaluator else PartitionPlace(plan.index(group, ordinal), plan.count)
         of_sources = {name: (each.index, each.count) for name, each in self._sources.partitions(group, ordinal).items()}
         return replace(terms, learner_id=f"{group}-{ordinal}", partition=share, source_partitions=of_sources)
 
 
 def local_context(terms: Terms, parameters: Mapping[str, str], state_dir: Path | None = None) -> LearnerContext:
-    """Its training is reproducible, and its tables use their own statistics. `parameters`: override the terms."""
+    """Return the context of a local learner, whose training is reproducible, and whose tables use their own statistics.
+    `parameters` override those of the terms."""
     log = logs.logger("metisfl_learner", learner=terms.learner_id)
     tables = TableAccess(terms.table, evaluator=terms.evaluator, alone=True)
     # All learners get these parameters, so a file that they name is not a site's own.
@@ -73,14 +73,14 @@ def local_context(terms: Terms, parameters: Mapping[str, str], state_dir: Path |
 
 
 def without_codec(prepared: PreparedLearner) -> PreparedLearner:
-    """The same learner for results that are not sent: the first buffer of each is the trained model."""
+    """Return the same learner for results that are not sent: the first buffer of each is the trained model."""
     lossless = Transport(control=prepared.encoder.downloads.control is not None)
     return replace(prepared, encoder_for=lambda layout: UpdateEncoder(lossless, layout, Stores()))
 
 
 def local_steps(task: pb.Task, prepared: PreparedLearner, charged: tuple[Terms, Path] | None = None) -> TaskSteps:
-    """The steps at a site without a policy file. `charged`: the terms, and the folder that records what is spent; only
-    `TaskSteps.charge` needs them. Raises FatalError."""
+    """Return the steps at a site without a policy file. `charged`: the terms, and the folder that records what is
+    spent; only `TaskSteps.charge` needs them. Raises FatalError."""
     log = prepared.context.logger
     if charged is None:
         return TaskSteps(task, prepared, Gate(), log)

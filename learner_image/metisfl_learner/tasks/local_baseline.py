@@ -23,7 +23,8 @@ Unpack: TypeAlias = Callable[[Buffer], Weights]
 
 
 class LocalBaseline:
-    """It is trained in every round in which the learner trains, for the same number of epochs or steps.
+    """The model that only sees this learner's data. It is trained in every round in which the learner trains, for the
+    same number of epochs or steps.
 
     It uses a second instance of the learner's class, because an instance may keep state between tasks. Exceptions of
     that instance cause a warning. They affect the comparison in this round, but not the update.
@@ -59,7 +60,7 @@ class LocalBaseline:
             self._warn("LocalBaselineFailed", message, private=explain(error))
 
     def evaluate(self) -> list[model_pb2.Metric]:
-        """Its metrics on the learner's held-out examples; empty before it has been trained."""
+        """Return the baseline's metrics on the learner's held-out examples; empty before it has been trained."""
         model = self._store.load(None)
         if model is None:
             return []

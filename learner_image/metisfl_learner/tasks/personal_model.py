@@ -14,7 +14,8 @@ from metisfl_learner.tasks.execution import PreparedLearner, personal_weights
 
 
 def write_personal_model(prepared: PreparedLearner, published: Path, version: int | None, target: Path) -> None:
-    """`published`: the file of the final model, which is `version`, or else the last. Raises LearnerError, OSError."""
+    """Write the final model with the learner's personal tensors to `target`. `published` is the file of the final
+    model, and `version` is its version, or None for the last one. Raises LearnerError and OSError."""
     if version is not None:
         # The learner may have trained since. The metrics of this version are those of the tensors that it had before.
         prepared.context.timeline.enter(pb.Task(kind=pb.TASK_KIND_EVALUATE, model_version=version))

@@ -16,7 +16,8 @@ from metisfl_learner.user_code.checks import LearnerError
 def check(
     layout: Layout, privacy: PrivateTraining | None, result: TrainingResult, received: Weights, trained: Weights
 ) -> None:
-    """`privacy` is None for an aggregator, whose learners make these checks. Raises LearnerError."""
+    """Raise LearnerError unless the training has followed the steps of `privacy`. That argument is None for an
+    aggregator, whose learners make these checks."""
     if privacy is None:
         if result.privacy_spent is None:
             raise LearnerError("the group has trained without differential privacy; run `metisfl join` again")
@@ -52,19 +53,22 @@ def check(
 
 def count_persons(evaluation: pb.Evaluation, persons: int) -> None:
     """Replace the numbers of rows, so that in all metrics, a learner counts as much as its held-out persons."""
-    factor, evaluation.examples = persons / evaluation.examples, persons
+    factor = persons / evaluation.examples
+    evaluation.examples = persons
     for sums in evaluation.sums:
         sums.values[:] = scaled_sums(sums.name, sums.values, factor).ravel()
     figures: list[model_pb2.Metric | pb.MetricSums] = [*evaluation.metrics, *evaluation.sums]
     for figure in figures:
-        figure.examples = figure.examples and max(1, round(figure.examples * factor))
+        if figure.examples:
+            figure.examples = max(1, round(figure.examples * factor))
 
 
 def restrict(report: pb.TrainingReport, task: TrainingTask, result: TrainingResult) -> None:
     """Leave only figures that do not depend on the values of the examples."""
     del report.metrics[:], report.undefined_metrics[:]
     if (privacy := task.privacy) is not None:
-        report.examples, report.batches = privacy.examples, privacy.steps
+        report.examples = privacy.examples
+        report.batches = privacy.steps
         report.epochs = task.passes(privacy.examples)
     elif result.privacy_spent is not None:
         report.privacy.CopyFrom(result.privacy_spent)

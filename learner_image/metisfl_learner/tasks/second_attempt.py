@@ -38,7 +38,8 @@ def with_second_attempt(
     if prepared.learner.framework == AGGREGATOR:
         # The group's learners have had their own attempts, and a second masked sum could reveal one of their updates.
         return work()
-    context, checksum = prepared.context, xxhash.xxh3_64_intdigest(model.data)
+    context = prepared.context
+    checksum = xxhash.xxh3_64_intdigest(model.data)
     try:
         return work()
     except RaisedError as error:
@@ -65,7 +66,7 @@ def with_second_attempt(
 
 
 def _is_refusal(error: BaseException) -> bool:
-    """Whether an adapter has rejected the user's model or data, which it would do again."""
+    """Return whether an adapter has rejected the user's model or data, which it would do again."""
     frames = [frame for frame, _ in traceback.walk_tb(error.__traceback__)]
     if not frames or not isinstance(error, ValueError | TypeError):
         return False

@@ -31,7 +31,8 @@ from metisfl_learner.user_code.checks import own_metrics
 
 
 def admit(prepared: PreparedLearner, gate: Gate) -> PreparedLearner:
-    """A new learner as it takes part under the site's policy. Raises PolicyError if it must not, with its data."""
+    """Return a new learner as it takes part under the site's policy. Raises PolicyError if the policy does not let it
+    take part with its data."""
     if not prepared.context.evaluator:
         gate.accept_examples(prepared.description.train_examples)
         if isinstance(prepared.learner, ScriptLearner):
@@ -53,7 +54,8 @@ class PaidTraining:
 
 @dataclass(frozen=True)
 class TaskSteps:
-    """One task, in the order of the methods. They block, and raise LearnerError, FatalError and TaskCancelled.
+    """The steps of one task, in the order of the methods. They block, and raise LearnerError, FatalError and
+    TaskCancelled.
 
     `initialise`, `evaluate`, `train` and `fit` run the learner's code, so they belong in its thread.
     """
@@ -75,13 +77,14 @@ class TaskSteps:
                 self.gate.begin_merging(self.task)
 
     def initialise(self) -> Result:
-        """The learner's own initial weights, as version 0."""
+        """Return the learner's own initial weights, as version 0."""
         self.log.info("creating the initial model")
         return execution.initialise(self.prepared, self.task)
 
     def evaluate(self, model: Buffer) -> pb.Evaluation:
-        """The metrics of a version, as far as they may be sent."""
-        context, transport = self.prepared.context, self.prepared.encoder.transport
+        """Return the metrics of a version, as far as they may be sent."""
+        context = self.prepared.context
+        transport = self.prepared.encoder.transport
         self.gate.begin_evaluation(self.task)
         if self.gate.private_metrics and self.prepared.learner.framework != AGGREGATOR:
             evaluation = self._private_evaluation(model)
@@ -106,10 +109,12 @@ class TaskSteps:
     def charge(self) -> PaidTraining | None:
         """Pay for the training, which begins now. None without differential privacy, and for an aggregator, whose
         learners pay. Raises OutOfBudgetError."""
-        prepared, budget = self.prepared, self.gate.budget
+        prepared = self.prepared
+        budget = self.gate.budget
         if budget is None or prepared.learner.framework == AGGREGATOR:
             return None
-        examples, persons = prepared.description.train_examples, prepared.description.persons
+        examples = prepared.description.train_examples
+        persons = prepared.description.persons
         assert budget.persons == (persons is not None)
         rate, count = execution.private_steps(prepared, self.task)
         steps = Steps.of(self.task, rate, count)
@@ -117,21 +122,25 @@ class TaskSteps:
             steps = steps.of_shared(_shared_step(self.task))
         used = self.gate.begin_private_steps(steps, examples)
         charge = self.gate.charge(self.task, steps, prepared.context)
-        noise, units = charge.noise_multiplier, persons.train if persons else None
+        noise = charge.noise_multiplier
+        units = persons.train if persons else None
         privacy = PrivateTraining(examples, steps.rate, count, budget.clip_norm, noise, units, shared=steps.shared)
         return PaidTraining(privacy, charge.spent, used)
 
     def train(
         self, received: ReceivedModel, paid: PaidTraining | None, allocate: Callable[[int], Buffer] = aligned_zeros
     ) -> Result:
-        """`fit` and `encode`."""
+        """Train the model, and return its upload."""
         return self.encode(self.fit(received, paid, allocate), received)
 
     def fit(
         self, received: ReceivedModel, paid: PaidTraining | None, allocate: Callable[[int], Buffer] = aligned_zeros
     ) -> Trained:
-        """The trained model, and its report as far as it may be sent. `allocate`: provides the model's buffer."""
-        task, prepared, progress = self.task, self.prepared, self.progress
+        """Train, and return the model with as much of its report as may be sent. `allocate` provides the model's
+        buffer."""
+        task = self.task
+        prepared = self.prepared
+        progress = self.progress
         release_rows = partial(self.gate.release_rows, task, warn=prepared.context.warn)
         if self._has_baseline():
             alone = self.gate.usage()
@@ -160,7 +169,7 @@ class TaskSteps:
         return trained
 
     def encode(self, trained: Trained, received: ReceivedModel) -> Result:
-        """The upload for a model of `fit`, which this may overwrite."""
+        """Return the upload for a model of `fit`, which this may overwrite."""
         return execution.encode(self.prepared, self.task, trained, received)
 
     def _fit_and_count_rows(
@@ -170,7 +179,9 @@ class TaskSteps:
         return execution.fit(self.prepared, self.task, received, self.progress, allocate=allocate, usage=usage), usage
 
     def _private_evaluation(self, model: Buffer) -> pb.Evaluation:
-        task, prepared, examples = self.task, self.prepared, self.prepared.description.test_examples
+        task = self.task
+        prepared = self.prepared
+        examples = prepared.description.test_examples
         histogram = partial(execution.histogram, prepared, task, model, self.progress)
         sums = self.gate.release_histogram(model, examples, histogram, prepared.context.warn) if examples else []
         return pb.Evaluation(task_id=task.task_id, model_version=task.model_version, examples=examples, sums=sums)
@@ -198,7 +209,7 @@ class TaskSteps:
 
 
 def _shared_step(task: pb.Task) -> SharedStep:
-    """Raises FatalError."""
+    """Return the step with shared noise that the task asks for. Raises FatalError if it is invalid."""
     try:
         if task.training.steps != 1:
             raise ValueError("a task with shared noise has one step")

@@ -13,7 +13,8 @@ _Message = TypeVar("_Message", pb.LearnerMessage, pb.SumMessage)
 
 
 class WarningSender:
-    """Belongs to one stream. A new stream sends all warnings again, because the last one may have lost them."""
+    """Sends the warnings on one stream. A new stream sends all warnings again, because the last one may have lost
+    them."""
 
     def __init__(self, warnings: PendingWarnings, *, share_text: bool) -> None:
         self._warnings = warnings
@@ -21,7 +22,7 @@ class WarningSender:
         self._sent: list[PendingWarning] = []
 
     def attach(self, message: _Message) -> _Message:
-        """The message with the warnings that have changed since the last call."""
+        """Return the message with the warnings that have changed since the last call."""
         latest = self._warnings.latest
         if latest == self._sent:
             return message
