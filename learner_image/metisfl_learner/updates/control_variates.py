@@ -45,20 +45,24 @@ class ControlVariate(UploadState):
         self._model = model
 
     def correction(self, received: Buffer) -> dict[str, Array]:
-        """c − c_i for each trainable floating-point tensor, in its shape, as float32 or float64. `received`: c."""
-        own, c = self._variate(self._own(received)), self._variate(received)
+        """Return c − c_i for each trainable floating-point tensor, in its shape, as float32 or float64. `received` is
+        c."""
+        own = self._variate(self._own(received))
+        c = self._variate(received)
         return {name: c[name] - own[name] for name in c}
 
     def change(
         self, task_id: str, model: Buffer, base: Buffer, received: Buffer, *, version: int, steps: int, rate: float
     ) -> Buffer:
-        """Δc_i after `steps` steps with learning rate `rate`, from `base`, which is model version `version`, to
-        `model`. A pending variate of an earlier task is discarded. Raises LearnerError if it is not finite."""
+        """Return Δc_i after `steps` steps with learning rate `rate`, from `base`, which is model version `version`, to
+        `model`. A pending variate of an earlier task is discarded. Raises LearnerError if the result is not finite."""
         self.forget()
         own = self._own(received)
-        after, difference = self._layout.allocate(), self._layout.allocate()
+        after = self._layout.allocate()
+        difference = self._layout.allocate()
         c, c_i, c_plus, change = map(self._variate, (received, own, after, difference))
-        x, y = self._model.views(base), self._model.views(model)
+        x = self._model.views(base)
+        y = self._model.views(model)
         with np.errstate(over="ignore", invalid="ignore"):
             for name in c:
                 dtype = c[name].dtype
@@ -78,11 +82,11 @@ class ControlVariate(UploadState):
         return difference
 
     def _variate(self, control: Buffer) -> dict[str, Array]:
-        """The tensors in a control section as views, without the stamp."""
+        """Return the tensors in a control section as views, without the stamp."""
         return {name: view for name, view in self._layout.views(control).items() if name != STAMP}
 
     def _own(self, received: Buffer) -> Buffer:
-        """c_i with its stamp; zero if there is none of the received generation."""
+        """Return c_i with its stamp; zero if there is none of the received generation."""
         generation = Stamp.of(self._layout, received).generation
         kept = self._load(self._layout.nbytes)
         if kept is not None and self._encoding.flaw(kept) is None:

@@ -41,7 +41,7 @@ class Content:
     checksums: tuple[int, ...]
     """Empty for an update that a protection has yet to convert."""
     scale: float = 1.0
-    """For such an update: see `Update.scale`."""
+    """The `Update.scale` of an update that a protection has yet to convert."""
 
     @classmethod
     def of(cls, kind: pb.UploadKind.ValueType, sections: Announced, *buffers: Buffer) -> Content:
@@ -82,12 +82,12 @@ class UpdateEncoder:
         return self.downloads if version else self.transport.of_version(0).download_sections(self.layout)
 
     def whole(self, model: Buffer) -> Content:
-        """A whole model, without loss."""
+        """Encode a whole model without loss."""
         return Content.of(pb.UPLOAD_KIND_MODEL, self._whole, model)
 
     def trained(self, task_id: str, model: Buffer, base: Buffer, change: Buffer | None = None) -> Content:
-        """The result of training from `base` to `model`, with the `change` of the control variate if there is one.
-        Raises DivergedError if the codec cannot represent the changes.
+        """Return the result of training from `base` to `model`, with the `change` of the control variate if there is
+        one. Raises DivergedError if the codec cannot represent the changes.
 
         With secure aggregation, the update overwrites `model`, and is only for the protection to read.
         """
@@ -110,18 +110,18 @@ class UpdateEncoder:
         return bool(self._upload_states)
 
     def accepted(self, task_id: str) -> None:
-        """The controller has accepted this task's upload. May block while writing to disk."""
+        """Apply the state of an upload that the controller has accepted. This may block while writing to disk."""
         for state in self._upload_states:
             state.accepted(task_id)
 
     def forget(self, task_id: str) -> None:
-        """This task's upload will not count."""
+        """Discard the state of an upload that will not count."""
         for state in self._upload_states:
             state.forget(task_id)
 
 
 def _steps(transport: Transport, layout: Layout, feedback: ErrorFeedback | None) -> list[UpdateStep]:
-    """The steps for a transport, in order. Whole models need none."""
+    """Return the steps for a transport, in order. Whole models need none."""
     if transport.scheme.facts.masked:
         # The protection's quantisation replaces the codec, and finds values that are not finite.
         clip = [ClipNorm(layout, transport.clip_norm)] if transport.clip_norm else []

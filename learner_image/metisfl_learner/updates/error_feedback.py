@@ -30,7 +30,8 @@ class ErrorFeedback(UploadState):
     element until the upload is accepted or abandoned."""
 
     def encode(self, task_id: str, encoding: Encoding, model: Buffer, base: Buffer) -> Buffer:
-        """The section for the update model − base of a task. A pending residual of an earlier task is discarded."""
+        """Return the section for the update model − base of a task. A pending residual of an earlier task is
+        discarded."""
         self.forget()
         elements = sum(e.segment.elements for e in encoding.segments if e.form is Form.TOPK)
         total: Residual | None = self._load(elements)

@@ -22,7 +22,7 @@ class RunningMean:
 
     @np.errstate(over="ignore", invalid="ignore")
     def add(self, model: Buffer, weight: float) -> None:
-        """`model`: a flat buffer with the layout. `weight`: above 0."""
+        """Add a model, which is a flat buffer with the layout. `weight` must be above 0."""
         self._total += weight
         for segment, sums in zip(self._layout.segments, self._sums, strict=True):
             values = segment.of(model)
@@ -30,7 +30,7 @@ class RunningMean:
                 sums[at : at + _BLOCK] += weight * values[at : at + _BLOCK].astype(np.float64)
 
     def result(self) -> Buffer:
-        """A new flat buffer. It contains infinity or NaN if a sum has left the range of float64."""
+        """Return the mean as a new flat buffer. It contains infinity or NaN if a sum has left the range of float64."""
         model = self._layout.allocate()
         for segment, sums in zip(self._layout.segments, self._sums, strict=True):
             values = segment.of(model)

@@ -48,11 +48,11 @@ class Result:
     frozen: Content | None = None
     """For an initial model: the tensors that never change."""
     unsent: UnsentTensors = ALL_SENT
-    """For an initial model."""
+    """For an initial model: the description of the tensors that are not sent in each round."""
     trained_from: tuple[str | float, ...] = ()
     """The model and the settings of the training, as far as the protection lets learners compare them."""
     merged: bool = False
-    """It is the mean of a round's updates."""
+    """Whether the result is the mean of a round's updates."""
     encrypted: bool = False
     share: Share | None = None
     """With shared noise: what is masked. `content` is then the same as an update, which only simulations use."""
@@ -63,11 +63,12 @@ class Result:
         return self.produces == 0
 
     def can_continue_as(self, task: pb.Task) -> bool:
-        """Whether another task may use this result. A share of the noise belongs to one step and to one sum."""
+        """Return whether another task may use this result. A share of the noise belongs to one step and to one sum."""
         return self.share is None or (not self.share.is_masked and self.share.step.message() == task.privacy.shared)
 
     def header(self, content: Content, lease_id: str = "", *, granted: bool = False) -> pb.UploadHeader:
-        """Of the upload of `content`, which is one of this result's. `granted`: by its task."""
+        """Return the header for uploading `content`, which belongs to this result. `granted` says that the task has
+        already granted the upload."""
         return pb.UploadHeader(
             lease_id=lease_id,
             task_id=self.task_id,

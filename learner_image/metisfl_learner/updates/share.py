@@ -22,10 +22,10 @@ class Share:
 
     step: SharedStep
     integers: Mapping[str, NDArray[np.int32]]
-    """For each trained tensor."""
+    """The noisy sum of each trained tensor's gradients, as integers."""
 
     largest_penalty: float = 0.0
-    """In multiples of the clipping norm."""
+    """The largest absolute value of the penalty's gradient, in multiples of the clipping norm."""
 
     is_masked: bool = False
 
@@ -41,13 +41,16 @@ class Share:
                 f"task.privacy.submit() needs a sum for exactly the trainable tensors that are sent, without the "
                 f"second names of tied tensors; check '{min(differing)}'"
             )
-        integers, norm, largest_penalty = {}, 0.0, 0.0
+        integers = {}
+        norm = 0.0
+        largest_penalty = 0.0
         for name, shape in shapes.items():
             values = _checked(name, sums[name], shape)
             norm = math.hypot(norm, np.linalg.norm(values))
             if name in privacy.penalty:
                 penalty = _checked(name, privacy.penalty[name], shape)
-                values, largest_penalty = values + penalty, max(largest_penalty, np.abs(penalty).max(initial=0))
+                values = values + penalty
+                largest_penalty = max(largest_penalty, np.abs(penalty).max(initial=0))
             integers[name] = privacy.shared.share(values, privacy.noise_multiplier)
         if not privacy.could_be_clipped(norm):
             raise LearnerError(
@@ -67,8 +70,9 @@ class Share:
                 views[name][...] = views[name].astype(np.float64) + factor * integers
 
     def claim(self, examples: int, learners: int, most_shares: int) -> None:
-        """Call this before the share is masked. `examples`: the learner's own. `learners`: those of the roster.
-        `most_shares`: the fewest contributors that do not collude. Raises SecureAggregationError."""
+        """Check that the share may be masked, and mark it as used. `examples` is the learner's own number, `learners`
+        the size of the roster, and `most_shares` the fewest contributors that do not collude. Raises
+        SecureAggregationError."""
         if self.is_masked:
             raise SecureAggregationError("an update with a share of the noise must not be part of a second sum")
         if self.step.shares > most_shares:
@@ -84,20 +88,22 @@ class Share:
         self.is_masked = True
 
     def copies(self, layout: Layout) -> list[tuple[int, int]]:
-        """For each tied tensor of the layout: its position, and that of the first one with the same integers."""
+        """Return the position of each tied tensor of the layout, with that of the first one that has the same
+        integers."""
         own = {at: id(self.integers[each.name]) for at, each in enumerate(layout.tensors) if each.name in self.integers}
         first = {key: at for at, key in reversed(own.items())}
         return [(at, first[key]) for at, key in own.items() if first[key] != at]
 
     def write(self, layout: Layout, segment: Segment, into: NDArray[np.uint32]) -> None:
-        """The integers of a segment of trained tensors."""
+        """Write the integers of a segment of trained tensors to `into`."""
         names = (each.name for each in layout.tensors if each.trainable and numpy_dtype(each.dtype) == segment.dtype)
         np.concatenate([self.integers[name].ravel() for name in names], out=into.view(np.int32))
 
 
 def _checked(name: str, submitted: ArrayLike, shape: tuple[int, ...]) -> NDArray[np.float64]:
-    """Raises LearnerError."""
-    if (values := np.asarray(submitted, np.float64)).shape != shape:
+    """Return a submitted array as float64. Raises LearnerError if it has another shape or is not finite."""
+    values = np.asarray(submitted, np.float64)
+    if values.shape != shape:
         raise LearnerError(f"task.privacy.submit() got the shape {values.shape} for '{name}', not {shape}")
     if not np.isfinite(values).all():
         raise DivergedError(f"task.privacy.submit() got nan or infinity for '{name}'; leave such gradients out")

@@ -48,7 +48,7 @@ class UpdateStep(ABC):
 
     @abstractmethod
     def apply(self, update: Update) -> Update:
-        """Raises DivergedError if the update cannot be sent."""
+        """Return the transformed update. Raises DivergedError if the update cannot be sent."""
 
 
 @dataclass(frozen=True)
@@ -96,7 +96,8 @@ class Encode(UpdateStep):
 
 
 def _norm(values: NDArray[Any]) -> float:
-    """In float64. Only the squares of float64 values can overflow; the update then counts as zero."""
+    """Return the L2 norm, computed in float64. Only the squares of float64 values can overflow; the update then counts
+    as zero."""
     blocks = (values[at : at + _NORM_BLOCK].astype(np.float64) for at in range(0, len(values), _NORM_BLOCK))
     with np.errstate(over="ignore"):
         return math.hypot(*(math.sqrt(block @ block) for block in blocks))

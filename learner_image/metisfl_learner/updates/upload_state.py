@@ -17,7 +17,7 @@ class UploadState:
         self._lock = threading.Lock()
 
     def accepted(self, task_id: str) -> None:
-        """The controller has accepted this task's upload. Blocks while the new state is saved."""
+        """Save the new state, because the controller has accepted this task's upload. Blocks while it is saved."""
         with self._lock:
             if self._pending is None or self._pending[0] != task_id:
                 return
@@ -27,7 +27,7 @@ class UploadState:
             save()
 
     def forget(self, task_id: str | None = None) -> None:
-        """This task's upload, or any pending one, will not count. The state does not change."""
+        """Discard the new state of this task's upload, or of any pending one, which will not count."""
         with self._lock:
             if self._pending is not None and task_id in (None, self._pending[0]):
                 self._pending = None
