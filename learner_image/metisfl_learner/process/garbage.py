@@ -10,7 +10,8 @@ from pathlib import Path
 
 @contextmanager
 def rare_collections() -> Iterator[None]:
-    """For imports, which create many objects and little garbage. Training keeps the usual thresholds."""
+    """Collect garbage rarely during imports, which create many objects and little garbage. Training keeps the usual
+    thresholds."""
     usual = gc.get_threshold()
     gc.set_threshold(100_000)
     try:
@@ -20,7 +21,11 @@ def rare_collections() -> Iterator[None]:
 
 
 def skip_collections_at_exit() -> None:
-    """Does nothing if a file is still open, because it may only be completed when its object is collected."""
+    """Skip the garbage collections at exit, unless a file is still open: it may only be completed when its object is
+    collected."""
     descriptors = Path("/proc/self/fd")
-    if descriptors.is_dir() and not any(each.is_file() for each in descriptors.iterdir() if int(each.name) > 2):
+    if not descriptors.is_dir():
+        return
+    has_open_file = any(each.is_file() for each in descriptors.iterdir() if int(each.name) > 2)
+    if not has_open_file:
         gc.freeze()

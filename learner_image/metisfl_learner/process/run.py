@@ -31,6 +31,7 @@ from metisfl_learner.connection.retry import Retries
 from metisfl_learner.context.persons import SitePersons
 from metisfl_learner.exits import ExitCode, FatalError, unexpected
 from metisfl_learner.learner import Capability, Learner
+from metisfl_learner.privacy.gate import Gate
 from metisfl_learner.privacy.ledger import Ledger
 from metisfl_learner.privacy.rules import PolicyError
 from metisfl_learner.process.garbage import rare_collections
@@ -52,7 +53,7 @@ REPORT_SECONDS = 15.0
 """Time limit for telling the controller that the entrypoint cannot be loaded."""
 
 STOPPING_SECONDS = 3.0
-"""The same for the reason why a site leaves, after a signal."""
+"""Time limit for telling the controller why a site leaves, after a signal."""
 
 _REASONS = {"paused": pb.LEAVE_REASON_PAUSED, "left": pb.LEAVE_REASON_LEFT}
 _AT_A_SITE = "it must be in the current folder or on PYTHONPATH; ask the coordinator for the study's code"
@@ -82,71 +83,95 @@ async def run(settings: Settings, worker: Worker) -> tuple[JoinOutcome, str]:
 
 
 async def run_learner(settings: Settings, worker: Worker) -> tuple[JoinOutcome, str]:
-    """One learner until STOP. Raises FatalError."""
+    """Run one learner until STOP, and return the outcome and its message. Raises FatalError."""
     log = logs.logger(__name__, learner=settings.learner)
     gate = site_gate(settings)
     async with ControllerClient(settings.controller, certificates(settings), gate.ledger, settings.relay) as client:
         if settings.decline:
-            has_left = _reason_for_leaving(settings) == pb.LEAVE_REASON_LEFT
-            why = pb.LEAVE_REASON_LEFT if has_left else pb.LEAVE_REASON_DECLINED
-            if not await report(client, _report_request(settings), "", why):
-                raise FatalError(ExitCode.UNREACHABLE, "the controller could not be told that this site declines")
+            await _decline(client, settings)
             return JoinOutcome.STOPPED, TOLD
         create_output = _output_factory(settings, gate.ledger, log)
         # A script's loop ends with the published model.
         wants_model = settings.output_dir or settings.entrypoint == SCRIPT or settings.group_model
         output = create_output() if create_output and wants_model else None
-        where = "" if settings.outcome_file is None else _AT_A_SITE
-        try:
-            check_entrypoint(gate, settings)
-            code = await asyncio.to_thread(_code, settings)
-            code_sha256 = await asyncio.to_thread(gate.release_code, settings.entrypoint, code)
-            with log_when_slow(worker, f"importing {settings.entrypoint}", log), rare_collections():
-                learner_class = await worker.run(lambda: load_class(settings.entrypoint, where))
-        except (EntrypointError, PolicyError) as error:
-            message = gate.release_error(error, share_text=settings.share_errors)
-            request = _report_request(settings)
-            request.key_fingerprint = gate.safeguards.key_fingerprint
-            await report(client, request, message)
-            raise
-        except asyncio.CancelledError:
-            await _report_stop(client, settings, _reason_for_leaving(settings))
-            raise
+        learner_class, code_sha256 = await _load_entrypoint(client, settings, gate, worker, log)
         kept: KeptRows = {}
         splitting = Splitting(held_out_only=gate.protects_training_rows and EVALUATE_ON not in settings.parameters)
         request = join_request(settings, learner_class.framework, learner_class.supports)
         request.code_sha256 = code_sha256
         session = Session(
-            client,
-            request,
-            lambda terms: _prepare(settings, learner_class, terms, kept, splitting),
-            worker,
-            settings.connect_deadline_seconds,
-            log,
+            client=client,
+            request=request,
+            prepare=lambda terms: _prepare(settings, learner_class, terms, kept, splitting),
+            worker=worker,
+            connect_deadline_seconds=settings.connect_deadline_seconds,
+            log=log,
             share_errors=settings.share_errors,
             gate=gate,
             output=output,
             personal_output=create_output,
             on_contact=lambda reached: _note_contact(settings, reached),
         )
-        error_text, reason = "", pb.LEAVE_REASON_UNSPECIFIED
-        try:
-            state, _, message = (await session.run()).partition(": ")
-        except FatalError as error:
-            error_text = gate.release_error(error, share_text=settings.share_errors)
-            raise
-        except Exception as error:
-            error_text = gate.release_error(unexpected(error), share_text=settings.share_errors)
-            raise
-        except asyncio.CancelledError:
-            log.info("stopping on request")
-            reason = _reason_for_leaving(settings)
-            raise
-        finally:
-            if not await client.try_to_leave(session.lease, error_text, reason):
-                await _report_stop(client, settings, reason)
+        stop_reason = await _take_part(session, client, settings, gate, log)
+    state, _, message = stop_reason.partition(": ")
     outcome = JoinOutcome.COMPLETE if state == JoinOutcome.COMPLETE else JoinOutcome.FAILED
-    return outcome, "; ".join(filter(None, [message or state, session.output.result if session.output else ""]))
+    about_model = session.output.result if session.output else ""
+    return outcome, "; ".join(filter(None, [message or state, about_model]))
+
+
+async def _decline(client: ControllerClient, settings: Settings) -> None:
+    """Tell the controller that the site declines or has left. Raises FatalError if it cannot be reached."""
+    has_left = _reason_for_leaving(settings) == pb.LEAVE_REASON_LEFT
+    why = pb.LEAVE_REASON_LEFT if has_left else pb.LEAVE_REASON_DECLINED
+    if not await report(client, _report_request(settings), "", why):
+        raise FatalError(ExitCode.UNREACHABLE, "the controller could not be told that this site declines")
+
+
+async def _load_entrypoint(
+    client: ControllerClient, settings: Settings, gate: Gate, worker: Worker, log: logs.ContextLogger
+) -> tuple[type[Learner], str]:
+    """Check and import the learner's class, and return it with the digest of its code. If that fails or is cancelled,
+    the controller is told why."""
+    where = "" if settings.outcome_file is None else _AT_A_SITE
+    try:
+        check_entrypoint(gate, settings)
+        code = await asyncio.to_thread(_code, settings)
+        code_sha256 = await asyncio.to_thread(gate.release_code, settings.entrypoint, code)
+        with log_when_slow(worker, f"importing {settings.entrypoint}", log), rare_collections():
+            learner_class = await worker.run(lambda: load_class(settings.entrypoint, where))
+    except (EntrypointError, PolicyError) as error:
+        message = gate.release_error(error, share_text=settings.share_errors)
+        request = _report_request(settings)
+        request.key_fingerprint = gate.safeguards.key_fingerprint
+        await report(client, request, message)
+        raise
+    except asyncio.CancelledError:
+        await _report_stop(client, settings, _reason_for_leaving(settings))
+        raise
+    return learner_class, code_sha256
+
+
+async def _take_part(
+    session: Session, client: ControllerClient, settings: Settings, gate: Gate, log: logs.ContextLogger
+) -> str:
+    """Run the session, and return the reason of STOP. However the session ends, the learner leaves the federation."""
+    error_text = ""
+    reason = pb.LEAVE_REASON_UNSPECIFIED
+    try:
+        return await session.run()
+    except FatalError as error:
+        error_text = gate.release_error(error, share_text=settings.share_errors)
+        raise
+    except Exception as error:
+        error_text = gate.release_error(unexpected(error), share_text=settings.share_errors)
+        raise
+    except asyncio.CancelledError:
+        log.info("stopping on request")
+        reason = _reason_for_leaving(settings)
+        raise
+    finally:
+        if not await client.try_to_leave(session.lease, error_text, reason):
+            await _report_stop(client, settings, reason)
 
 
 def _output_factory(settings: Settings, ledger: Ledger, log: logs.ContextLogger) -> Callable[[], ModelOutput] | None:
@@ -161,7 +186,7 @@ def _output_factory(settings: Settings, ledger: Ledger, log: logs.ContextLogger)
 
 
 def _code(settings: Settings) -> Code:
-    """An aggregator's own class says nothing about the code that trains."""
+    """Identify the code that trains. An aggregator's own class says nothing about that code."""
     if settings.entrypoint.startswith(f"metisfl_learner.{AGGREGATOR}"):
         return Code(settings.code_sha256, {})
     if settings.entrypoint == SCRIPT:
@@ -170,7 +195,7 @@ def _code(settings: Settings) -> Code:
 
 
 def _note_contact(settings: Settings, reached: bool) -> None:
-    """For the program that runs `metisfl join`."""
+    """Record whether the controller is reachable, for the program that runs `metisfl join`."""
     if settings.outcome_file is not None:
         file = settings.outcome_file.with_name(UNREACHABLE_FILE)
         with suppress(OSError):
@@ -193,7 +218,7 @@ def _report_request(settings: Settings) -> pb.JoinRequest:
 
 
 def certificates(settings: Settings) -> CertificateStore | None:
-    """Raises FatalError."""
+    """Return the store of the learner's certificate, or None without TLS. Raises FatalError."""
     if settings.tls_dir is None or settings.state_dir is None:
         return None
     return CertificateStore(settings.tls_dir, settings.state_dir, settings.group, settings.ordinal, settings.instance)
@@ -243,9 +268,8 @@ def _prepare(
         _claim_rows(settings, group, None)
         raise
     persons = prepared.description.persons
-    _claim_rows(
-        settings, group, prepared.description.train_examples if persons is None else persons.train.rows, persons
-    )
+    examples = prepared.description.train_examples if persons is None else persons.train.rows
+    _claim_rows(settings, group, examples, persons)
     return prepared if learner_class.framework == AGGREGATOR else _compare_examples(settings, prepared)
 
 
@@ -264,7 +288,7 @@ def _compare_examples(settings: Settings, prepared: PreparedLearner) -> Prepared
 def _claim_rows(
     settings: Settings, group: GroupRows | None, examples: int | None, persons: SitePersons | None = None
 ) -> None:
-    """Raises FatalError."""
+    """Claim this learner's rows and persons within its group. Raises FatalError if another learner has them too."""
     try:
         if group is not None:
             group.claim(examples)

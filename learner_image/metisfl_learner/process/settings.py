@@ -24,10 +24,10 @@ class Settings:
     """Settings of one learner process."""
 
     controller: str
-    """host:port of the controller's gRPC."""
+    """The address of the controller's gRPC service, as host:port."""
 
     entrypoint: str
-    """module:Class."""
+    """The learner's class, as module:Class."""
 
     group: str
     ordinal: int | None
@@ -47,7 +47,7 @@ class Settings:
     """Parameters of this site, which override those of the federation."""
 
     command: Sequence[str] = ()
-    """Starts the script, if the learner runs one."""
+    """The command that starts the script, if the learner runs one."""
 
     park_after_stop: bool = False
     """Keep running after STOP until SIGTERM, because Kubernetes would restart a pod that exits."""
@@ -86,7 +86,7 @@ class Settings:
     """See `GroupRows`."""
 
     fingerprints_dir: Path | None = None
-    """Shared by the learners of a local run."""
+    """The folder in which the learners of a local run compare their examples."""
 
     group_model: Path | None = None
     """See `ModelOutput`."""
@@ -189,7 +189,7 @@ def _model_key(reader: SettingsReader) -> ModelKey | None:
 
 
 def _ordinal(reader: SettingsReader) -> int | None:
-    """METISFL_LEARNER_ORDINAL, or the number at the end of METISFL_POD_NAME."""
+    """Return METISFL_LEARNER_ORDINAL, or the number at the end of METISFL_POD_NAME."""
     if reader.text(Variable.ORDINAL):
         return reader.integer(Variable.ORDINAL, 0)
     pod = reader.text(Variable.POD_NAME)
@@ -205,7 +205,7 @@ def _ordinal(reader: SettingsReader) -> int | None:
 
 
 def _parameters(reader: SettingsReader) -> dict[str, str]:
-    """METISFL_PARAMETERS. An invalid value is not repeated in the message, because it may contain passwords."""
+    """Read METISFL_PARAMETERS. An invalid value is not repeated in the message, because it may contain passwords."""
     try:
         found = json.loads(reader.text(Variable.PARAMETERS) or "{}")
     except ValueError:

@@ -22,8 +22,9 @@ if TYPE_CHECKING:
 
 
 def site_gate(settings: Settings) -> Gate:
-    """Raises FatalError."""
-    (rules, approval), identities = _rules(settings), None
+    """Return the gate that applies the site's policy, keys and budgets. Raises FatalError."""
+    rules, approval = _rules(settings)
+    identities = None
     if settings.identity is not None and settings.peers is not None:
         identities = read_identities(settings.identity, settings.peers)
     required = rules is not None
@@ -49,7 +50,8 @@ def site_gate(settings: Settings) -> Gate:
 
 
 def check_entrypoint(gate: Gate, settings: Settings) -> None:
-    """Raises PolicyError. An aggregator is always allowed: the class of its learners is checked before they start."""
+    """Raise PolicyError if the site's policy does not allow the entrypoint. An aggregator is always allowed: the class
+    of its learners is checked before they start."""
     if settings.policy is not None:
         from metisfl.federation.groups import ENTRYPOINT as AGGREGATOR
 
@@ -96,5 +98,6 @@ def _record(settings: Settings, rules: Rules | None) -> SiteRecord:
 def _site_budget(settings: Settings, rules: Rules | None, record: SiteRecord) -> SiteBudget | None:
     if rules is None or (budget := rules.spec.differential_privacy) is None:
         return None
-    epsilon, delta = float(budget.max_epsilon), float(budget.delta)
+    epsilon = float(budget.max_epsilon)
+    delta = float(budget.delta)
     return SiteBudget(record, epsilon, delta, settings.group_member, rules.spec.protected_person)
