@@ -51,19 +51,19 @@ class Terms:
     has_contributed: bool = field(default=False, compare=False, kw_only=True)
     """Not compared, as it only decides on a warning."""
     passes_attestations: bool = field(default=True, compare=False, kw_only=True)
-    """Whether the controller has that capability. Not compared, as it only decides on a warning or a refusal."""
+    """Whether the controller passes attestations on. Not compared, as it only decides on a warning or a refusal."""
     statistics: str = ""
-    """Of that table, as JSON, once they are known."""
+    """The statistics of the table as JSON, once they are known."""
     preparation: str = field(default="", kw_only=True)
-    """Instead of statistics: how the model's file prepares that table, as JSON."""
+    """How the model's file prepares the table, as JSON. It takes the place of statistics."""
     stable_split: bool = field(default=True, kw_only=True)
-    """False if the rows of that table are held out by their position."""
+    """False if the rows of the table are held out by their position."""
     trained_on: Mapping[str, bool] = field(default_factory=dict, compare=False, kw_only=True)
     """See `metisfl.federation.terms.trained_on`. Not compared, so that an evaluator keeps its rows."""
 
     @classmethod
     def of(cls, response: pb.JoinResponse) -> Terms:
-        """Raises FatalError if this release does not support them."""
+        """Return the terms in a response to Join. Raises FatalError if this release does not support them."""
         try:
             transport = Transport.of(response)
         except CodecError as error:
@@ -100,7 +100,7 @@ class Terms:
 
     @property
     def table_spec(self) -> TableSpec:
-        """Raises ValueError if there is no table, or if this release cannot read it."""
+        """The parsed `table`. Raises ValueError if there is no table, or if this release cannot read it."""
         # Imported only here, because learners without a table start faster without pydantic.
         from metisfl.spec.derived import read_table
 
@@ -117,14 +117,16 @@ class Terms:
 
     @property
     def colluders(self) -> int:
-        """0 without shared noise."""
+        """The number of colluding learners that shared noise allows for; 0 without shared noise."""
         return 0 if self.differential_privacy is None else self.differential_privacy.colluders
 
     @property
     def protected_person(self) -> str | None:
         """With unit Person: `table.person` in its comparable form, or empty if it is not set. Otherwise None."""
-        if not self.protects_persons or not self.table:
-            return "" if self.protects_persons else None
+        if not self.protects_persons:
+            return None
+        if not self.table:
+            return ""
         from metisfl.spec.table import comparable
 
         return comparable(self.table_spec.person or "")
@@ -154,12 +156,14 @@ def has_expressions(declaration: str) -> bool:
 
 
 def _is_clip_norm(terms: pb.DifferentialPrivacy) -> bool:
-    """Whether a spec can have it. Far outside of this range, the noise would underflow or overflow."""
+    """Return whether a spec can have this clipping norm. Far outside of this range, the noise would underflow or
+    overflow."""
     return bool(1e-25 < terms.clip_norm < 1e19)
 
 
 def _differential_privacy(response: pb.JoinResponse) -> pb.DifferentialPrivacy | None:
-    """None for evaluators, which do not train. Raises FatalError."""
+    """Return the checked settings of differential privacy; None for evaluators, which do not train. Raises
+    FatalError."""
     if response.evaluator and response.differential_privacy.private_evaluations:
         raise FatalError(ExitCode.REFUSED, "the federation has private metrics, and an evaluator's are exact")
     if response.evaluator or not response.HasField("differential_privacy"):
