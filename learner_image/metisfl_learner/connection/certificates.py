@@ -60,7 +60,7 @@ class Trust:
 
     @classmethod
     def read(cls, folder: Path) -> Trust:
-        """Raises FatalError."""
+        """Read the certificates in `folder`. Raises FatalError."""
         try:
             roots, certificate, key = ((folder / name).read_bytes() for name in (CA_FILE, CERTIFICATE_FILE, KEY_FILE))
             bootstrap = KeyPair(certificate, key)
@@ -144,11 +144,11 @@ class CertificateStore:
         return self.certified.ends_at.timestamp() - self._now() < -self.seconds_to_renewal
 
     def usable(self) -> bool:
-        """Whether there is a certificate that the controller should accept."""
+        """Return whether there is a certificate that the controller should accept."""
         return self.certified is not None and self._flaw(self.certified.pair) is None
 
     def bootstrap(self) -> grpc.ChannelCredentials:
-        """Credentials for enrolment. Raises FatalError if they cannot be valid."""
+        """Return the credentials for enrolment. Raises FatalError if they cannot be valid."""
         self.trust = Trust.read(self._given)
         reason = self._flaw(self.trust.bootstrap)
         if reason is not None:
@@ -160,8 +160,8 @@ class CertificateStore:
         return self.trust.credentials(self.trust.bootstrap)
 
     def credentials(self) -> grpc.ChannelCredentials:
-        """Credentials for all other calls. There must be a certificate. The trusted certificates are read again. Raises
-        FatalError."""
+        """Return the credentials for all calls but enrolment. There must be a certificate. The trusted certificates are
+        read again. Raises FatalError."""
         assert self.certified is not None
         self.trust = Trust.read(self._given)
         return self.trust.credentials(self.certified.pair)
@@ -190,7 +190,7 @@ class CertificateStore:
         (self._folder / _NEXT_KEY_FILE).unlink(missing_ok=True)
 
     def discard(self) -> None:
-        """The controller does not know this certificate."""
+        """Forget the certificate, because the controller does not know it."""
         self.certified = None
 
     def _flaw(self, pair: KeyPair) -> str | None:
@@ -203,10 +203,11 @@ class CertificateStore:
         return datetime.fromtimestamp(self._now(), UTC)
 
     def _load(self) -> LearnerCertificate | None:
-        """The certificate of an earlier process; None if there is none, or if it belongs to another learner."""
+        """Return the certificate of an earlier process; None if there is none, or if it belongs to another learner."""
         try:
             pem = (self._folder / _IDENTITY_FILE).read_bytes()
-            found = LearnerCertificate.of(KeyPair(certificates_pem(read_certificates(pem)), key_pem(read_key(pem))))
+            pair = KeyPair(certificates_pem(read_certificates(pem)), key_pem(read_key(pem)))
+            found = LearnerCertificate.of(pair)
         except (OSError, PemError, IdentityError):
             return None
         wanted = LearnerIdentity(
@@ -217,7 +218,7 @@ class CertificateStore:
         return found if found.identity == wanted else None
 
     def _pending_key(self) -> EllipticCurvePrivateKey:
-        """The key of the pending enrolment, which may have started before a restart. Raises FatalError."""
+        """Return the key of the pending enrolment, which may have started before a restart. Raises FatalError."""
         file = self._folder / _NEXT_KEY_FILE
         try:
             self._folder.mkdir(mode=0o700, parents=True, exist_ok=True)
@@ -231,7 +232,7 @@ class CertificateStore:
 
 
 def explain_tls_error(message: str) -> str | None:
-    """A clear message for gRPC errors about an unexpected certificate of the server; None for other errors."""
+    """Return a clear message for gRPC errors about an unexpected certificate of the server; None for other errors."""
     if "CERTIFICATE_VERIFY_FAILED" in message:
         return (
             "the server has no valid certificate of this federation: check the address, and that METISFL_TLS_DIR "

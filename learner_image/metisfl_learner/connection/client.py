@@ -54,7 +54,7 @@ class TaskStream:
             await self._call.write(message)
 
     async def receive(self) -> pb.Task:
-        """The next task. Raises AioRpcError if the stream is broken, and StreamClosedError if it was closed."""
+        """Return the next task. Raises AioRpcError if the stream is broken, and StreamClosedError if it was closed."""
         try:
             return await anext(self._tasks)
         except StopAsyncIteration:
@@ -73,7 +73,7 @@ class SumStream:
         self._ledger = ledger
 
     async def send(self, message: pb.SumMessage) -> None:
-        """If the stream is broken, `receive` says why."""
+        """Record and send a message. If the stream is broken, `receive` says why."""
         await self._ledger.sum(message)
         try:
             async with asyncio.timeout(WRITE_SECONDS):
@@ -115,9 +115,10 @@ class ControllerClient:
         # They use the channel that is current when a stream is opened.
         self._downloads = transfers.ReusableStream(lambda: self._download())
         self._uploads = transfers.ReusableStream(lambda: self._upload())
-        self._use(
-            self._certified_channel() if certificates is None or certificates.usable() else self._bootstrap_channel()
-        )
+        if certificates is None or certificates.usable():
+            self._use(self._certified_channel())
+        else:
+            self._use(self._bootstrap_channel())
 
     def _use(self, channel: grpc.aio.Channel) -> None:
         self._channel = channel
@@ -180,7 +181,7 @@ class ControllerClient:
         await self._replace(self._certified_channel())
 
     def forget_certificate(self) -> None:
-        """The controller does not know the certificate. `certify` will enrol again."""
+        """Forget a certificate that the controller does not know, so that `certify` enrols again."""
         if self._certificates is not None:
             self._certificates.discard()
 
@@ -219,7 +220,7 @@ class ControllerClient:
         return TaskStream(self._tasks(), self._ledger)
 
     def sums(self) -> SumStream:
-        """The stream stays open until it is closed or replaced, or until this client is closed."""
+        """Open a Sums stream. It stays open until it is closed or replaced, or until this client is closed."""
         self._sum_stream = SumStream(self._sums(), self._ledger)  # gRPC cancels a call that has no reference.
         return self._sum_stream
 
@@ -254,7 +255,7 @@ class ControllerClient:
     async def try_to_leave(
         self, lease: Lease, error: str, reason: pb.LeaveReason.ValueType = pb.LEAVE_REASON_UNSPECIFIED
     ) -> bool:
-        """`leave` for a learner that ends in any case. Returns False if it has no lease or the call fails."""
+        """Call `leave` for a learner that ends in any case. Returns False if it has no lease or the call fails."""
         if lease.id is None:
             return False
         try:

@@ -48,7 +48,7 @@ class StepDownload:
         )
 
     def header(self, message: pb.DownloadHeader) -> None:
-        """Raises as `Download.header` does."""
+        """Read the header of the step. Raises as `Download.header` does."""
         step = message.held
         if step.before not in (b"", self._checksum):
             raise OtherHeldError("received a difference to a model that this learner does not hold")
@@ -58,10 +58,14 @@ class StepDownload:
         if step.before and not is_difference and self._whole.control is None:
             content = None
         else:
-            content = content or Download(reaches, difference_sections(self._whole) if step.before else self._whole)
+            if content is None:
+                sections = difference_sections(self._whole) if step.before else self._whole
+                content = Download(reaches, sections)
             content.version = reaches
             content.header(message)
-        self.step, self.reaches, self._content = step, reaches, content
+        self.step = step
+        self.reaches = reaches
+        self._content = content
         self.arriving = Reassembly() if content is None else content.arriving
 
     def chunk(self, chunk: ChunkFrame) -> None:
@@ -71,7 +75,7 @@ class StepDownload:
         self._content.chunk(chunk)
 
     def received(self, held: Buffer | None) -> ReceivedModel | None:
-        """The model after this step; None if it does not have the announced checksum. `held` is not modified."""
+        """Return the model after this step; None if it does not have the announced checksum. `held` is not modified."""
         layout = self._whole.model.layout
         if self._content is not None and not self.step.before:
             received = self._content.received()
@@ -83,12 +87,14 @@ class StepDownload:
         else:
             assert held is not None
             received = ReceivedModel(held)
-        return received if not self.step.after or checksum_of(layout, received.model) == self.step.after else None
+        if self.step.after and checksum_of(layout, received.model) != self.step.after:
+            return None
+        return received
 
 
 class HeldModel:
-    """Only in memory: a learner that was restarted downloads a whole model. Each model is a new buffer, because the
-    learner's code may still use the previous one."""
+    """The model that the learner holds. It is only in memory, so a learner that was restarted downloads a whole model.
+    Each model is a new buffer, because the learner's code may still use the previous one."""
 
     def __init__(self) -> None:
         self._model: Buffer | None = None
@@ -97,10 +103,11 @@ class HeldModel:
     async def fetch(
         self, version: int, whole: Sections, receive: Callable[[StepDownload], Awaitable[None]], log: ContextLogger
     ) -> ReceivedModel:
-        """The model to train on for this version. `whole`: the sections of a whole model. `receive`: completes a
+        """Return the model to train on for this version. `whole`: the sections of a whole model. `receive`: completes a
         download. Raises what that raises, and RefusedError."""
         while True:
-            held, download = self._model, StepDownload(version, whole, self._checksum)
+            held = self._model
+            download = StepDownload(version, whole, self._checksum)
             await receive(download)
             received = await asyncio.to_thread(download.received, held)
             if received is None and not download.step.before:
@@ -111,9 +118,11 @@ class HeldModel:
                     "downloaded whole; the learner's code must not write to the weights that it receives",
                     download.reaches,
                 )
-                self._model, self._checksum = None, b""
+                self._model = None
+                self._checksum = b""
                 continue
             if download.step.after:
-                self._model, self._checksum = received.model, download.step.after
+                self._model = received.model
+                self._checksum = download.step.after
             if download.reaches == version:
                 return received

@@ -19,7 +19,7 @@ class Lease:
 
     @property
     def id(self) -> str | None:
-        """None before the first Join, and after the lease was lost."""
+        """The id of the lease; None before the first Join, and after the lease was lost."""
         return None if self._lease is None else self._lease.id
 
     async def current(self) -> pb.Lease:

@@ -38,7 +38,7 @@ class PersistentTransfers:
         self._granted = ""
 
     def expect(self, task: pb.Task) -> None:
-        """A task starts. It may have granted the upload of its result."""
+        """Note whether a task that starts has granted the upload of its result."""
         self._granted = task.task_id if task.granted else ""
 
     async def download(self, into: Incoming, log: ContextLogger) -> None:

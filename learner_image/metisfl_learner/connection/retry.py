@@ -58,7 +58,7 @@ class Retries:
         return self._clock() - self._last_contact
 
     def contact(self) -> None:
-        """There was a response."""
+        """Record that the controller has responded."""
         self._last_contact = self._clock()
         self.unanswered = 0
 
@@ -67,7 +67,7 @@ class Retries:
         self._failures = 0
 
     def delay(self) -> float | None:
-        """Seconds to wait after a failure; None if it is time to give up."""
+        """Record a failure, and return the seconds to wait; None if it is time to give up."""
         now = self._clock()
         self.unanswered += 1
         if now - self._last_contact >= self._give_up_after:

@@ -21,7 +21,7 @@ class ReusedMemory:
         self._in_use: Callable[[], Buffer | None] = lambda: None
 
     def allocate(self, nbytes: int) -> Buffer:
-        """An aligned buffer, with zeros or with what the last one contained."""
+        """Return an aligned buffer, with zeros or with what the last one contained."""
         if nbytes > self._max_bytes:
             return aligned_zeros(nbytes)
         if self._in_use() is not None or self._memory.size != nbytes:

@@ -57,24 +57,26 @@ class ReusableStream:
         self._open = open_stream
         self._idle: Any = None
 
-    async def transfer(self, one: Callable[[Any], Awaitable[T]]) -> T:
+    async def transfer(self, run: Callable[[Any], Awaitable[T]]) -> T:
         """Run a transfer on the stream. If it raises, the stream is closed."""
-        call, self._idle = self._idle, None
+        call = self._idle
+        self._idle = None
         if call is not None and not call.done():
             # The controller or a proxy may have closed it while it was idle, or may be closing it now.
             with suppress(StreamEndedError):
-                return await self._on(call, one)
-        return await self._on(self._open(), one)
+                return await self._transfer_on(call, run)
+        return await self._transfer_on(self._open(), run)
 
-    async def _on(self, call: Any, one: Callable[[Any], Awaitable[T]]) -> T:
+    async def _transfer_on(self, call: Any, run: Callable[[Any], Awaitable[T]]) -> T:
         try:
-            result = await one(call)
+            result = await run(call)
         except BaseException:
             call.cancel()
             raise
         if call.done():
             return result
-        before, self._idle = self._idle, call
+        before = self._idle
+        self._idle = call
         if before is not None:
             before.cancel()
         return result
@@ -112,12 +114,12 @@ class Download:
         return f"version {self.version}"
 
     def received(self) -> ReceivedModel:
-        """The received model, decoded."""
+        """Return the received model, decoded."""
         parts = {name: encoding.decode(part) for name, encoding, part in self.sections.split(self.buffer)}
         return ReceivedModel(parts[MODEL_SECTION], parts.get(CONTROL_SECTION))
 
     def request(self, lease_id: str) -> pb.DownloadRequest:
-        """Requests the missing data."""
+        """Return the request for the missing data."""
         return pb.DownloadRequest(
             lease_id=lease_id,
             model_version=self.version,
@@ -150,7 +152,7 @@ class Download:
             )
 
     def chunk(self, chunk: ChunkFrame) -> None:
-        """Raises FrameError unless this is the next chunk."""
+        """Store a chunk. Raises FrameError unless it is the next one."""
         self.arriving.take(chunk)
         start = self.sections.starts[chunk.section] + chunk.offset
         self.buffer.data[start : start + len(chunk.data)] = chunk.data
@@ -194,7 +196,7 @@ class FrozenDownload:
         self._sha256 = sha256
 
     def request(self, lease_id: str) -> pb.DownloadRequest:
-        """Requests the missing data."""
+        """Return the request for the missing data."""
         return pb.DownloadRequest(
             lease_id=lease_id, frozen_sha256=bytes.fromhex(self._sha256), offsets=self.arriving.offsets
         )
@@ -205,14 +207,14 @@ class FrozenDownload:
             raise TransferError("asked for the frozen tensors, and something else came")
 
     def chunk(self, chunk: ChunkFrame) -> None:
-        """Raises FrameError unless this is the next chunk."""
+        """Store a chunk. Raises FrameError unless it is the next one."""
         self.arriving.take(chunk)
         self.file.seek(chunk.offset)
         self.file.write(chunk.data)
 
 
 def fraction_of(incoming: Incoming) -> float:
-    """The fraction that has been received."""
+    """Return the fraction that has been received."""
     return incoming.arriving.received / max(1, incoming.arriving.nbytes)
 
 
@@ -285,7 +287,7 @@ def _receipt(reply: pb.UploadResponse) -> pb.Receipt:
 
 
 async def _with_attached(first: pb.UploadRequest, content: Content, packer: Zstd | None) -> bytes:
-    """A whole upload as one message."""
+    """Encode a whole upload as one message."""
     messages = [
         await _chunk(section, 0, buffer.data, packer) for section, buffer in enumerate(content.buffers) if buffer.size
     ]
@@ -296,7 +298,7 @@ async def _with_attached(first: pb.UploadRequest, content: Content, packer: Zstd
 async def _send_rest(
     call: Any, content: Content, packer: Zstd | None, offsets: list[int], receipt: asyncio.Task[pb.UploadResponse]
 ) -> bool:
-    """Returns False if the receipt arrived before everything was sent."""
+    """Send each section from its offset on. Returns False if the receipt arrived before everything was sent."""
     for section, (buffer, offset) in enumerate(zip(content.buffers, offsets, strict=True)):
         for start in range(offset, buffer.size, CHUNK_BYTES):
             if receipt.done():
@@ -336,7 +338,7 @@ async def _write(call: Any, message: pb.UploadRequest | pb.DownloadRequest | byt
 
 
 def _granted(reply: pb.UploadResponse, content: Content) -> list[int]:
-    """Where to continue in each section."""
+    """Return the offset at which the controller wants each section to continue."""
     sizes = content.sections.sizes
     offsets = list(reply.grant.offsets) or [0] * len(sizes)
     if (
