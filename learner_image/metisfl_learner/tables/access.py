@@ -24,6 +24,7 @@ if TYPE_CHECKING:
 
     from metisfl.api.statistics import StatisticsDocument
     from metisfl.sites.row_sets import UsedRows
+    from metisfl.spec.derived import Recipe
     from metisfl.spec.table import TableSpec
     from metisfl_learner.tables.reading import Rows
     from metisfl_learner.tables.site_rows import SiteRows
@@ -41,14 +42,14 @@ class TableAccess:
     """`spec.table` as JSON; empty if it is not set."""
 
     statistics: str = ""
-    """The federation's, as JSON; empty while they are not known."""
+    """The federation's statistics as JSON; empty while they are not known."""
 
     evaluator: bool = False
     alone: bool = False
-    """There is no federation, as in `metisfl check`. The learner's own statistics are used instead."""
+    """True if there is no federation, as in `metisfl check`. The learner's own statistics are used instead."""
 
     preparation: str = field(default="", kw_only=True)
-    """That of a given model, as JSON. It takes the place of statistics."""
+    """The preparation of a given model, as JSON. It takes the place of statistics."""
 
     kept: KeptRows = field(default_factory=dict)
     """The file that an earlier instance read before it had to wait for the statistics."""
@@ -57,13 +58,13 @@ class TableAccess:
     """The site's secret, which keeps others from predicting the split."""
 
     group: GroupRows | None = None
-    """Set behind a site's aggregator."""
+    """The rows of the other learners behind the site's aggregator; None without an aggregator."""
 
     clips: bool = False
-    """Statistics or metrics are private, so values beyond the declaration are not refused."""
+    """True if statistics or metrics are private, so that values beyond the declaration are clipped and not refused."""
 
     by_person: bool = False
-    """Persons are the unit of differential privacy."""
+    """Whether persons are the unit of differential privacy."""
 
     analyses: str = ""
     """`spec.analyses` as JSON; empty if it is not set."""
@@ -73,7 +74,7 @@ class TableAccess:
     input_names: InputNames = NO_NAMES
     is_used: bool = False
     used_rows: list[UsedRows] = field(default_factory=list)
-    """With expressions: those of each table so far, which the gate judges."""
+    """With expressions: the used rows of each table so far, which the gate judges."""
 
     held_out_persons: NDArray[np.int64] | None = None
     """With `table.person`: a `persons.histogram` of the held-out rows of all tables so far."""
@@ -102,34 +103,24 @@ class TableAccess:
         warn: Warn,
         part: tuple[int, int] | None = None,
     ) -> Table:
-        """See `LearnerContext.table`. `part`: the index and count with `divide`. Also raises StatisticsNeeded."""
-        if not self.declaration:
-            raise ValueError("context.table() requires spec.table; `metisfl table schema FILE` drafts it")
-        if self.analyses:
-            raise ValueError("the federation has analyses and trains nothing; join it without your own entrypoint")
-        if problem := lacking("tables", *TABLES):
-            raise ImportError(f"context.table() {problem}")
+        """Read and prepare a table, as `LearnerContext.table` documents. `part` is the index and the count of the
+        learner's partition with `divide`. Also raises StatisticsNeeded."""
+        self._check_can_read()
         from metisfl.spec.derived import read_table, recipe_of
-        from metisfl.tables.preparation import Preparation
-        from metisfl_learner.tables.clipping import read_clipped
-        from metisfl_learner.tables.digests import row_and_person_digests, row_digests
-        from metisfl_learner.tables.reading import read_rows
         from metisfl_learner.tables.site_rows import SiteRows
         from metisfl_learner.tables.split import Split
-        from metisfl_learner.tables.table import Table, report_missing
+        from metisfl_learner.tables.table import report_missing
 
-        self.is_used, spec = True, read_table(self.declaration)
+        self.is_used = True
+        spec = read_table(self.declaration)
         if spec.is_private and self.by_person and spec.person is None:
             raise ValueError("with unit Person, table.statistics Private requires table.person")
         key = (self.declaration, self.clips, fspath(source), options) if isinstance(source, str | PathLike) else None
         recipe = recipe_of(spec)
-        identify = partial(row_digests if recipe.is_plain else row_and_person_digests, person=spec.person)
-        read: Callable[..., Rows] = partial(read_clipped, outcomes=spec.outcomes) if self.clips else read_rows
-        rows = self.kept.pop(key, None) or read(
-            source, recipe.table.columns, options, log.info, identify=identify, others=[spec.person]
-        )
+        rows = self.kept.pop(key, None) or self._read_rows(source, spec, recipe, options, log)
         for reason, message, private in rows.warnings:
             warn(reason, message, private=private)
+
         if self.evaluator:
             share = self.splitting.of_evaluator(share, source, evaluate_on, warn)
         by_position = self.splitting.by_position and spec.person is None
@@ -137,28 +128,65 @@ class TableAccess:
         split = Split.of(own, spec, share, self.split_key, by_position=by_position)
         site = SiteRows(spec, split, log, self.by_person, excluded)
         if self.group is not None:
-            self.group.add(site.split)
+            self.group.add(split)
+
         if spec.has_statistics and not (self.statistics or self.preparation or self.alone):
-            if not site.rows and not self.evaluator:
-                raise ValueError("the first table that a learner reads must have training rows, for the statistics")
-            self.kept.update({key: rows} if key else {})
-            raise StatisticsNeeded(site, partial(self.used_rows.__getitem__, -1) if self.used_rows else None)
+            self._wait_for_statistics(site, rows, key)
         # An expression could make the warning depend on one row, and it has no noise.
-        report_missing(site.split, spec, log.info, warn, recipe.formulas if self.clips else ())
+        report_missing(split, spec, log.info, warn, recipe.formulas if self.clips else ())
         if share.divides:
-            self._check(site.split, log, warn)
-        statistics = None if self.preparation else self._statistics(spec, site, warn)
+            self._check(split, log, warn)
+        return self._prepare(spec, site, warn)
+
+    def _check_can_read(self) -> None:
+        if not self.declaration:
+            raise ValueError("context.table() requires spec.table; `metisfl table schema FILE` drafts it")
+        if self.analyses:
+            raise ValueError("the federation has analyses and trains nothing; join it without your own entrypoint")
+        if problem := lacking("tables", *TABLES):
+            raise ImportError(f"context.table() {problem}")
+
+    def _read_rows(
+        self, source: Any, spec: TableSpec, recipe: Recipe, options: FileOptions, log: ContextLogger
+    ) -> Rows:
+        from metisfl_learner.tables.clipping import read_clipped
+        from metisfl_learner.tables.digests import row_and_person_digests, row_digests
+        from metisfl_learner.tables.reading import read_rows
+
+        identify = partial(row_digests if recipe.is_plain else row_and_person_digests, person=spec.person)
+        read: Callable[..., Rows] = partial(read_clipped, outcomes=spec.outcomes) if self.clips else read_rows
+        return read(source, recipe.table.columns, options, log.info, identify=identify, others=[spec.person])
+
+    def _wait_for_statistics(self, site: SiteRows, rows: Rows, key: Hashable | None) -> NoReturn:
+        """End the learner's constructor with StatisticsNeeded. The rows of a file are kept for the next instance."""
+        if not site.rows and not self.evaluator:
+            raise ValueError("the first table that a learner reads must have training rows, for the statistics")
+        if key:
+            self.kept[key] = rows
+        if self.used_rows:
+            raise StatisticsNeeded(site, lambda: self.used_rows[-1])
+        raise StatisticsNeeded(site)
+
+    def _prepare(self, spec: TableSpec, site: SiteRows, warn: Warn) -> Table:
+        """Build the model's inputs with the given preparation or the statistics, and record their names."""
+        from metisfl.tables.preparation import Preparation
+        from metisfl_learner.tables.table import Table
+
         if self.preparation:
-            table = Table(site.split, Preparation.for_model(spec, self.preparation))
+            statistics = None
+            preparation = Preparation.for_model(spec, self.preparation)
         else:
-            table = Table(site.split, Preparation.of(spec, statistics))
+            statistics = self._statistics(spec, site, warn)
+            preparation = Preparation.of(spec, statistics)
+        table = Table(site.split, preparation)
         if spec.person is not None:
             self._count_held_out(site.split, spec.min_count, statistics.min_count if statistics else 1)
         self.input_names = InputNames.of({COLUMNS: table.features, CLASSES: table.classes})
         return table
 
     def _partition(self, rows: Rows, part: tuple[int, int] | None, log: ContextLogger) -> Rows:
-        """This learner's partition of the rows. With `join --divide-rows`, the site's group divides them instead."""
+        """Return this learner's partition of the rows. With `join --divide-rows`, the site's group divides them
+        instead."""
         if part is None or part[1] == 1 or (self.group is not None and self.group.parts > 1):
             return rows
         index, count = part
@@ -166,31 +194,39 @@ class TableAccess:
         return rows.partition(index, count)
 
     def _own_rows(self, rows: Rows, spec: TableSpec, log: ContextLogger) -> tuple[Rows, list[int]]:
-        """This learner's part of the rows that meet `spec.where`, and `flow.counts` of its other rows."""
+        """Return this learner's part of the rows that meet `spec.where`, and `flow.counts` of its other rows."""
         from metisfl.analyses import flow
         from metisfl.sites.row_sets import TABLE, UsedRows
         from metisfl.spec.derived import recipe_of
         from metisfl_learner.tables.derivation import Derivation
 
-        if (recipe := recipe_of(spec)).is_plain:
-            return rows if self.group is None else self.group.part_of(rows), []
+        recipe = recipe_of(spec)
+        if recipe.is_plain:
+            return self._part_in_group(rows), []
         assert rows.digests is not None
-        contents, rows = rows.digests[0], replace(rows, digests=rows.digests[-1])
-        whole, names = Derivation(rows, recipe, clips=self.clips), [column.name for column in spec.columns]
+        contents = rows.digests[0]
+        rows = replace(rows, digests=rows.digests[-1])
+        whole = Derivation(rows, recipe, clips=self.clips)
+        names = [column.name for column in spec.columns]
         whole.require_rows()
         kept = whole.selection.kept
         if recipe.has_expressions:
             persons = None if spec.person is None else rows.digests
             conditions = {TABLE: whole.conditions(names, kept)}
-            sets, columns = {TABLE: [kept]}, {TABLE: names}
+            sets = {TABLE: [kept]}
+            columns = {TABLE: names}
             self.used_rows.append(UsedRows(contents, persons, sets, columns, {}, recipe.sources, conditions))
-        for problem in whole.replaced(names) if self.clips else ():
-            log.warning("%s: %s; such values are clipped or filled", rows.name, problem)
+        if self.clips:
+            for problem in whole.replaced(names):
+                log.warning("%s: %s; such values are clipped or filled", rows.name, problem)
         if recipe.where:
             log.info("%s: %d of %d rows meet spec.where", rows.name, kept.sum(), len(kept))
-        part = rows if self.group is None else self.group.part_of(rows)
+        part = self._part_in_group(rows)
         own = whole if part is rows else Derivation(part, recipe, clips=self.clips)
         return own.table(names), flow.counts(own.selection.excluded, None if spec.person is None else part.digests)
+
+    def _part_in_group(self, rows: Rows) -> Rows:
+        return rows if self.group is None else self.group.part_of(rows)
 
     def read_for_analyses(self, file: str, options: FileOptions, log: ContextLogger, warn: Warn) -> NoReturn:
         """Raises StatisticsNeeded with all rows of the file, or else ValueError, ImportError or CodeError."""
@@ -202,15 +238,18 @@ class TableAccess:
         from metisfl_learner.tables.reading import read_rows
         from metisfl_learner.tables.split import Split
 
-        spec, key = read_table(self.declaration), (self.declaration, file, options)
+        spec = read_table(self.declaration)
+        key = (self.declaration, file, options)
         identify = partial(row_and_person_digests, person=spec.person)
-        rows = self.kept[key] = self.kept.get(key) or read_rows(
-            file, recipe_of(spec).table.columns, options, log.info, identify=identify, others=[spec.person]
-        )
+        if key not in self.kept:
+            columns = recipe_of(spec).table.columns
+            self.kept[key] = read_rows(file, columns, options, log.info, identify=identify, others=[spec.person])
+        rows = self.kept[key]
         for reason, message, private in rows.warnings:
             warn(reason, message, private=private)
         assert rows.digests is not None
-        contents, rows = rows.digests[0], replace(rows, digests=rows.digests[-1])
+        contents = rows.digests[0]
+        rows = replace(rows, digests=rows.digests[-1])
         # Each analysis names its own outcome.
         without_outcome = spec.model_copy(update={"target": None, "event": None})
         split = whole = Split.of(rows, without_outcome, Share.of(None, None), self.split_key)
@@ -231,7 +270,8 @@ class TableAccess:
         raise StatisticsNeeded(analysed, analysed.used_rows)
 
     def _count_held_out(self, split: Split, min_count: int, hidden_below: int) -> None:
-        """`hidden_below`: the `min_count` of the statistics, which do not include evaluators and late learners."""
+        """Add a table's held-out persons to those so far. `hidden_below` is the `min_count` of the statistics, which do
+        not include evaluators and late learners."""
         counts = persons.histogram(split.names[split.test])
         self.held_out_persons = counts if self.held_out_persons is None else counts + self.held_out_persons
         needed = persons.least_rows(self.held_out_persons, min_count)

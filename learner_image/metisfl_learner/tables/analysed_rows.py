@@ -44,7 +44,7 @@ class WholeFile(NamedTuple):
 
     split: Split
     contents: Digests
-    """Of the cells of each row."""
+    """The digest of each row's cells."""
 
 
 class _Selection:
@@ -52,10 +52,13 @@ class _Selection:
 
     def __init__(self, split: Split, entries: Sequence[AnalysisSpec], table: TableSpec) -> None:
         self._derivation = derivation = Derivation(split.rows, recipe_of(table), entries)
-        evaluation, study = derivation.evaluation, derivation.selection
+        evaluation = derivation.evaluation
+        study = derivation.selection
         self._within = derivation.within(table)
         persons = None if table.person is None else split.names
-        self.excluded = [n for each in (study, *self._within.values()) for n in flow.counts(each.excluded, persons)]
+        self.excluded: list[int] = []
+        for selection in (study, *self._within.values()):
+            self.excluded += flow.counts(selection.excluded, persons)
         self.kept = study.kept.copy()
         if table.has_complete_rows:
             for name in {name for each in entries for name in each.reads(table)}:
@@ -69,7 +72,7 @@ class _Selection:
         self._persons = persons
 
     def digests(self) -> list[str]:
-        """One of the values, and one of the persons to whom they belong."""
+        """Return a digest of the values, and a digest of the persons to whom they belong."""
         digest = hashlib.sha256(self.held_out.data)
         for values in (*self.columns.values(), *self.selected.values()):
             digest.update(np.ascontiguousarray(values).data)
@@ -80,10 +83,13 @@ class _Selection:
         where = analysis.spec.where
         own = slice(None) if where is None else self.selected[where]
         columns = {name: _read_only_floats(self.columns[name][own]) for name in analysis.columns}
-        within, persons, incomplete_persons = self._within[where].kept, None, 0
+        within = self._within[where].kept
         incomplete = within & ~self.kept
+        persons = None
+        incomplete_persons = 0
         if self._persons is not None:
-            persons, incomplete_persons = self._persons[within & self.kept], len(np.unique(self._persons[incomplete]))
+            persons = self._persons[within & self.kept]
+            incomplete_persons = len(np.unique(self._persons[incomplete]))
         return Rows(
             columns,
             self.held_out[own],
@@ -93,12 +99,15 @@ class _Selection:
         )
 
     def conditions(self, analysis: Analysis, used: Sequence[RowSet]) -> dict[str, RowSet]:
-        """`used`: its sets, of which the last is the smallest. Without any, only its criteria have conditions."""
-        names, rows = (analysis.columns, used[-1]) if used else ((), self.kept)
-        return self._derivation.conditions(names, rows, self._within[analysis.spec.where].trace)
+        """Return the sets of rows that the analysis's conditions tell apart. `used` are its sets of rows, of which the
+        last is the smallest. Without any, only its criteria have conditions."""
+        trace = self._within[analysis.spec.where].trace
+        if not used:
+            return self._derivation.conditions((), self.kept, trace)
+        return self._derivation.conditions(analysis.columns, used[-1], trace)
 
     def used(self, analysis: Analysis) -> list[RowSet]:
-        """The sets of the split's rows that the analysis may sum over."""
+        """Return the sets of the split's rows that the analysis may sum over."""
         rows = self.rows(analysis)
         found = [analysis.used(rows)]
         if type(analysis).used is Analysis.used:
@@ -107,10 +116,12 @@ class _Selection:
         return self._in_split(analysis, found)
 
     def of_columns(self, analysis: Analysis) -> dict[str, RowSet]:
-        """For a Table, which leaves out missing values column by column: the rows of each column that has any."""
+        """Return the used rows of each column that has missing values. Only an analysis of type Table leaves out
+        missing values column by column, so the result is empty for others."""
         if analysis.spec.type is not AnalysisType.TABLE:
             return {}
-        used = analysis.used(rows := self.rows(analysis))
+        rows = self.rows(analysis)
+        used = analysis.used(rows)
         present = {name: used & rows.complete(name) for name in analysis.columns}
         return {name: self._in_split(analysis, [each])[0] for name, each in present.items() if (each != used).any()}
 
@@ -143,12 +154,17 @@ class AnalysedRows:
             each.name: build_analysis(each, table, masked=masked, component="learner", study=entries)
             for each in entries
         }
-        self._census, self._masked, self._min_count = CensusOf(entries, table), masked, table.min_count
+        self._census = CensusOf(entries, table)
+        self._masked = masked
+        self._min_count = table.min_count
         self._own = _Selection(split, entries, table)
         self._whole = self._own if file.split is split else _Selection(file.split, entries, table)
-        self._digests = file.contents, None if table.person is None else file.split.rows.digests
-        self._columns, self.rows = self._own.columns, len(self._own.held_out)
-        self._digest_file, self._warn = digest_file, warn
+        self._row_digests = file.contents
+        self._person_digests = None if table.person is None else file.split.rows.digests
+        self._columns = self._own.columns
+        self.rows = len(self._own.held_out)
+        self._digest_file = digest_file
+        self._warn = warn
         self._has_answered_census = False
         self._sources = recipe_of(table).sources
         self._used_rows: UsedRows | None = None
@@ -157,7 +173,8 @@ class AnalysedRows:
         """The analysis that was asked for last. Only its cache is kept."""
 
     def used_rows(self) -> UsedRows:
-        """Those of the whole file. The first answer has computed them, in the thread for the code of analyses."""
+        """Return the used rows of the whole file. The first answer has computed them, in the thread for the code of
+        analyses."""
         assert self._used_rows is not None
         return self._used_rows
 
@@ -168,26 +185,25 @@ class AnalysedRows:
         asked = read_asked(question)
         with _confidential():
             if self._used_rows is None:
-                sets = {name: self._sets_of(name) for name in self._analyses}
-                self._used_rows = UsedRows(
-                    *self._digests,
-                    sets,
-                    {name: each.columns for name, each in self._analyses.items()},
-                    {
-                        name: self._whole.of_columns(each)
-                        for name, each in self._analyses.items()
-                        if name not in self._unknown_rows
-                    },
-                    self._sources,
-                    {name: self._whole.conditions(self._analyses[name], some) for name, some in sets.items()},
-                    {name: set(self._whole.conditions(each, ())) for name, each in self._analyses.items()},
-                )
+                self._used_rows = self._find_used_rows()
             if isinstance(asked, Step) and asked.analysis in self._unknown_rows:
                 raise self._unknown_rows[asked.analysis]
             return self._answer_census() if isinstance(asked, Census) else self._answer_step(asked)
 
     def federation_ended(self, reason: str, statistics: str) -> None:
-        """The results stay with the controller."""
+        """Do nothing: the results stay with the controller."""
+
+    def _find_used_rows(self) -> UsedRows:
+        analyses = self._analyses
+        whole = self._whole
+        sets = {name: self._sets_of(name) for name in analyses}
+        columns = {name: each.columns for name, each in analyses.items()}
+        of_columns = {name: whole.of_columns(each) for name, each in analyses.items() if name not in self._unknown_rows}
+        conditions = {name: whole.conditions(analyses[name], used) for name, used in sets.items()}
+        criteria = {name: set(whole.conditions(each, ())) for name, each in analyses.items()}
+        return UsedRows(
+            self._row_digests, self._person_digests, sets, columns, of_columns, self._sources, conditions, criteria
+        )
 
     def _answer_census(self) -> Summands:
         self._has_answered_census = True
@@ -215,7 +231,8 @@ class AnalysedRows:
         return step.answer(analysis.contribute(rows, step.question), sizes)
 
     def _sets_of(self, analysis: str) -> list[RowSet]:
-        """Empty if its code fails. That analysis is then never answered, and the others are not affected."""
+        """Return the sets of rows that an analysis uses, or none if its code fails. That analysis is then never
+        answered, and the others are not affected."""
         try:
             return self._whole.used(self._analyses[analysis])
         except Exception as error:  # noqa: BLE001 - users' code may raise anything
@@ -226,8 +243,8 @@ class AnalysedRows:
         return self._own.rows(self._analyses[analysis])
 
     def _check_unchanged(self, *, is_beginning: bool) -> None:
-        """After a restart with other rows, the steps would not fit together, and two totals would differ by the sums of
-        the rows that have changed."""
+        """Raise AnalysisError if the rows differ from those of the first answer. After a restart with other rows, the
+        steps would not fit together, and two totals would differ by the sums of the rows that have changed."""
         is_late = not is_beginning
         if (file := self._digest_file) is not None:
             digests = self._own.digests()
@@ -248,7 +265,8 @@ class AnalysedRows:
 
 
 def digest_file(splitting: Splitting, declaration: str) -> Path | None:
-    """For one federation and its table and analyses; None if the learner has no state directory."""
+    """Return the file that records the rows of one federation with its table and analyses; None if the learner has no
+    state directory."""
     study = hashlib.sha256(f"{splitting.uids[:1]}{declaration}".encode()).hexdigest()
     return splitting.state_dir and splitting.state_dir / f"analysed-{study[:16]}.sha256"
 

@@ -17,14 +17,15 @@ from metisfl_learner.tables.labels import contradict_codes, distinct_codes, labe
 from metisfl_learner.tables.numbers import MISSING, Notation
 from metisfl_learner.tables.options import ARROW, PREFIX, ColumnOptions
 
-ABSENT, UNKNOWN = -1, -2
+ABSENT = -1
+UNKNOWN = -2
 _SHOWN_VALUES = 10
 _WHOLE_NUMBER = re.compile(r"([-+]?[0-9]{1,18})([.,]00?)?")
 
 
 def to_indices(cells: Cells, values: Sequence[str], notation: Notation, *, strict: bool = True) -> NDArray[np.int32]:
-    """Indices into `values`, and -1 for missing values. Raises TableError for a wrong mapping. Other values are
-    UNKNOWN, or raise CellError if it is `strict`."""
+    """Return the index of each cell in `values`, and ABSENT for missing values. Other values become UNKNOWN, or raise
+    CellError if `strict` is set. Raises TableError for a wrong mapping."""
     index_of = _matcher(values, notation)
     texts, positions = distinct_codes(cells)
     indices: NDArray[np.int32] = np.array([index_of(text) for text in texts], np.int32)[positions]
@@ -36,11 +37,16 @@ def to_indices(cells: Cells, values: Sequence[str], notation: Notation, *, stric
 
 
 def declares_labels(cells: Cells, values: Sequence[str], notation: Notation) -> bool:
-    """Whether `values` stand for the column's labels instead of its codes. That is one choice for the whole column,
-    because a label can look like another value's code."""
-    index_of, own, labels = _matcher(values, notation), notation.own, labels_of(cells, notation.own)
-    if any(0 <= index_of(label) != index_of(code) >= 0 for code, label in labels.items()):
-        return True
+    """Return whether `values` stand for the column's labels instead of its codes. That is one choice for the whole
+    column, because a label can look like another value's code."""
+    index_of = _matcher(values, notation)
+    own = notation.own
+    labels = labels_of(cells, own)
+    for code, label in labels.items():
+        by_label = index_of(label)
+        by_code = index_of(code)
+        if by_label >= 0 and by_code >= 0 and by_label != by_code:
+            return True
     # The site has said what the codes that it maps mean.
     if contradict_codes({code: label for code, label in labels.items() if code not in own.values}):
         return True
@@ -50,7 +56,8 @@ def declares_labels(cells: Cells, values: Sequence[str], notation: Notation) -> 
 
 
 def _why_unknown(text: str, values: Sequence[str], found: Sequence[str], own: ColumnOptions) -> str:
-    """It lists all values of the column: with the codes 1 and 2 for 0 and 1, mapping only the 2 would merge both."""
+    """Explain a value that is not declared. The message lists all values of the column: with the codes 1 and 2 for 0
+    and 1, mapping only the 2 would merge both."""
     mapping = "|".join(f"{spelling}{ARROW}{value}" for spelling, value in {**own.values, text: "VALUE"}.items())
     return (
         f"{shown(text)} is none of the values {_listed(values)}; the column has {_listed(sorted(set(found)))}. If it "
@@ -65,35 +72,49 @@ def _listed(values: Sequence[str]) -> str:
 
 
 def finder(texts: Sequence[str]) -> Callable[[str], int | None]:
-    """A function that finds a cell among `texts`. It ignores case and the like, unless they tell two texts apart."""
+    """Return a function that finds a cell among `texts`. It ignores case and the like, unless they tell two texts
+    apart."""
     lookups = [(key, _unique_keys(texts, key)) for key in (str.strip, comparable, _whole_number, without_midnight)]
-    return lambda text: next((at for key, known in lookups if (at := known.get(key(text))) is not None), None)
+
+    def find(text: str) -> int | None:
+        for key, known in lookups:
+            index = known.get(key(text))
+            if index is not None:
+                return index
+        return None
+
+    return find
 
 
 def without_midnight(text: str) -> str:
-    """Workbooks store a date as its first second."""
+    """Remove the time from a date, which workbooks store as its first second."""
     return text.strip().removesuffix(" 00:00:00")
 
 
 def _matcher(values: Sequence[str], notation: Notation) -> Callable[[str], int]:
-    """The column's own options win over declared values, and these win over other markers, so NA can be a country."""
-    own, declared = notation.own, finder(values)
+    """Return a function that gives a cell's index in `values`, ABSENT or UNKNOWN. The column's own options win over
+    declared values, and these win over other markers, so NA can be a country."""
+    own = notation.own
+    find_declared = finder(values)
     meanings = dict.fromkeys(own.missing, ABSENT)
     for spelling, value in own.values.items():
-        if (index := declared(value)) is None:
+        index = find_declared(value)
+        if index is None:
             problem = f"{PREFIX}values.{own.name} maps to {shown(value)}, which is none of the values {_listed(values)}"
             raise TableError(problem, own.name)
         meanings[spelling] = index
     # Declared values are searched with the site's, so that a mapping of 'aa' leaves a declared 'AA' as it is.
     known = {value.strip(): index for index, value in enumerate(values)} | meanings
-    together, indices = finder(list(known)), list(known.values())
-    spelled, markers = finder(list(meanings)), {*MISSING, *map(comparable, notation.shared)}
+    find_known = finder(list(known))
+    indices = list(known.values())
+    find_own = finder(list(meanings))
+    markers = {*MISSING, *map(comparable, notation.shared)}
     own_indices = list(meanings.values())
 
     def index_of(text: str) -> int:
-        if (at := together(text)) is not None:
+        if (at := find_known(text)) is not None:
             return indices[at]
-        if (at := spelled(text)) is not None and own_indices[at] == declared(text):
+        if (at := find_own(text)) is not None and own_indices[at] == find_declared(text):
             return own_indices[at]
         return ABSENT if comparable(text) in markers else UNKNOWN
 
@@ -107,6 +128,7 @@ def _unique_keys(values: Sequence[str], key: Callable[[str], Hashable]) -> dict[
 
 
 def _whole_number(text: str) -> int | None:
-    """Spreadsheet programs turn the code 01 into 1, and pandas turns 1 into 1.0."""
+    """Return the whole number that a text spells, if any. Spreadsheet programs turn the code 01 into 1, and pandas
+    turns 1 into 1.0."""
     found = _WHOLE_NUMBER.fullmatch(text.strip())
     return int(found[1]) if found else None

@@ -29,7 +29,7 @@ class Request:
     """What the reader of each format is told."""
 
     headings: Sequence[str]
-    """Those that are expected. A draft has none."""
+    """The headings that are expected. A draft has none."""
 
     options: FileOptions
     check: Callable[[Sequence[str]], object]
@@ -47,20 +47,21 @@ class Cells:
     """An Arrow array of strings, which are empty in cells with a number."""
 
     numbers: NDArray[Any] | None = None
-    """NaN in cells without a number. They are float32 if they were stored so, and otherwise float64."""
+    """The stored numbers, with NaN in other cells. They are float32 if they were stored so, and otherwise float64."""
 
     labels: Mapping[Any, str] = field(default_factory=dict)
     """What stored numbers or texts stand for: booleans, and the value labels of Stata and SPSS."""
 
     @classmethod
     def of(cls, values: Sequence[Any]) -> Self:
-        """From Python objects. None is an empty cell."""
+        """Create a column from Python objects. None is an empty cell."""
         kinds = set(map(type, values))
         booleans = {kind for kind in kinds if issubclass(kind, _BOOLEANS)}
         numeric: set[type] = {kind for kind in kinds - booleans if issubclass(kind, _NUMBERS)}
         # Among measurements, TRUE is a mistake and not the number 1.
         is_boolean = bool(booleans) and all(value in (0, 1) for value in values if type(value) in numeric)
-        numeric |= booleans if is_boolean else set()
+        if is_boolean:
+            numeric |= booleans
         numbers = np.array([value if type(value) in numeric else np.nan for value in values], np.float64)
         texts = ["" if value is None or type(value) in numeric else str(value) for value in values]
         return cls(pa.array(texts, pa.string()), numbers, BOOLEANS if is_boolean else {})
@@ -79,7 +80,7 @@ class Cells:
         return Cells(self.texts[start:stop], None if self.numbers is None else self.numbers[start:stop], self.labels)
 
     def text(self, index: int) -> str:
-        """One cell, as a person would write it."""
+        """Return one cell, as a person would write it."""
         if self.numbers is not None and not np.isnan(self.numbers[index]):
             return as_text(self.numbers[index])
         return str(self.texts[index].as_py()).strip()
@@ -106,10 +107,10 @@ class Sheet:
 
     separator: str = ""
     encoding: str = ""
-    """Those of a text file; empty for other formats."""
+    """The separator and the encoding of a text file; empty for other formats."""
 
     title: str = ""
-    """That of a workbook's sheet; empty for other formats."""
+    """The title of a workbook's sheet; empty for other formats."""
 
     def row(self, index: int) -> list[str]:
         return [cells.text(index) for cells in self.columns]
@@ -117,7 +118,8 @@ class Sheet:
     def without_empty_rows(self) -> Sheet:
         empty = np.arange(len(self.rows))
         for cells in self.columns:
-            empty = empty[(cells if len(empty) == len(self.rows) else cells.take(empty)).are_empty()]
+            candidates = cells if len(empty) == len(self.rows) else cells.take(empty)
+            empty = empty[candidates.are_empty()]
             if not len(empty):
                 return self
         kept = np.delete(np.arange(len(self.rows)), empty)
@@ -125,8 +127,9 @@ class Sheet:
 
 
 def plain_numbers(texts: Any, missing: Sequence[str]) -> NDArray[np.float64]:
-    """Texts that are numbers as programs write them, or one of `missing`, which become NaN. Raises ArrowInvalid."""
-    numbers, start = np.empty(len(texts)), 0
+    """Convert texts that are numbers as programs write them. Those in `missing` become NaN. Raises ArrowInvalid."""
+    numbers = np.empty(len(texts))
+    start = 0
     for chunk in filter(len, getattr(texts, "chunks", [texts])):  # A chunk stays in the processor's cache.
         chunk = pa.concat_arrays([chunk]) if chunk.offset else chunk
         absent = _are_among(chunk, missing)
@@ -141,7 +144,8 @@ def plain_numbers(texts: Any, missing: Sequence[str]) -> NDArray[np.float64]:
 
 
 def _are_among(texts: Any, markers: Sequence[str]) -> NDArray[np.bool_]:
-    """Also true for nulls. It is faster than is_in, because most markers have a character that no number has."""
+    """Return which texts are null or one of the markers. This is faster than is_in, because most markers have a
+    character that no number has."""
     content = bytes(texts.buffers()[2] or b"")
     found = np.asarray(texts.is_null()) if texts.null_count else np.zeros(len(texts), np.bool_)
     for marker in markers:
@@ -153,7 +157,7 @@ def _are_among(texts: Any, markers: Sequence[str]) -> NDArray[np.bool_]:
 
 
 def decoded(text: bytes, encoding: str = "utf-8") -> str:
-    """One cell's text, in `encoding`, or else in Windows-1252, or else in Latin-1, which never fails."""
+    """Decode one cell's text with `encoding`, or else as Windows-1252, or else as Latin-1, which never fails."""
     for each in (encoding, "cp1252"):
         with suppress(UnicodeError, LookupError):
             return text.decode(each)
@@ -161,5 +165,5 @@ def decoded(text: bytes, encoding: str = "utf-8") -> str:
 
 
 def as_text(number: Any) -> str:
-    """A stored number as the value of a category, with the fewest digits that identify it in its type."""
+    """Return a stored number as the value of a category, with the fewest digits that identify it in its type."""
     return str(number + 0).removesuffix(".0")

@@ -10,6 +10,7 @@ from dataclasses import replace
 from typing import Any
 
 import numpy as np
+from numpy.typing import NDArray
 
 from metisfl.api.warnings import WarningReason
 from metisfl.spec.table import ColumnSpec
@@ -35,12 +36,10 @@ def read_clipped(
     unbounded = [column.model_copy(update={"min": None, "max": None}) for column in columns]
     lenient = {column.name for column in columns if column.name not in outcomes}
     rows = read_rows(source, unbounded, options, log, lenient=lenient, **arguments)
-    if not (beyond := ", ".join(_counts_beyond(rows, columns))):
+    beyond = ", ".join(_counts_beyond(rows, columns))
+    if not beyond:
         return rows
-    values = {
-        column.name: rows.columns[column.name].clip(*(_bounds(column) if column.values is None else (ABSENT, None)))
-        for column in columns
-    }
+    values = {column.name: _clipped(rows.columns[column.name], column) for column in columns}
     message = (
         "values beyond min or max are clipped, and values that a category does not declare are taken as missing; "
         "check units, spellings and codes for missing values"
@@ -50,12 +49,20 @@ def read_clipped(
     return replace(rows, columns=values, warnings=[*rows.warnings, warning])
 
 
+def _clipped(values: NDArray[Any], column: ColumnSpec) -> NDArray[Any]:
+    if column.values is None:
+        return values.clip(*_bounds(column))
+    return values.clip(ABSENT, None)  # UNKNOWN is below ABSENT.
+
+
 def _bounds(column: ColumnSpec) -> tuple[float, float]:
     return float(column.min or "-inf"), float(column.max or "inf")
 
 
 def _counts_beyond(rows: Rows, columns: Sequence[ColumnSpec]) -> Iterator[str]:
     for column in columns:
-        values, (low, high) = rows.columns[column.name], _bounds(column)
-        if count := np.count_nonzero((values < low) | (values > high) if column.values is None else values == UNKNOWN):
+        values = rows.columns[column.name]
+        low, high = _bounds(column)
+        is_beyond = (values < low) | (values > high) if column.values is None else values == UNKNOWN
+        if count := np.count_nonzero(is_beyond):
             yield f"{count} in '{column.name}'"

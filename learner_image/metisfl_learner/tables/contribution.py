@@ -20,13 +20,14 @@ class Contribution(Protocol):
         """Number of the site's own training rows; None for an aggregator."""
 
     def count_rows(self) -> int:
-        """Number of training rows in the answers. An aggregator waits for its group. Raises ValueError."""
+        """Return the number of training rows in the answers. An aggregator waits for its group. Raises ValueError."""
 
     def answer(self, question: str) -> Summands:
-        """`question`: JSON of `metisfl.tables.questions` or `metisfl.analyses.sums`. Raises ValueError."""
+        """Return this learner's summands for a question, which is JSON of `metisfl.tables.questions` or
+        `metisfl.analyses.sums`. Raises ValueError."""
 
     def federation_ended(self, reason: str, statistics: str) -> None:
-        """It has ended without training. `statistics`: JSON; empty if there are none."""
+        """Handle the end of a federation that has not trained. `statistics` is JSON, or empty if there are none."""
 
 
 class StatisticsNeeded(BaseException):
@@ -39,6 +40,7 @@ class StatisticsNeeded(BaseException):
         super().__init__("the federation's statistics are not known yet")
         self.contribution = contribution
         self.used_rows = used_rows
-        """For a site with analyses, after the first answer, or with expressions. It may be called from any thread."""
+        """Returns the rows that a site with expressions uses, or a site with analyses after its first answer. It may be
+        called from any thread."""
         self.warnings = PendingWarnings()
-        """Those of the constructor so far. They go with the sums, because the federation may end after these."""
+        """The constructor's warnings so far. They go with the sums, because the federation may end after these."""

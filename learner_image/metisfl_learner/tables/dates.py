@@ -20,7 +20,7 @@ from metisfl_learner.tables.options import date_pattern
 _ISO = "YYYY-MM-DD"
 _MONTHS = ("jan", "feb", "mar", "apr", "may", "jun", "jul", "aug", "sep", "oct", "nov", "dec")
 _YEARS = range(1800, 2200)
-"""Others are typing errors, or codes such as 9999-12-31."""
+"""The accepted years. Others are typing errors, or codes such as 9999-12-31."""
 
 _DAY_ZERO = day_of(datetime.date(1899, 12, 31))
 """Spreadsheets and databases write this day, the one before or the one after for an empty date."""
@@ -33,32 +33,44 @@ _UTC_HOUR = re.compile(r"[ t](\d\d):(00|30)(?::00(?:\.0+)?)? ?(?:z|\+00(?::?00)?
 
 
 def to_days(cells: Cells, notation: Notation) -> NDArray[np.float64]:
-    """Days since 1970, and NaN for missing values. The time of day is ignored. Raises CellError."""
-    own, markers = notation.own, {*MISSING_NUMBERS, "nat", *(each.lower() for each in notation.missing)}
+    """Return the days since 1970, and NaN for missing values. The time of day is ignored. Raises CellError."""
+    own = notation.own
+    markers = {*MISSING_NUMBERS, "nat", *(each.lower() for each in notation.missing)}
     patterns = [date_pattern(each) for each in (_ISO, notation.dates) if each]
     texts, positions = distinct_codes(cells)
     days = np.full(len(texts), np.nan)
     for index, text in enumerate(each.strip().lower() for each in texts):
         if markers.isdisjoint((text, text.removesuffix(" 00:00:00"))):
             days[index] = _day(text, patterns)
-    if (wrong := np.isinf(found := days[positions])).any():
-        text = texts[positions[at := int(wrong.argmax())]].strip()
+    found = days[positions]
+
+    wrong = np.isinf(found)
+    if wrong.any():
+        at = int(wrong.argmax())
+        text = texts[positions[at]].strip()
         problem = (
             f"{shown(text)} is not a date from {_YEARS[0]} to {_YEARS[-1]} in the format {notation.dates or _ISO}. "
             f"Correct it, or name the column's format, as in {own.parameter('dates', 'DD.MM.YYYY')}"
         )
         raise CellError(at, problem + own.missing_advice(text), int(wrong.sum()))
-    if (empty := _perhaps_empty(found)).any():
-        text = texts[positions[at := int(empty.argmax())]].strip()
+
+    empty = _perhaps_empty(found)
+    if empty.any():
+        at = int(empty.argmax())
+        text = texts[positions[at]].strip()
         problem = f"{shown(text)} is far from all other dates, and is what some programs write for an empty one"
         raise CellError(at, problem + own.missing_advice(text), int(empty.sum()))
-    is_iso = np.array([bool(patterns[0].fullmatch(each.strip().lower())) for each in texts], np.bool_)[positions]
-    if (doubtful := _perhaps_swapped(found, is_iso)).any():
+
+    is_iso = np.array([bool(patterns[0].fullmatch(each.strip().lower())) for each in texts], np.bool_)
+    doubtful = _perhaps_swapped(found, is_iso[positions])
+    if doubtful.any():
+        at = int(doubtful.argmax())
         problem = (
-            f"{shown(texts[positions[at := int(doubtful.argmax())]])} stands among dates in the format "
+            f"{shown(texts[positions[at]])} stands among dates in the format "
             f"{notation.dates}, so a spreadsheet may have swapped its day and month; export the column in one format"
         )
         raise CellError(at, problem, int(doubtful.sum()))
+
     known = np.flatnonzero(~np.isnan(found))
     if _are_eastern_midnights(texts[each] for each in np.unique(positions[known])):
         problem = (
@@ -81,7 +93,8 @@ def _perhaps_empty(days: NDArray[np.float64]) -> NDArray[np.bool_]:
 
 
 def _are_eastern_midnights(texts: Iterable[str]) -> bool:
-    """Whether all have the same time after noon in UTC, apart from summer time, as Spark and JavaScript store dates."""
+    """Return whether all dates have the same time after noon in UTC, apart from summer time, as Spark and JavaScript
+    store them."""
     hours = set()
     for text in texts:
         if not (found := _UTC_HOUR.search(text.strip().lower())):
@@ -91,15 +104,17 @@ def _are_eastern_midnights(texts: Iterable[str]) -> bool:
 
 
 def _perhaps_swapped(days: NDArray[np.float64], is_iso: NDArray[np.bool_]) -> NDArray[np.bool_]:
-    """A spreadsheet that expects the other order converts 03/04/2020 wrongly, and leaves 25/04/2020 as a text."""
+    """Return which dates may have their day and month swapped. A spreadsheet that expects the other order converts
+    03/04/2020 wrongly, and leaves 25/04/2020 as a text."""
     known = ~np.isnan(days)
-    dates = days[converted := known & is_iso].astype("datetime64[D]")
+    converted = known & is_iso
+    dates = days[converted].astype("datetime64[D]")
     could_be_months = (dates - dates.astype("datetime64[M]")).astype(np.int64) < len(_MONTHS)
     return converted & bool((known & ~is_iso).any() and could_be_months.all())
 
 
 def _day(text: str, patterns: list[re.Pattern[str]]) -> float:
-    """Infinite if the text is no date."""
+    """Return the days since 1970, or infinity if the text is no date."""
     for found in filter(None, (each.fullmatch(text) for each in patterns)):
         with suppress(ValueError):
             month = int(found["M"]) if found["M"].isdigit() else _MONTHS.index(found["M"]) + 1

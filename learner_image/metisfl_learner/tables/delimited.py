@@ -30,7 +30,8 @@ _HEAD_BYTES = 1 << 20
 _CONTROL = re.compile(rb"[\x00-\x08\x0e-\x19]")
 _LINE = re.compile(r"[^\r\n]+")
 _DECIMAL_COMMA = re.compile(r"[-+]?\d+(,\d+)?")
-_BLOCK_BYTES_OF_COLUMN, _NARROW = 10 << 10, 50
+_BLOCK_BYTES_OF_COLUMN = 10 << 10
+_NARROW = 50
 _LARGEST_BLOCK_BYTES = 4 << 20
 _PIECE_BYTES = 16 << 20
 """What one thread parses at a time. It is above _HEAD_BYTES, so the first piece has all lines that are skipped."""
@@ -43,11 +44,12 @@ _MARKS = (
     (codecs.BOM_UTF8, "utf-8-sig"),
 )
 _WINDOWS_1252 = {byte: decoded(bytes([byte])) for byte in range(0x80, 0xA0)}
-"""Where it differs from Latin-1. Its five undefined bytes are kept, as they may be in a column that is not declared."""
+"""The characters in which Windows-1252 differs from Latin-1. Its five undefined bytes are kept, as they may be in a
+column that is not declared."""
 
 
 def read_delimited(content: bytes, request: Request) -> Sheet:
-    """Raises TableError."""
+    """Read the content of a CSV or similar file. Raises TableError."""
     content, encoding = _as_utf8(content, request.options.encoding, request.log)
     content = content.removesuffix(b"\x1a")  # DOS ends files with it.
     heads = {each: _head(content, each) for each in request.options.separator or _SEPARATORS}
@@ -63,7 +65,8 @@ def read_delimited(content: bytes, request: Request) -> Sheet:
 
 
 def _separator(heads: dict[str, list[list[str]]], request: Request) -> str:
-    """The one with which a row has the most expected headings. Then the one that gives most rows the same length."""
+    """Choose the separator with which a row has the most expected headings, and among those the one that gives most
+    rows the same length."""
 
     def regular_rows(separator: str) -> int:
         lengths = Counter(len(row) for row in heads[separator] if any(row))
@@ -73,7 +76,8 @@ def _separator(heads: dict[str, list[list[str]]], request: Request) -> str:
     def rank(separator: str) -> tuple[int, int, bool]:
         # Commas also occur in numbers and in text, so another separator that fits as well is the right one.
         regular = regular_rows(separator)
-        return best_match(heads[separator], request.headings)[1], regular, bool(regular) and separator != ","
+        _, matches = best_match(heads[separator], request.headings)
+        return matches, regular, bool(regular) and separator != ","
 
     best = max(heads, key=rank)
     if best == "," and ";" in heads and not request.options.names:
@@ -85,7 +89,7 @@ def _separator(heads: dict[str, list[list[str]]], request: Request) -> str:
 
 
 def _as_utf8(content: bytes, encoding: str | None, note: Callable[[str], None]) -> tuple[bytes, str]:
-    """The text in UTF-8, and the encoding in which it was read."""
+    """Return the text in UTF-8, and the encoding in which it was read."""
     if encoding is None:
         encoding = next((name for mark, name in _MARKS if content.startswith(mark)), None)
     if encoding is None and 0 in content[:2]:
@@ -112,8 +116,9 @@ def _records(content: bytes, separator: str, *, strict: bool) -> Any:
 
 
 def _head(content: bytes, separator: str) -> tuple[list[list[str]], list[int]]:
-    """The first rows, and the number of lines before each and after the last. A cell can have line breaks."""
-    head, lines = [], [0]
+    """Return the first rows, and the number of lines before each and after the last. A cell can have line breaks."""
+    head = []
+    lines = [0]
     with suppress(csv.Error):  # It is reported when the whole file is read.
         records = _records(content[:_HEAD_BYTES], separator, strict=False)
         for row in islice(records, HEAD_ROWS):
@@ -123,7 +128,8 @@ def _head(content: bytes, separator: str) -> tuple[list[list[str]], list[int]]:
 
 
 def _regular_columns(content: bytes, separator: str, skipped: int, width: int) -> list[Cells] | None:
-    """The fast way, for files in which each line after `skipped` lines is a row of `width` cells.
+    """Read a file in which each line after `skipped` lines is a row of `width` cells. This is the fast way, and returns
+    None for other files.
 
     `content` must be valid UTF-8.
     """
@@ -133,7 +139,9 @@ def _regular_columns(content: bytes, separator: str, skipped: int, width: int) -
         return None
     # Blocks that fit into the processor's cache are parsed faster, but a block must be longer than any row.
     block = min(max(width, _NARROW) * _BLOCK_BYTES_OF_COLUMN, _LARGEST_BLOCK_BYTES)
-    if any(content.find(b"\n", at, at + block // 2) < 0 for at in range(0, len(content) - block // 2, block // 2)):
+    half = block // 2
+    has_long_line = any(content.find(b"\n", at, at + half) < 0 for at in range(0, len(content) - half, half))
+    if has_long_line:
         block = _LARGEST_BLOCK_BYTES
     names = list(map(str, range(width)))
 
@@ -156,7 +164,8 @@ def _regular_columns(content: bytes, separator: str, skipped: int, width: int) -
 
 
 def _quotes_enclose_cells(content: bytes, separator: str, skipped: int) -> bool:
-    """Whether all quotes after `skipped` lines enclose a whole cell within one line, or are doubled inside such a cell.
+    """Return whether all quotes after `skipped` lines enclose a whole cell within one line, or are doubled inside such
+    a cell.
 
     Arrow accepts other quotes without an error, and reads `"1"2` as 12. Its regular expressions take linear time.
     """
@@ -171,8 +180,8 @@ def _quotes_enclose_cells(content: bytes, separator: str, skipped: int) -> bool:
 
 
 def _pieces(content: bytes) -> list[slice]:
-    """Whole lines. All but the first piece begin with the line break before them, because Arrow would drop a byte order
-    mark at the beginning."""
+    """Divide the content into pieces of whole lines. All but the first piece begin with the line break before them,
+    because Arrow would drop a byte order mark at the beginning."""
     cuts = [0]
     while (cut := content.find(b"\n", cuts[-1] + _PIECE_BYTES, -1)) >= 0:
         cuts.append(cut)
@@ -182,10 +191,13 @@ def _pieces(content: bytes) -> list[slice]:
 def _irregular_columns(
     content: bytes, separator: str, skipped: int, headings: Sequence[str], warn: Warn
 ) -> list[Cells]:
-    """Empty cells at the end of a row are ignored. Any other difference in length may have shifted the values."""
+    """Read any file row by row. Empty cells at the end of a row are ignored. Any other difference in length is refused,
+    because it may have shifted the values."""
     width = max(index + 1 for index, heading in enumerate(headings) if heading.strip())
     rows: list[list[str]] = []
-    records, line, joined = _records(content, separator, strict=True), 0, None
+    records = _records(content, separator, strict=True)
+    line = 0
+    joined = None
     try:
         for row in records:
             if len(rows) < skipped or not any(map(str.strip, row)):
@@ -199,7 +211,8 @@ def _irregular_columns(
             elif joined is None and records.line_num > line + 1 and _joins_rows(row, separator):
                 joined = f"row {len(rows) + 1}, lines {line + 1} to {records.line_num}"
             line = records.line_num
-            rows.append((row + [""] * len(headings))[: len(headings)])
+            padded = row + [""] * len(headings)
+            rows.append(padded[: len(headings)])
     except csv.Error as error:
         raise TableError(f"row {len(rows) + 1} has a quotation mark that is not closed properly ({error})") from None
     if joined:
@@ -209,11 +222,16 @@ def _irregular_columns(
             "are rows, remove the marks",
             private=f"first in {joined}",
         )
-    return [Cells(pa.array([row[index] for row in rows[skipped:]], pa.string())) for index in range(len(headings))]
+    body = rows[skipped:]
+    columns = []
+    for index in range(len(headings)):
+        texts = [row[index] for row in body]
+        columns.append(Cells(pa.array(texts, pa.string())))
+    return columns
 
 
 def _joins_rows(row: Sequence[str], separator: str) -> bool:
-    """Whether each line of the row would be a whole row without the quotes, which may mean 'ditto' or inches."""
+    """Return whether each line of the row would be a whole row without the quotes, which may mean 'ditto' or inches."""
     cells = (cell if "\n" in cell or "\r" in cell else "" for cell in row)
     lines = [line.split(separator) for line in _LINE.findall(separator.join(cells))]
     if len(row) < 2 or len(lines) < 2 or any(len(line) != len(row) for line in lines):

@@ -27,7 +27,9 @@ class Derivation:
     def __init__(
         self, rows: Rows, recipe: Recipe, analyses: Sequence[AnalysisSpec] = (), *, clips: bool = False
     ) -> None:
-        self._rows, self._analyses, self._clips = rows, analyses, clips
+        self._rows = rows
+        self._analyses = analyses
+        self._clips = clips
         # 0.1 as a float32 is above 0.1, so a comparison would depend on the format of the file.
         compares = not recipe.is_plain or any(each.where for each in analyses)
         decimals = {name: _as_written(rows.columns[name]) for name in rows.float32 if compares}
@@ -36,7 +38,10 @@ class Derivation:
         self.check(self.selection.trace)
 
     def check(self, trace: Trace) -> None:
-        for (node, why), rows in () if self._clips else trace.faults.items():
+        """Raise TableError if an expression had no valid value in some row, unless such values are clipped."""
+        if self._clips:
+            return
+        for (node, why), rows in trace.faults.items():
             if count := np.count_nonzero(rows):
                 more = f" (the first of {count} such rows)" if count > 1 else ""
                 error = TableError(
@@ -47,18 +52,21 @@ class Derivation:
                 raise error
 
     def replaced(self, names: Iterable[str]) -> list[str]:
-        """With `clips`: which values of these columns were not valid. Only the site's log may say so."""
+        """Describe the values of these columns that were not valid, and were replaced because of `clips`. Only the
+        site's log may say so."""
         faults = self.evaluation.trace(names, self.selection.kept).faults.items()
         return [f"in {plural(int(rows.sum()), 'row')}, {node.text} {why}" for (node, why), rows in faults if rows.any()]
 
     def require_rows(self) -> None:
-        """For statistics, training and validation. To an analysis, a site without rows adds zeros."""
+        """Raise TableError if no row is selected. Statistics, training and validation need rows, whereas a site without
+        rows adds zeros to an analysis."""
         if not self.selection.kept.any():
             raise TableError(f"{self._rows.name}: no row meets spec.where, so this site cannot take part")
 
     def within(self, table: TableSpec) -> dict[str | None, Selection]:
-        """The selected rows that also meet each `where` of the analyses."""
-        evaluation, wheres = self.evaluation, dict.fromkeys(each.where for each in self._analyses)
+        """Return the selected rows that also meet each `where` of the analyses."""
+        evaluation = self.evaluation
+        wheres = dict.fromkeys(each.where for each in self._analyses)
         found = {each: evaluation.select(evaluation.recipe.criteria_of(each), self.selection.kept) for each in wheres}
         for each in self._analyses:
             self.check(found[each.where].trace)
@@ -66,15 +74,17 @@ class Derivation:
         return found
 
     def table(self, names: Sequence[str]) -> Rows:
-        """The selected rows with these columns."""
+        """Return the selected rows with these columns."""
         kept = slice(None) if self.selection.kept.all() else self.selection.kept  # A slice copies nothing.
         self.check(self.evaluation.trace(names, self.selection.kept))
-        rows, columns = self._rows, {name: self.evaluation.column(name)[kept] for name in names}
+        rows = self._rows
+        columns = {name: self.evaluation.column(name)[kept] for name in names}
         digests = None if rows.digests is None else rows.digests[kept]
         return replace(rows, columns=columns, numbers=rows.numbers[kept], digests=digests)
 
     def conditions(self, names: Iterable[str], rows: Mask, *traces: Trace) -> dict[str, RowSet]:
-        """By their words: the sets of rows that `spec.where`, these columns in `rows`, and `traces` tell apart."""
+        """Return the sets of rows that `spec.where`, these columns in `rows`, and `traces` tell apart, by the words of
+        their conditions."""
         found: dict[str, RowSet] = {}
         persons = None if self.evaluation.recipe.table.person is None else self._rows.digests
         for trace in (self.selection.trace, *traces, self.evaluation.extremes(names, rows, persons)):
@@ -87,4 +97,6 @@ class Derivation:
 
 
 def _as_written(values: np.typing.NDArray[np.float64]) -> np.typing.NDArray[np.float64]:
-    return np.asarray(pa.array(values.astype(np.float32)).cast(pa.string()).cast(pa.float64()), np.float64)
+    """Return the float64 values with the shortest decimals that these float32 values have."""
+    texts = pa.array(values.astype(np.float32)).cast(pa.string())
+    return np.asarray(texts.cast(pa.float64()), np.float64)

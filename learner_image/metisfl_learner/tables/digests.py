@@ -47,8 +47,8 @@ _SAMPLE_ROWS = 100
 
 
 def row_digests(sheet: Sheet, converted: Columns, position: Callable[[str], int], person: str | None) -> Digests:
-    """`converted`: the declared columns, whose numbers need not be parsed again. Raises TableError if a row has no
-    person."""
+    """Return the digest of each row's person, or without `person` of all its cells. `converted` has the declared
+    columns, whose numbers need not be parsed again. Raises TableError if a row has no person."""
     if person is not None:
         digests = _of_cells(sheet.columns[position(person)], np.float64)
         if not digests.all():
@@ -77,17 +77,19 @@ def row_digests(sheet: Sheet, converted: Columns, position: Callable[[str], int]
 def row_and_person_digests(
     sheet: Sheet, converted: Columns, position: Callable[[str], int], person: str | None
 ) -> Digests:
-    """Shape (1, rows): the digests of all cells. With `person`, (2, rows): those of the persons follow."""
+    """Return the digests of all cells, with shape (1, rows). With `person`, those of the persons follow, and the shape
+    is (2, rows)."""
     return np.stack([row_digests(sheet, converted, position, each) for each in dict.fromkeys([None, person])])
 
 
 def cell_digests(cells: Cells) -> Digests:
-    """As if the column identified persons, but 0 for missing values."""
+    """Return the digests that the cells would have if they identified persons, and 0 for missing values."""
     return _of_cells(cells, np.float64)
 
 
 def _of_converted(cells: Cells, numbers: NDArray[np.float64]) -> Digests:
-    """The same as `_of_cells`. Markers of missing values and 1,234 depend on the site's options, and are read again."""
+    """Return the same as `_of_cells` from parsed numbers. Markers of missing values and 1,234 depend on the site's
+    options, and are read again."""
     digests = _of_numbers(numbers, np.float32)
     again = np.flatnonzero(~((numbers < 1000) & (numbers > -1000)))
     large = numbers[again]
@@ -101,7 +103,7 @@ def _of_converted(cells: Cells, numbers: NDArray[np.float64]) -> Digests:
 
 
 def _of_cells(cells: Cells, precision: Any) -> Digests:
-    """0 for missing values."""
+    """Return the digest of each cell, and 0 for missing values."""
     digests = _of_texts(cells, precision)
     if cells.numbers is None:
         return digests
@@ -134,7 +136,7 @@ def _of_texts(cells: Cells, precision: Any) -> Digests:
 
 
 def _plain_numbers(texts: Any) -> NDArray[np.float64]:
-    """Raises ArrowInvalid."""
+    """Convert texts that are plain numbers, empty or NA. Raises ArrowInvalid."""
     return plain_numbers(texts, ("", "NA"))
 
 
@@ -152,7 +154,7 @@ def _of_numbers(numbers: NDArray[np.float64], precision: Any) -> Digests:
 
 
 def _of_words(words: Any) -> Digests:
-    """From the sum over a word's bytes, each mixed with its position."""
+    """Return the digest of each word, made from the sum over its bytes, each mixed with its position."""
     digests = np.empty(len(words), np.uint64)
     words = words.cast(pa.large_binary())
     offsets = np.frombuffer(words.buffers()[1], np.int64, len(words) + 1, 8 * words.offset)
@@ -167,7 +169,7 @@ def _of_words(words: Any) -> Digests:
 
 
 def _mixed(bits: Digests) -> Digests:
-    """The finaliser of SplitMix64, in place. Only 0 becomes 0."""
+    """Apply the finaliser of SplitMix64 in place. Only 0 becomes 0."""
     for shift, factor in ((30, 0xBF58476D1CE4E5B9), (27, 0x94D049BB133111EB)):
         bits ^= bits >> np.uint64(shift)
         bits *= np.uint64(factor)

@@ -16,7 +16,7 @@ from numpy.typing import NDArray
 
 from metisfl.spec.table import MAX_COLUMNS, MAX_TEXT, MAX_VALUES, ColumnSpec, ColumnType, comparable
 from metisfl_learner.tables.categories import finder, without_midnight
-from metisfl_learner.tables.cells import Cells, Request, as_text
+from metisfl_learner.tables.cells import Cells, Request, Sheet, as_text
 from metisfl_learner.tables.errors import CellError, TableError, shown
 from metisfl_learner.tables.headings import positions_of
 from metisfl_learner.tables.labels import by_labels, contradict_codes, labels_of
@@ -53,9 +53,9 @@ def draft(
     with_person: bool = False,
     types: Mapping[str, ColumnType] | None = None,
 ) -> dict[str, Any]:
-    """The declaration as JSON. It has no bounds, because each would be one person's value. `note` receives what to
-    check. `with_person`: an identifier that repeats becomes `person`. `types`: those that are already decided, by the
-    `comparable` names of their columns. Raises TableError."""
+    """Return a declaration of the file's columns, as JSON. It has no bounds, because each would be one person's value.
+    `note` receives what to check. With `with_person`, an identifier that repeats becomes `person`. `types` are those
+    that are already decided, by the `comparable` names of their columns. Raises TableError."""
     types = types or {}
     with naming(str(file)):
         sheet = examples_of(file, Request([], options, _check_width, note, logged(note)), [])
@@ -63,28 +63,41 @@ def draft(
         positions = positions_of(named, sheet.headings)
         check_options(options, [each.name for each in named])
         if target is not None:
-            target = named[positions_of([ColumnOptions(target)], [each.name for each in named])[0]].name
+            (position,) = positions_of([ColumnOptions(target)], [each.name for each in named])
+            target = named[position].name
         cells = [sheet.columns[at] for at in positions]
         notations = notations_of(sheet, named, cells, options)
         columns = [
             _Column(each, notation, sheet.rows, notation.own.name == target, note)
             for each, notation in zip(cells, notations, strict=True)
         ]
-        numeric = {at: column for at, column in zip(positions, columns, strict=True) if column.is_numeric}
-        for index in sorted({0, *(column.error.index for column in numeric.values() if column.error)}):
-            refuse_words(sheet, index, list(numeric), options)
-        measured = [column.numbers for column in numeric.values() if not column.is_identifier]
-        refuse_summaries(sheet, dict.fromkeys(range(len(sheet.columns)), ()), measured, options)
+        _refuse_other_rows(sheet, dict(zip(positions, columns, strict=True)), options)
         for at, each in enumerate(sheet.columns):
             if at and not sheet.headings[at].strip() and not each.are_empty().all():
                 note(f"column {at + 1} is left out, because it has no heading")
-        drafted = list(filter(None, (column.declaration(types.get(comparable(column.name))) for column in columns)))
-    roles = {"target": target, "person": _person(columns, note) if with_person else None}
-    return {"columns": drafted} | {role: name for role, name in roles.items() if name is not None}
+        declarations = [column.declaration(types.get(comparable(column.name))) for column in columns]
+    drafted: dict[str, Any] = {"columns": [each for each in declarations if each]}
+    if target is not None:
+        drafted["target"] = target
+    person = _person(columns, note) if with_person else None
+    if person is not None:
+        drafted["person"] = person
+    return drafted
+
+
+def _refuse_other_rows(sheet: Sheet, columns: Mapping[int, _Column], options: FileOptions) -> None:
+    """Raise TableError for rows that are no examples, such as units and totals. `columns` are by their positions."""
+    numeric = {at: column for at, column in columns.items() if column.is_numeric}
+    rows_with_errors = {column.error.index for column in numeric.values() if column.error}
+    for index in sorted({0, *rows_with_errors}):
+        refuse_words(sheet, index, list(numeric), options)
+    measured = [column.numbers for column in numeric.values() if not column.is_identifier]
+    refuse_summaries(sheet, dict.fromkeys(range(len(sheet.columns)), ()), measured, options)
 
 
 def _person(columns: Sequence[_Column], note: Callable[[str], None]) -> str | None:
-    """A model that is tested on other rows of the persons that it was trained on seems better than it is."""
+    """Return the name of the column that identifies persons, if one clearly does. A model that is tested on other rows
+    of the persons that it was trained on seems better than it is."""
     repeating = [each for each in columns if each.is_identifier and 1 < len(each.counts) < each.counts.total()]
     if not repeating:
         return None
@@ -137,7 +150,8 @@ class _Column:
         try:
             self.numbers = to_numbers(self.cells, ColumnSpec(name="any"), self.notation)
         except CellError as error:
-            self.error, self.numbers = error, legible_numbers(self.cells, self.notation.decimal)
+            self.error = error
+            self.numbers = legible_numbers(self.cells, self.notation.decimal)
         self.filled = self.numbers[~np.isnan(self.numbers)]
         self.are_whole = bool((self.filled == np.floor(self.filled)).all())
 
@@ -184,16 +198,18 @@ class _Column:
             texts = (self.cells.labels.get(float(number)) or as_text(number) for number in numbers)
             found += zip(texts, repeats.tolist(), strict=True)
         meanings = dict.fromkeys(self.notation.missing, "") | dict(self.notation.own.values)
-        find, meant = finder(list(meanings)), list(meanings.values())
+        find = finder(list(meanings))
+        meant = list(meanings.values())
         counts: Counter[str] = Counter()
         for text, count in found:
-            value = meant[at] if meant and (at := find(text)) is not None else without_midnight(text)
+            at = find(text) if meant else None
+            value = without_midnight(text) if at is None else meant[at]
             if comparable(value) not in MISSING:
                 counts[value] += count
         return counts
 
     def declaration(self, decided: ColumnType | None) -> dict[str, Any] | None:
-        """None if the column is left out."""
+        """Return the column's entry in `spec.table`; None if the column is left out."""
         if self.is_identifier:
             self._note("is left out, because it seems to be an identifier")
             return None
@@ -209,6 +225,10 @@ class _Column:
             return self._words() if is_category else self._number()
         if self.cells.labels and len(self.distinct) and set(self.distinct.tolist()) <= self.cells.labels.keys():
             return self._words()
+        return self._number_or_codes(has_codes=has_codes)
+
+    def _number_or_codes(self, *, has_codes: bool) -> dict[str, Any]:
+        """Declare a column that has only numbers. Codes are a category if they are the target, or only 0 and 1."""
         if len(self.distinct) == 1:
             self._note(
                 f"has only the value {as_text(self.distinct[0])}: check its type, and whether that means missing"
@@ -216,7 +236,8 @@ class _Column:
         is_binary = bool(np.isin(self.distinct, (0, 1)).all())
         if has_codes and (self.is_target or is_binary):
             values = ["0", "1"] if is_binary else list(map(as_text, self.distinct))
-            return self._category(values, int(np.unique(self.filled, return_counts=True)[1].min()))
+            _, repeats = np.unique(self.filled, return_counts=True)
+            return self._category(values, int(repeats.min()))
         if not len(self.filled):
             self._note("has no values in this file: check its type")
         elif self.are_whole and len(self.distinct) == len(self.rows) > _MAX_CLASSES:
@@ -224,7 +245,8 @@ class _Column:
         return self._number()
 
     def _as_category(self) -> dict[str, Any] | None:
-        """The column as a category, even if it has only numbers. It can be empty if other sites have its values."""
+        """Declare the column as a category, even if it has only numbers. It can be empty if other sites have its
+        values."""
         if not self.counts:
             return {"name": self.name, "type": "Category", "values": []}
         if self.error or self.cells.labels or not self.are_whole or len(self.distinct) > MAX_VALUES:
@@ -234,7 +256,8 @@ class _Column:
     def _words(self) -> dict[str, Any] | None:
         counts = self.counts if len(self.counts) > 10 * MAX_VALUES else self._without_other_cases()
         most = MAX_VALUES if self.is_target else min(MAX_VALUES, max(2, len(self.rows) // 2))
-        if not self.is_target and 2 * sum(map(bool, map(DATE.fullmatch, counts))) > len(counts) > 2:
+        dates = 0 if self.is_target else sum(DATE.fullmatch(text) is not None for text in counts)
+        if len(counts) > 2 and 2 * dates > len(counts):
             problem = "it has dates; declare it with type Date to derive a numeric column such as an age"
         elif not 0 < len(counts) <= most:
             problem = f"it has {len(counts)} different values in {len(self.rows)} rows, and a category at most {most}"
@@ -252,17 +275,23 @@ class _Column:
         return None
 
     def _without_other_cases(self) -> Counter[str]:
-        """Yes and YES are one word, which gets its first spelling. AA, Aa and aa are codes, whose case matters."""
+        """Return the counts, with spellings that differ only in case merged. Yes and YES are one word, which gets its
+        first spelling. AA, Aa and aa are codes, whose case matters."""
         groups: dict[str, list[str]] = {}
         for text in self.counts:
             groups.setdefault(comparable(text), []).append(text)
         varied = {key: texts for key, texts in groups.items() if len(texts) > 1}
-        if codes := next((texts for key, texts in varied.items() if _is_code(key)), None):
+        codes = next((texts for key, texts in varied.items() if _is_code(key)), None)
+        if codes:
             self._note(f"has {', '.join(map(shown, codes))} as different values: keep only one if they mean the same")
             return self.counts
         if varied:
-            self._note(f"has {', '.join(map(shown, next(iter(varied.values()))))}, which are read as one value")
-        return Counter({texts[0]: sum(map(self.counts.__getitem__, texts)) for texts in groups.values()})
+            example = next(iter(varied.values()))
+            self._note(f"has {', '.join(map(shown, example))}, which are read as one value")
+        merged: Counter[str] = Counter()
+        for texts in groups.values():
+            merged[texts[0]] = sum(self.counts[text] for text in texts)
+        return merged
 
     def _number(self) -> dict[str, Any]:
         return {"name": self.name, "type": "Number"}
@@ -277,6 +306,6 @@ class _Column:
 
 
 def _is_code(key: str) -> bool:
-    """Short texts, and pairs of letters such as AaBb."""
+    """Return whether a text is a code whose case may matter: a short text, or pairs of letters such as AaBb."""
     is_short = len(key) <= 2 and key not in ("no", "ja", "si")
     return is_short or re.fullmatch(r"(([a-z])\W?\2\W?)+", key) is not None

@@ -28,13 +28,13 @@ class CellError(Exception):
         self.count = count
 
     def at(self, row: int, column: str) -> str:
-        """The message, with the cell's place."""
+        """Return the message, with the cell's place."""
         more = f" (the first of {self.count} such cells)" if self.count > 1 else ""
         return f"row {row}, column '{column}'{more}: {self}"
 
 
 def shown(text: object) -> str:
-    """Quoted, so that stray spaces are visible."""
+    """Shorten and quote a text for a message, so that stray spaces are visible."""
     return repr(str(text)[:_SHOWN_CHARACTERS])
 
 

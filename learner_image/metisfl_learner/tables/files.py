@@ -18,7 +18,9 @@ from metisfl_learner.tables.errors import TableError, decoding, shown
 from metisfl_learner.tables.options import FileOptions
 from metisfl_learner.tables.workbooks import read_workbook
 
-_GZIP, _ZIP, _OLD_EXCEL = b"\x1f\x8b", b"PK\x03\x04", b"\xd0\xcf\x11\xe0"
+_GZIP = b"\x1f\x8b"
+_ZIP = b"PK\x03\x04"
+_OLD_EXCEL = b"\xd0\xcf\x11\xe0"
 _MAX_PACKINGS = 2
 _STEP_BYTES = 32 << 20
 _HEAD_BYTES = 4096
@@ -27,7 +29,7 @@ _WORKBOOK_FACTOR = 4
 
 
 def open_sheet(source: Any, request: Request) -> Sheet:
-    """`source`: a path or a pandas DataFrame. Raises TableError."""
+    """Read the cells of `source`, which is a path or a pandas DataFrame. Raises TableError."""
     if isinstance(source, pd.DataFrame):
         return frames.read_frame(source, request).without_empty_rows()
     path = Path(source)
@@ -59,8 +61,10 @@ def _read(content: bytes, request: Request, packings: int) -> Sheet:
 
 
 def _gunzipped(content: bytes, options: FileOptions) -> bytes:
-    """gzip does not store a size that can be relied on, so it is estimated from the part that is unpacked."""
-    packed, pieces = io.BytesIO(content), []
+    """Unpack a gzip file within the size limit. gzip stores no reliable size, so the size is estimated from the part
+    that is unpacked."""
+    packed = io.BytesIO(content)
+    pieces = []
     with decoding("a gzip file"), gzip.GzipFile(fileobj=packed) as file:
         while piece := file.read(_STEP_BYTES):
             pieces.append(piece)
@@ -69,7 +73,7 @@ def _gunzipped(content: bytes, options: FileOptions) -> bytes:
 
 
 def _unzipped(content: bytes, options: FileOptions) -> bytes | None:
-    """The only file in the archive. None if the archive is a workbook."""
+    """Return the content of the only file in the archive; None if the archive is a workbook."""
     with decoding("an Excel workbook (.xlsx) or a zip file"), zipfile.ZipFile(io.BytesIO(content)) as archive:
         names = archive.namelist()
         if "mimetype" in names or "xl/workbook.bin" in names:
@@ -94,6 +98,6 @@ def _unzipped(content: bytes, options: FileOptions) -> bytes | None:
 
 
 def _is_strict(workbook: zipfile.ZipFile) -> bool:
-    """openpyxl finds no sheets in this variant of the format."""
+    """Return whether a workbook is in the Strict variant of the format, in which openpyxl finds no sheets."""
     with workbook.open("xl/workbook.xml") as file:
         return b"//purl.oclc.org/ooxml/spreadsheetml/main" in file.read(_HEAD_BYTES)

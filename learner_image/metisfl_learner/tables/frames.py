@@ -25,7 +25,7 @@ _PLAIN_NUMBER = re.compile(r"-?(0|[1-9]\d{0,14})(\.\d+)?")
 
 
 def read_frame(frame: Any, request: Request) -> Sheet:
-    """Raises TableError."""
+    """Return the cells of a pandas DataFrame. Raises TableError."""
     if any(name is not None and name not in frame.columns for name in frame.index.names):
         frame = frame.reset_index()
     headings = list(map(str, frame.columns))
@@ -52,14 +52,15 @@ def is_parquet(content: bytes) -> bool:
 
 
 def read_parquet(content: bytes, request: Request) -> Sheet:
-    """Raises TableError."""
+    """Read the content of a Parquet file. Raises TableError."""
     with decoding("a Parquet file"):
         frame, unreadable = _joined([(pa.BufferReader(content), {})], request)
     return replace(read_frame(frame, request), unreadable=unreadable)
 
 
 def read_parts(folder: Path, request: Request) -> Sheet:
-    """A folder of Parquet files, as Spark and Arrow write it. Folders such as ward=3 are columns. Raises TableError."""
+    """Read a folder of Parquet files, as Spark and Arrow write it. Folders such as ward=3 are columns. Raises
+    TableError."""
     if (folder / "_delta_log").exists() or (folder / ".hoodie").exists():
         raise TableError("it is a Delta or Hudi table, whose files also hold deleted rows; export it as Parquet")
     parts = []
@@ -79,17 +80,19 @@ def read_parts(folder: Path, request: Request) -> Sheet:
 
 
 def _joined(parts: Sequence[tuple[Any, Mapping[str, str]]], request: Request) -> tuple[Any, dict[str, str]]:
-    """One DataFrame of Parquet files, each with the values that its path gives to further columns, and
-    `Sheet.unreadable`."""
+    """Join Parquet files into one DataFrame, and return it with `Sheet.unreadable`. Each file comes with the values
+    that its path gives to further columns."""
     import pyarrow.parquet as pq
 
-    size, names = 0.0, None
+    size = 0.0
+    names: set[str] = set()
     for source, partition in parts:
         file = pq.ParquetFile(source)
         size += _unpacked_size(file, request)
         request.options.check_size(size)
         own = {*_headings(file.schema_arrow), *partition}
-        if differing := own ^ (names := names or own):
+        names = names or own
+        if differing := own ^ names:
             raise TableError(f"only some of its parts have the column {shown(min(differing))}; export them again")
     request.check(list(dict.fromkeys([*_headings(file.schema_arrow), *partition])))
     tables = [_with_floats(pq.ParquetFile(source).read()) for source, _ in parts]
@@ -104,7 +107,8 @@ def _joined(parts: Sequence[tuple[Any, Mapping[str, str]]], request: Request) ->
 
 
 def _unpacked_size(file: Any, request: Request) -> float:
-    """A repeated text is stored once, so the stored sizes are compared with those of the first rows."""
+    """Estimate a Parquet file's size in memory. A repeated text is stored once, so the stored sizes are compared with
+    those of the first rows."""
     stored = file.metadata
     groups = map(stored.row_group, range(stored.num_row_groups))
     size = max(stored.num_rows * stored.num_columns * CELL_BYTES, sum(each.total_byte_size for each in groups))
@@ -117,14 +121,17 @@ def _unpacked_size(file: Any, request: Request) -> float:
 
 
 def _headings(schema: Any) -> list[str]:
-    """pandas stores an index as a column, or in the metadata if it is a range."""
+    """Return the headings of a Parquet file. pandas stores an index as a column, or in the metadata if it is a
+    range."""
     ranges = (each for each in (schema.pandas_metadata or {}).get("index_columns", ()) if isinstance(each, dict))
     indices = [str(each["name"]) for each in ranges if each["name"] is not None and each["name"] not in schema.names]
     return [*indices, *(name for name in schema.names if not name.startswith("__index_level_"))]
 
 
 def _partition_value(text: str) -> float | str | None:
-    return None if text == _NO_PARTITION else float(text) if _PLAIN_NUMBER.fullmatch(text) else text
+    if text == _NO_PARTITION:
+        return None
+    return float(text) if _PLAIN_NUMBER.fullmatch(text) else text
 
 
 def _with_floats(table: Any) -> Any:
@@ -136,12 +143,13 @@ def _with_floats(table: Any) -> Any:
 
 
 def _legible(table: Any) -> tuple[Any, dict[str, str]]:
-    """The table without what pandas or Arrow would fail on, and `Sheet.unreadable`."""
+    """Return the table without what pandas or Arrow would fail on, and `Sheet.unreadable`."""
     unreadable = {}
     for index, (name, column) in enumerate(zip(table.column_names, table.columns, strict=True)):
         try:
             column.validate(full=True)
             if pa.types.is_temporal(column.type):
+                # This raises if the earliest or the latest value is no valid date.
                 list(map(str, pc.min_max(column).as_py().values()))
         except pa.ArrowNotImplementedError:
             continue

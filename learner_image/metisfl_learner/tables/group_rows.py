@@ -35,10 +35,11 @@ class GroupRows:
     ordinal: int
     parts: int = 1
     _training_rows: dict[str, int] = field(default_factory=dict)
-    """Their number in each table that was read, by a digest of its content."""
+    """The number of training rows in each table that was read, by a digest of the table's content."""
 
     def part_of(self, rows: Rows) -> Rows:
-        """This learner's rows. A row stays with its learner when others change, and so do all rows of a person."""
+        """Return this learner's rows. A row stays with its learner when others change, and so do all rows of a
+        person."""
         if self.parts == 1:
             return rows
         assert rows.digests is not None
@@ -71,7 +72,8 @@ class GroupRows:
                 )
 
     def claim_persons(self, digests: Set[str]) -> None:
-        """With unit Person. Raises SameRowsError if another learner has one of these persons, and OSError."""
+        """Tell the other learners which persons this one has, with unit Person. Raises SameRowsError if another learner
+        has one of them, and OSError."""
         own = self.folder / f"persons.{self.ordinal}"
         write_private(own, " ".join(digests).encode())
         for file in self.folder.glob("persons.*"):

@@ -23,7 +23,7 @@ _NUMBER = re.compile(r"\s*[-+]?[.,]?\d[\d.,]*([eE][-+]?\d+)?\s*")
 
 
 def find_headings(head: Head, expected: Sequence[str], names: Sequence[str]) -> tuple[int, Sequence[str]]:
-    """The number of rows before the first example, and the headings. Raises TableError.
+    """Return the number of rows before the first example, and the headings. Raises TableError.
 
     `names`: the headings of a file that has none.
     """
@@ -43,7 +43,7 @@ def find_headings(head: Head, expected: Sequence[str], names: Sequence[str]) -> 
 
 
 def best_match(head: Head, expected: Sequence[str]) -> tuple[int, int]:
-    """The index of the first row with the most `expected` headings, and their number."""
+    """Return the index of the first row with the most `expected` headings, and their number."""
     wanted = set(map(comparable, expected))
     best = (0, 0)
     for at, row in enumerate(head):
@@ -55,7 +55,7 @@ def best_match(head: Head, expected: Sequence[str]) -> tuple[int, int]:
 
 
 def width(row: Sequence[str]) -> int:
-    """The number of filled cells."""
+    """Return the number of filled cells."""
     return sum(map(bool, map(str.strip, row)))
 
 
@@ -64,14 +64,16 @@ def is_number(text: str) -> bool:
 
 
 def positions_of(columns: Sequence[ColumnOptions], headings: Sequence[str]) -> list[int]:
-    """The index of each column. Raises TableError unless each has exactly one, which no other has."""
+    """Return the index of each column among the headings. Raises TableError unless each column has exactly one, which
+    no other has."""
     places: dict[str, list[int]] = {}
     for index, heading in enumerate(headings):
         places.setdefault(comparable(heading), []).append(index)
     wanted = [comparable(column.heading or column.name) for column in columns]
     taken: dict[str, str] = {}
     for column, key in zip(columns, wanted, strict=True):
-        name, found = column.name, places.get(key, [])
+        name = column.name
+        found = places.get(key, [])
         if len(found) > 1:
             raise TableError(
                 f"columns {found[0] + 1} and {found[1] + 1} are both named '{column.heading or name}'", name
@@ -99,7 +101,8 @@ def _usual_width(head: Head) -> int:
 
 
 def _likely_headings(head: Head) -> int:
-    """The row with the most different texts above the first row of numbers. Otherwise, the first row of usual width."""
+    """Return the row with the most different texts above the first row of numbers. Otherwise, the first row of usual
+    width."""
     usual = _usual_width(head)
     full = [at for at, row in enumerate(head) if width(row) + _has_row_names(row) >= usual]
     words = {at: len(set(filter(None, row))) for at, row in enumerate(head) if not any(map(is_number, row))}
@@ -113,7 +116,7 @@ def _likely_headings(head: Head) -> int:
 
 
 def _has_row_names(row: Sequence[str]) -> bool:
-    """R and pandas write them below an empty heading."""
+    """Return whether a row of headings begins with an empty one, below which R and pandas write the names of rows."""
     return len(row) > 1 and not row[0].strip() and bool(row[1].strip())
 
 
@@ -124,8 +127,12 @@ def _is_example(row: Sequence[str], below: Head) -> bool:
         if steps == {1}:  # years, or the numbers that pandas gives to columns
             return False
     others = [other for other in below if other != row]
-    repeated = sum(any(cell in other[at : at + 1] for other in others) for at, cell in enumerate(row) if cell.strip())
+    repeated = sum(_occurs_in_column(cell, at, others) for at, cell in enumerate(row) if cell.strip())
     return bool(numbers) or 2 * repeated > width(row)
+
+
+def _occurs_in_column(cell: str, position: int, rows: Head) -> bool:
+    return any(position < len(row) and row[position] == cell for row in rows)
 
 
 def _rows_before_examples(head: Head, names: Sequence[str]) -> int:

@@ -23,19 +23,24 @@ _NUMBER = re.compile(r"[-+]?(?:\d+(?:[.,]\d+)*|[.,]\d+)(?:[eE][-+]?\d+)?")
 
 
 def labels_of(cells: Cells, own: ColumnOptions) -> dict[str, str]:
-    """The labels that may be read, by their codes as text."""
+    """Return the labels that may be read, by their codes as text."""
     if own.labels == "ignore":
         return {}
     stored = float if cells.numbers is None else cells.numbers.dtype.type
-    return {code if isinstance(code, str) else as_text(stored(code)): label for code, label in cells.labels.items()}
+    labels = {}
+    for code, label in cells.labels.items():
+        text = code if isinstance(code, str) else as_text(stored(code))
+        labels[text] = label
+    return labels
 
 
 def contradict_codes(labels: Mapping[str, str]) -> bool:
-    """Whether a label is another number than its code, or all labels with a number count from another start, as
+    """Return whether a label is another number than its code, or all labels with a number count from another start, as
     'ECOG 0' and 'ECOG 1' do for the codes 1 and 2."""
     offsets = []
     for code, label in labels.items():
-        found = _NUMBER.findall(label := label.strip())
+        label = label.strip()
+        found = _NUMBER.findall(label)
         if len(found) == 1 and _NUMBER.fullmatch(code):
             offsets.append(_number(found[0]) - _number(code))
             if found[0] == label and offsets[-1] != 0:
@@ -44,7 +49,7 @@ def contradict_codes(labels: Mapping[str, str]) -> bool:
 
 
 def by_labels(cells: Cells, own: ColumnOptions, missing: Iterable[str]) -> Cells:
-    """The column as text, as the package shows it. Raises CellError if labels and codes could be confused."""
+    """Return the column as text, as the package shows it. Raises CellError if labels and codes could be confused."""
     labels = labels_of(cells, own)
     codes, positions = distinct_codes(cells)
     # A marker of missing values names a code, unless it is also a label.
@@ -62,7 +67,7 @@ def by_labels(cells: Cells, own: ColumnOptions, missing: Iterable[str]) -> Cells
 
 
 def distinct_codes(cells: Cells) -> tuple[list[str], NDArray[np.int32]]:
-    """The distinct cells as text, and the position of each cell among them."""
+    """Return the distinct cells as text, and the position of each cell among them."""
     distinct, positions = cells.encoded
     texts = distinct.to_pylist()
     if cells.numbers is not None:
@@ -75,7 +80,7 @@ def distinct_codes(cells: Cells) -> tuple[list[str], NDArray[np.int32]]:
 
 
 def _number(text: str) -> float:
-    """NaN for a number with several marks, which is no code."""
+    """Parse a number with either decimal mark. A number with several marks is no code, and gives NaN."""
     try:
         return float(text.replace(",", "."))
     except ValueError:

@@ -26,10 +26,13 @@ def watch_split(
 ) -> None:
     """Compare the split with the one in `file`, if that belongs to one of the federations `uids`, and store it.
     `both_ways`: also notice held-out rows that are now trained on, and so pay into a second privacy account."""
-    train, test = split.names[split.train], split.names[split.test]
+    train = split.names[split.train]
+    test = split.names[split.test]
     try:
         with file.open("rb") as opened, np.load(opened) as stored:
-            uid, earlier_train, earlier_test = str(stored["uid"]), stored["train"], stored["test"]
+            uid = str(stored["uid"])
+            earlier_train = stored["train"]
+            earlier_test = stored["test"]
         if uid == uids[0] and np.array_equal(train, earlier_train) and np.array_equal(test, earlier_test):
             return
         if uid in uids and (count := _suspects(train, test, earlier_train, earlier_test)):
@@ -58,7 +61,7 @@ def watch_split(
 
 
 def _suspects(train: Digests, test: Digests, earlier_train: Digests, earlier_test: Digests) -> int:
-    """Held-out rows that were training rows, and new ones that may be edited training rows."""
+    """Count the held-out rows that were training rows, and the new ones that may be edited training rows."""
     moved = np.isin(test, earlier_train)
     new = ~moved & ~np.isin(test, earlier_test)
     gone = ~np.isin(earlier_train, np.concatenate([train, test]))

@@ -65,5 +65,6 @@ class NewRows:
 
 
 def _has_lost_digits(cells: Cells) -> bool:
-    """Stored numbers are read as float64, which would turn a 64-bit identifier into another one."""
+    """Return whether a column has numbers that float64 cannot hold exactly. Stored numbers are read as float64, which
+    would turn a 64-bit identifier into another one."""
     return cells.numbers is not None and bool((np.abs(cells.numbers) >= _LARGEST_EXACT).any())

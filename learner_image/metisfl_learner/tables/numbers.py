@@ -22,10 +22,10 @@ MISSING = ("", "na", "n/a", "n.a.", "#n/a", "#nv", "<na>", "nan", "null", "\\n",
 """Markers of missing values in any column, in lower case."""
 
 MISSING_NUMBERS = (*MISSING, "none", "missing", "-", "--", "–", "—")
-"""The additional ones could be values of a category."""
+"""Markers of missing values in numeric columns. The additional ones could be values of a category."""
 
 LARGEST = 1e24
-"""Sums of squares of larger numbers do not fit into the statistics."""
+"""The largest accepted number. Sums of squares of larger ones do not fit into the statistics."""
 
 _SAMPLE_ROWS = 1000
 _AMBIGUOUS = r"^[-+]?[1-9]\d{0,2}[.,]\d{3}$"
@@ -40,7 +40,7 @@ class Notation:
 
     own: ColumnOptions
     decimal: str | None
-    """None if no number shows it."""
+    """The decimal mark; None if no number shows it."""
 
     is_declared: bool = False
     shared: Sequence[str] = ()
@@ -54,7 +54,8 @@ class Notation:
 
 
 def decimal_mark(columns: Sequence[Cells]) -> str | None:
-    """The decimal mark of most numbers that can be read in only one way, in the first rows that have such numbers."""
+    """Return the decimal mark of most numbers that can be read in only one way, in the first rows that have such
+    numbers."""
     for start in range(0, len(columns[0].texts) if columns else 0, _SAMPLE_ROWS):
         votes = dict.fromkeys(".,", 0)
         for cells in columns:
@@ -69,11 +70,11 @@ def decimal_mark(columns: Sequence[Cells]) -> str | None:
 
 
 def to_numbers(cells: Cells, column: ColumnSpec, notation: Notation) -> NDArray[np.float64]:
-    """NaN for missing values. Raises CellError."""
+    """Convert cells to numbers, with NaN for missing values. Raises CellError."""
     numbers = _with_stored(_parsed(cells.texts, notation), cells)
 
     def stored(number: str) -> float:
-        """A float32 of 0.1 is above the float64 of 0.1, so it is compared in its own type."""
+        """Round a number to the column's stored type for a comparison. A float32 of 0.1 is above the float64 of 0.1."""
         with np.errstate(over="ignore"):
             return float(number if cells.numbers is None else cells.numbers.dtype.type(number))
 
@@ -97,14 +98,26 @@ def to_numbers(cells: Cells, column: ColumnSpec, notation: Notation) -> NDArray[
 
 
 def legible_numbers(cells: Cells, decimal: str | None) -> NDArray[np.float64]:
-    """NaN for each cell that is not a number. This refuses nothing, and serves only to find out what a table holds."""
-    mark, other = (",", ".") if decimal == "," else (".", ",")
+    """Convert cells to numbers, with NaN for each that is not one. This refuses nothing, and serves only to find out
+    what a table holds."""
+    mark = "," if decimal == "," else "."
     with suppress(pa.ArrowInvalid):
         if mark == ".":
             return _with_stored(plain_numbers(cells.texts, [""]), cells)
     texts = pc.utf8_trim_whitespace(cells.texts)
-    first, second = (_digits(_without(texts, ~_matches(texts, _pattern(each))), each) for each in (mark, other))
+    first = _numbers_with_mark(texts, mark)
+    second = _numbers_with_mark(texts, _other_mark(mark))
     return _with_stored(np.where(np.isnan(first), second, first), cells)
+
+
+def _numbers_with_mark(texts: Any, mark: str) -> NDArray[np.float64]:
+    """Convert the texts that are numbers with this decimal mark. The others become NaN."""
+    return _digits(_without(texts, ~_matches(texts, _pattern(mark))), mark)
+
+
+def _other_mark(mark: str) -> str:
+    """Return the mark that groups digits if `mark` is the decimal mark."""
+    return "," if mark == "." else "."
 
 
 def _with_stored(parsed: NDArray[np.float64], cells: Cells) -> NDArray[np.float64]:
@@ -120,16 +133,16 @@ def _parsed(texts: Any, notation: Notation) -> NDArray[np.float64]:
     markers = pa.array([*MISSING_NUMBERS, *(marker.lower() for marker in notation.missing)])
     texts = _without(texts, pc.is_in(pc.utf8_lower(texts), markers))
     mark = notation.decimal or "."
-    if not _contain(texts, "," if mark == "." else ".") and (notation.decimal or not _contain(texts, ".")):
+    if not _contain(texts, _other_mark(mark)) and (notation.decimal or not _contain(texts, ".")):
         with suppress(pa.ArrowInvalid):
             return _cast(pc.replace_substring(texts, ",", "."))
     return _parsed_strictly(pc.replace_substring(texts, "−", "-"), notation)
 
 
 def _parsed_strictly(texts: Any, notation: Notation) -> NDArray[np.float64]:
-    """The slow way, for digits in groups and for errors."""
+    """Parse numbers the slow way, which accepts digits in groups and explains errors."""
     mark = notation.decimal or "."
-    grouping = "," if mark == "." else "."
+    grouping = _other_mark(mark)
     invalid = ~_matches(texts, _pattern(mark)) & np.asarray(pc.is_valid(texts))
     fit_other = _matches(texts, _pattern(grouping))
     only_other = (fit_other | np.asarray(pc.is_null(texts))).all()
@@ -159,12 +172,12 @@ def _why_no_number(text: str, own: ColumnOptions) -> str:
 
 
 def _digits(texts: Any, mark: str) -> NDArray[np.float64]:
-    digits = pc.replace_substring_regex(texts, f"[{',' if mark == '.' else '.'}{_SPACES}]|^\\+", "")
+    digits = pc.replace_substring_regex(texts, f"[{_other_mark(mark)}{_SPACES}]|^\\+", "")
     return _cast(pc.replace_substring(digits, ",", "."))
 
 
 def _pattern(mark: str) -> str:
-    grouping = "," if mark == "." else "."
+    grouping = _other_mark(mark)
     whole = rf"(\d+|[1-9]\d{{0,2}}([{grouping}{_SPACES}]\d{{3}})+)"
     return rf"^[-+]?({whole}([{mark}]\d*)?|[{mark}]\d+)([eE][-+]?\d+)?$"
 

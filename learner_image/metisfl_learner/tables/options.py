@@ -14,7 +14,7 @@ from metisfl_learner.tables.errors import TableError
 
 PREFIX = "table."
 ARROW = "->"
-"""Between a site's spelling and the declared value. Values such as <=50K rule out an equals sign."""
+"""The sign between a site's spelling and the declared value. Values such as <=50K rule out an equals sign."""
 
 _COLUMN_OPTIONS = ("missing", "heading", "values", "decimal", "labels", "dates")
 _HARMLESS = ("limit", "summaries", "evaluateOn")
@@ -52,20 +52,19 @@ class ColumnOptions:
             raise TableError(f"{PREFIX}labels.{self.name} is '{self.labels}'; it must be use or ignore")
         _check_decimal(self.decimal, f"{PREFIX}decimal.{self.name}")
         object.__setattr__(self, "missing", _items(self.missing))
-        given: Any = self.values
-        pairs = [item.split(ARROW, 1) for item in _items(given)] if isinstance(given, str) else list(given.items())
+        pairs = _pairs(self.values)
         if any(len(pair) != 2 for pair in pairs) or len({str(pair[0]).strip() for pair in pairs}) < len(pairs):
             form = f"m{ARROW}male|f{ARROW}female"
             raise TableError(f"{PREFIX}values.{self.name} must name each spelling once, in the form '{form}'")
         object.__setattr__(self, "values", {str(own).strip(): str(declared).strip() for own, declared in pairs})
 
     def parameter(self, option: str, value: str) -> str:
-        """For advice: the parameter that sets an option of this column, quoted for a shell."""
+        """Return the parameter that sets an option of this column, quoted for a shell, for advice in a message."""
         setting = f"{PREFIX}{option}.{column_key(self.name)}={value}"
         return f"parameter '{setting}'" if option == "decimal" else f"parameter {shlex.quote(setting)}"
 
     def missing_advice(self, marker: str) -> str:
-        """Empty if a parameter cannot express the marker."""
+        """Return a sentence on how to declare `marker` as missing; empty if a parameter cannot express the marker."""
         if "|" in marker or not marker.isprintable() or len(marker) > _MAX_KEY:
             return ""
         return f". If it means a missing value, set {self.parameter('missing', '|'.join([*self.missing, marker]))}"
@@ -73,7 +72,7 @@ class ColumnOptions:
 
 @dataclass(frozen=True)
 class FileOptions:
-    """Each is detected if it is None. Raises TableError for invalid values."""
+    """The options of a file. Each is detected if it is None. Raises TableError for invalid values."""
 
     decimal: str | None = None
     """"." or ","."""
@@ -114,22 +113,23 @@ class FileOptions:
         if not re.fullmatch(r"\d{1,9}(\.\d+)?", str(self.limit)):
             raise TableError(f"{PREFIX}limit is '{self.limit}'; it must be a number of GiB, such as 8")
         has_commas = isinstance(self.names, str) and "|" not in self.names
-        columns = (
-            given if isinstance(given, ColumnOptions) else ColumnOptions(name, **given)
-            for name, given in self.columns.items()
-        )
         object.__setattr__(self, "limit", float(self.limit))
         object.__setattr__(self, "missing", _items(self.missing))
         object.__setattr__(self, "names", _items(self.names, "," if has_commas else "|"))
-        object.__setattr__(self, "columns", {column_key(each.name): each for each in columns})
+        columns = {}
+        for name, given in self.columns.items():
+            column = given if isinstance(given, ColumnOptions) else ColumnOptions(name, **given)
+            columns[column_key(column.name)] = column
+        object.__setattr__(self, "columns", columns)
 
     def of(self, name: str) -> ColumnOptions:
-        """The options of a declared column."""
+        """Return the options of a declared column."""
         found: ColumnOptions | None = self.columns.get(column_key(name))
         return ColumnOptions(name) if found is None else replace(found, name=name)
 
     def overridden_by(self, parameters: Mapping[str, str]) -> Self:
-        """With a learner's parameters, such as `table.decimal` and `table.missing.chol`."""
+        """Return these options with a learner's parameters applied, such as `table.decimal` and
+        `table.missing.chol`."""
         known = [each.name for each in fields(self) if each.name != "columns"]
         chosen = self
         for key, text in parameters.items():
@@ -146,7 +146,7 @@ class FileOptions:
         return chosen
 
     def check_size(self, size: float) -> None:
-        """`size`: bytes of the unpacked table. Raises TableError beyond the limit."""
+        """Raise TableError if `size`, the bytes of the unpacked table, is beyond the limit."""
         if size > self.limit * 2**30:
             raise TableError(
                 f"it takes about {size / 2**30:.3g} GiB when it is unpacked, and the limit is {self.limit:g} GiB. Save "
@@ -155,7 +155,7 @@ class FileOptions:
 
 
 def column_key(name: str) -> str:
-    """A column's name in the name of a parameter, where a Federation allows only some characters."""
+    """Return a column's name in the name of a parameter, where a Federation allows only some characters."""
     from metisfl.spec.table import comparable  # Learners without a table start faster without pydantic.
 
     plain = comparable(name).replace(" ", "_")
@@ -165,13 +165,13 @@ def column_key(name: str) -> str:
 
 
 def could_filter(parameters: Iterable[str], own: Collection[str]) -> list[str]:
-    """Those of a federation's `parameters` that could drop or change rows or values. `own`: the site's, which override
-    them. An option counts unless it is known to be harmless, so a new one counts, too."""
+    """Return those of a federation's `parameters` that could drop or change rows or values. `own` are the site's, which
+    override them. An option counts unless it is known to be harmless, so a new one counts, too."""
     return [key for key, option in _options(parameters, own) if option not in _HARMLESS]
 
 
 def could_rename(parameters: Iterable[str], own: Collection[str]) -> list[str]:
-    """Those of them that could change which cells a column's name stands for.
+    """Return those of a federation's `parameters` that could change which cells a column's name stands for.
 
     Columns without headings are found by their position, which also depends on the sheet and the separator.
     """
@@ -184,7 +184,8 @@ def _options(parameters: Iterable[str], own: Collection[str]) -> list[tuple[str,
 
 
 def date_pattern(form: str) -> re.Pattern[str]:
-    """For dates in lower case, with the groups Y, M and D, and perhaps a time. Raises TableError."""
+    """Return the pattern of dates in a format such as DD.MM.YYYY. It matches lower case, has the groups Y, M and D, and
+    allows a time. Raises TableError."""
     parts = re.findall(r"YYYY|M{1,3}|D{1,2}|.", form.strip().upper())
     fields = [part[0] for part in parts if part[0].isalnum()]
     if sorted(fields) != ["D", "M", "Y"] or "YYYY" not in parts:
@@ -194,7 +195,12 @@ def date_pattern(form: str) -> re.Pattern[str]:
     # Without separators, 2020111 would have two readings.
     digits = r"\d\d?" if len(parts) > 4 or "MMM" in parts else r"\d\d"
     widths = {"YYYY": r"\d{4}", "MMM": "[a-z]{3}"}
-    groups = (f"(?P<{part[0]}>{widths.get(part, digits)})" if part[0].isalnum() else re.escape(part) for part in parts)
+    groups = []
+    for part in parts:
+        if part[0].isalnum():
+            groups.append(f"(?P<{part[0]}>{widths.get(part, digits)})")
+        else:
+            groups.append(re.escape(part))
     return re.compile("".join(groups) + r"([ t:]\d\d?:\d\d[-+:.\d apmz]*)?", re.ASCII)
 
 
@@ -203,7 +209,16 @@ def _check_decimal(decimal: str | None, parameter: str) -> None:
         raise TableError(f"{parameter} is '{decimal}'; it must be a point or a comma")
 
 
+def _pairs(given: Any) -> list[Any]:
+    """Return the items of a mapping, or of a text such as "m->male|f->female"."""
+    if isinstance(given, str):
+        return [item.split(ARROW, 1) for item in _items(given)]
+    return list(given.items())
+
+
 def _items(given: Any, separator: str = "|") -> tuple[str, ...]:
     if isinstance(given, str):
         given = given.split(separator) if given else ()
-    return tuple(str(item).strip() for item in (given if isinstance(given, Iterable) else [given]))
+    if not isinstance(given, Iterable):
+        given = [given]
+    return tuple(str(item).strip() for item in given)

@@ -22,7 +22,8 @@ _SENTENCE_WORDS = 4
 
 
 def without_notes(sheet: Sheet, values: Sequence[str], log: Callable[[str], None]) -> Sheet:
-    """A note is the only cell of a row below the table. It has several words, and is none of the declared `values`."""
+    """Return the sheet without the notes below the table. A note is the only cell of its row, has several words, and is
+    none of the declared `values`."""
     end = kept = len(sheet.rows)
     declared = set(map(comparable, values))
     while end > max(1, len(sheet.rows) - HEAD_ROWS) and len(sheet.columns) > 2:
@@ -70,16 +71,19 @@ def refuse_words(sheet: Sheet, index: int, numbers: Sequence[int], options: File
 def refuse_summaries(
     sheet: Sheet, searched: Mapping[int, Sequence[str]], numbers: summaries.Numbers, options: FileOptions
 ) -> None:
-    """Raises TableError. `searched`: the columns that could hold a label, each with the values that are none."""
+    """Raise TableError if a row seems to be a summary of others. `searched` has the columns that could hold a label
+    such as Total, each with its values that are no labels."""
     if options.summaries == "none":
         return
     found: dict[int, str] = {}
     for position, values in searched.items():
         labels = _labels(sheet.columns[position], values, is_first=position == 0)
         row = _plainly_labelled(sheet, position, labels)
-        for each in (row, summaries.labelled_summary(labels, numbers)):
-            if each is not None:
-                found.setdefault(each, f"{'begins with' if each == row else 'has'} {shown(labels[each])}")
+        if row is not None:
+            found.setdefault(row, f"begins with {shown(labels[row])}")
+        row = summaries.labelled_summary(labels, numbers)
+        if row is not None:
+            found.setdefault(row, f"has {shown(labels[row])}")
     unnamed = np.flatnonzero(sheet.columns[0].are_empty()).tolist() if 0 in searched else []
     subtotals = dict.fromkeys(unnamed, "total") if 2 * len(unnamed) < len(sheet.rows) else {}
     for row in (summaries.unlabelled_total(numbers), summaries.labelled_summary(subtotals, numbers, exact=True)):
@@ -99,7 +103,9 @@ def _labels(cells: Cells, values: Sequence[str], *, is_first: bool) -> dict[int,
         return {}
     distinct = pc.unique(cells.texts)
     distinct = distinct.filter(pc.less_equal(pc.utf8_length(distinct), _MAX_LABEL))
-    declared = {*map(comparable, values), *(() if is_first else ("n",))}  # N mostly means no.
+    declared = set(map(comparable, values))
+    if not is_first:
+        declared.add("n")  # N mostly means no.
     matching = distinct.filter(pc.match_substring_regex(distinct, summaries.LABEL, ignore_case=True))
     labels = [text for text in matching.to_pylist() if comparable(text) not in declared]
     if not labels:
@@ -109,7 +115,7 @@ def _labels(cells: Cells, values: Sequence[str], *, is_first: bool) -> dict[int,
 
 
 def _plainly_labelled(sheet: Sheet, position: int, labels: Mapping[int, str]) -> int | None:
-    """The first row that begins with a word such as Total, unless that is an ordinary value of the column."""
+    """Return the first row that begins with a word such as Total, unless that is an ordinary value of the column."""
     plain = {text for text in set(labels.values()) if summaries.is_plain_label(text)}
     rows = [row for row, text in labels.items() if text in plain]
     if not rows:
@@ -122,7 +128,8 @@ def _plainly_labelled(sheet: Sheet, position: int, labels: Mapping[int, str]) ->
 
 
 def _is_category(cells: Cells, labelled: Sequence[int]) -> bool:
-    """Whether the column has words that repeat, in other than the `labelled` rows. It may also have only labels."""
+    """Return whether the column has words that repeat, in other than the `labelled` rows. It may also have only
+    labels."""
     others = cells.take(np.setdiff1d(np.flatnonzero(~cells.are_empty()), labelled))
     if not len(others.texts):
         return 2 * len(labelled) > len(cells.texts)

@@ -75,12 +75,13 @@ def _read(
     if not stored:
         raise ValueError(f"{model} was not trained with spec.table, so it does not say how to prepare a table")
     preparation = Preparation.model_validate_json(stored)
-    table, log = preparation.table, logs.logger(__name__).warning
-    chosen = FileOptions(**options).overridden_by({k: v for k, v in (parameters or {}).items() if k != EVALUATE_ON})
-    recipe, inputs = (
-        Recipe(table=recipe_of(table).table, derived=recipe_of(table).derived),
-        [each.name for each in table.inputs],
-    )
+    table = preparation.table
+    log = logs.logger(__name__).warning
+    file_parameters = {name: value for name, value in (parameters or {}).items() if name != EVALUATE_ON}
+    chosen = FileOptions(**options).overridden_by(file_parameters)
+    with_filter = recipe_of(table)
+    recipe = Recipe(table=with_filter.table, derived=with_filter.derived)
+    inputs = [each.name for each in table.inputs]
     sources = [each for each in recipe.table.columns if each.name in recipe.behind(inputs)]
     clips = table.is_private or not strict
     try:
@@ -94,11 +95,14 @@ def _read(
 
 
 def _stored_preparation(model: Path) -> str:
-    """Also accepts any file of an export."""
+    """Return the preparation that is stored with a model, as JSON; empty if there is none. `model` can also be an
+    export's folder, or any file in it."""
     exported = (model if model.is_dir() else model.parent) / PREPARATION_FILE
     file = model / "model.safetensors" if model.is_dir() else model
     # A model's own preparation comes first, as it may have been copied into the folder of another one's export.
     own = read_preparation(file) if file.suffix == ".safetensors" and file.is_file() else ""
-    if own or not (model.exists() and exported.is_file()):
-        return own or ("" if model.is_dir() else read_preparation(file))
-    return exported.read_text(encoding="utf-8")
+    if own:
+        return own
+    if model.exists() and exported.is_file():
+        return exported.read_text(encoding="utf-8")
+    return "" if model.is_dir() else read_preparation(file)

@@ -34,7 +34,7 @@ class Rows:
     """The converted content of a table."""
 
     name: str
-    """Of the file, for messages."""
+    """The name of the file, for messages."""
 
     columns: Columns
     numbers: NDArray[np.intp]
@@ -47,13 +47,14 @@ class Rows:
     """The reason, message and private text of each. A learner that is created again must report them again."""
 
     float32: Collection[str] = ()
-    """The numbers that the file has stored with this precision."""
+    """The names of the numeric columns that the file has stored as float32."""
 
     unused: Sequence[tuple[str, Cells]] = ()
     """With `keep_unused`: the heading and the cells of each column that was not converted."""
 
     def partition(self, index: int, count: int) -> Rows:
-        """One of `count` disjoint parts. A row stays in its part when others change, as do all rows of a person."""
+        """Return one of `count` disjoint parts. A row stays in its part when others change, as do all rows of a
+        person."""
         assert self.digests is not None
         # Multiplicative hashing makes the part independent of the other choices that use a row's digest.
         mixed = np.atleast_2d(self.digests)[-1] * np.uint64(0x9E3779B97F4A7C15) >> np.uint64(32)
@@ -62,7 +63,7 @@ class Rows:
         return replace(self, columns=columns, numbers=self.numbers[own], digests=self.digests[..., own])
 
     def inputs(self, preparation: Preparation, rows: NDArray[np.intp]) -> NDArray[np.float32]:
-        """Raises TableError if a number is missing and cannot be filled."""
+        """Return the model's inputs for these rows. Raises TableError if a number is missing and cannot be filled."""
         for name, number in preparation.numbers.items():
             if number.fill is None and (missing := np.isnan(self.columns[name][rows])).any():
                 raise TableError(
@@ -84,13 +85,14 @@ def read_rows(
     lenient: Collection[str] = (),
     keep_unused: bool = False,
 ) -> Rows:
-    """`source`: a path or a pandas DataFrame. Raises TableError.
+    """Read and convert the declared columns of `source`, which is a path or a pandas DataFrame. Raises TableError.
 
     `identify`: gets all cells, also of other columns, and a function that finds a column by its declared name.
     `others`: declared columns that are not converted, and for which there may be options.
     `lenient`: categories in which a value that is not declared becomes UNKNOWN.
     """
-    name, named = name_of(source), [options.of(column.name) for column in columns]
+    name = name_of(source)
+    named = [options.of(column.name) for column in columns]
 
     def note(text: str) -> None:
         log(f"{name}: {text}")
@@ -102,7 +104,8 @@ def read_rows(
         logged(note)(reason, message, private=private)
 
     def present(headings: Sequence[str]) -> list[ColumnSpec]:
-        """A site that names the heading of an optional column says that it has the column."""
+        """Return the columns that the file must have. A site that names the heading of an optional column says that it
+        has the column."""
         known = set(map(comparable, headings)) - {comparable(each.heading) for each in named if each.heading}
         pairs = zip(columns, named, strict=True)
         return [each for each, own in pairs if not each.optional or own.heading or comparable(each.name) in known]
@@ -114,13 +117,13 @@ def read_rows(
     request = Request([each.heading or each.name for each in named], options, check, note, warn)
     with naming(name):
         sheet = examples_of(source, request, [value for column in columns for value in column.values or ()])
-        converted = _declared_columns(sheet, found := present(sheet.headings), request, lenient)
+        found = present(sheet.headings)
+        converted = _declared_columns(sheet, found, request, lenient)
         position = partial(_position, sheet.headings, options)
         # A digest does not depend on whether a column is declared as a date.
         undated = {each.name: converted[each.name] for each in found if each.type is not ColumnType.DATE}
         digests = identify(sheet, undated, position) if identify else None
-        stored = {each.name: sheet.columns[position(each.name)].numbers for each in found if each.is_number}
-        float32 = [key for key, numbers in stored.items() if numbers is not None and numbers.dtype == np.float32]
+        float32 = [each.name for each in found if each.is_number and _is_float32(sheet.columns[position(each.name)])]
         absent = {each.name: _missing(each, len(sheet.rows)) for each in columns if each.name not in converted}
         if absent:
             note(f"it lacks these optional columns: {', '.join(map(repr, absent))}")
@@ -131,6 +134,10 @@ def read_rows(
     del sheet
     pa.default_memory_pool().release_unused()
     return rows
+
+
+def _is_float32(cells: Cells) -> bool:
+    return cells.numbers is not None and cells.numbers.dtype == np.float32
 
 
 def _unused(sheet: Sheet, used: Collection[int]) -> list[tuple[str, Cells]]:
@@ -169,7 +176,7 @@ def logged(log: Callable[[str], None]) -> Warn:
 
 
 def examples_of(source: Any, request: Request, values: Sequence[str]) -> Sheet:
-    """The rows below the headings, without empty rows and notes. `values`: those of all declared categories."""
+    """Return the rows below the headings, without empty rows and notes. `values`: those of all declared categories."""
     sheet = open_sheet(source, request)
     if not len(sheet.rows):
         raise TableError("there are no rows below its headings")
@@ -188,16 +195,16 @@ def check_options(options: FileOptions, names: Sequence[str]) -> None:
 def notations_of(
     sheet: Sheet, named: Sequence[ColumnOptions], numbers: Sequence[Cells | None], options: FileOptions
 ) -> list[Notation]:
-    """One for each of `named`. `numbers`: the cells of each, or None if it is a category."""
+    """Return the notation of each column in `named`. `numbers` has the cells of each, or None if it is a category."""
     voting = [cells for cells, own in zip(numbers, named, strict=True) if cells is not None and not own.decimal]
     decimal = options.decimal or decimal_mark(voting) or sheet.usual_decimal
     return [
         Notation(
-            own,
-            own.decimal or decimal,
-            bool(own.decimal or options.decimal),
-            options.missing,
-            own.dates or options.dates,
+            own=own,
+            decimal=own.decimal or decimal,
+            is_declared=bool(own.decimal or options.decimal),
+            shared=options.missing,
+            dates=own.dates or options.dates,
         )
         for own in named
     ]
@@ -214,7 +221,8 @@ def _declared_columns(
     named = [options.of(column.name) for column in columns]
     declared = dict(zip(positions_of(named, sheet.headings), columns, strict=True))
     numeric = {at: sheet.columns[at] for at, column in declared.items() if column.is_number}
-    notations = dict(zip(declared, notations_of(sheet, named, list(map(numeric.get, declared)), options), strict=True))
+    numbers = [numeric.get(at) for at in declared]
+    notations = dict(zip(declared, notations_of(sheet, named, numbers, options), strict=True))
 
     def convert(at: int) -> NDArray[Any]:
         column = declared[at]
@@ -222,7 +230,8 @@ def _declared_columns(
             raise TableError(f"column '{column.name}' {problem}", column.name)
         return _converted(sheet.columns[at], column, notations[at], column.name not in lenient)
 
-    converted, results = {}, in_threads(convert, declared, len(sheet.rows))
+    converted = {}
+    results = in_threads(convert, declared, len(sheet.rows))
     for column in declared.values():
         try:
             converted[column.name] = next(results)
@@ -231,9 +240,8 @@ def _declared_columns(
             refuse_words(sheet, error.index, list(numeric), options)
             values = {each: [*(declared[each].values or ()), *notations[each].own.values] for each in declared}
             legible = [legible_numbers(cells, notations[each].decimal) for each, cells in numeric.items()]
-            refuse_summaries(
-                sheet, {each: values.get(each, ()) for each in range(len(sheet.columns))}, legible, options
-            )
+            searched = {at: values.get(at, ()) for at in range(len(sheet.columns))}
+            refuse_summaries(sheet, searched, legible, options)
             raise TableError(error.at(sheet.rows[error.index], column.name), column.name) from None
     results.close()
     others = {at: () for at in range(len(sheet.columns)) if at not in declared}
@@ -287,7 +295,7 @@ def _parsed(cells: Cells, column: ColumnSpec, notation: Notation, strict: bool) 
 
 
 def _loses_values(cells: Cells, column: ColumnSpec, notation: Notation, numbers: NDArray[np.float64]) -> bool:
-    """Whether a marker for all columns removes numbers within the bounds that are 0 or lie among the others."""
+    """Return whether a marker for all columns removes numbers within the bounds that are 0 or lie among the others."""
     for marker in notation.shared:
         with suppress(ValueError, CellError):  # The marker is a word, or is beyond the bounds.
             if float(marker) == 0 or np.fmin.reduce(numbers) <= float(marker) <= np.fmax.reduce(numbers):

@@ -23,7 +23,7 @@ _FAR = 2.0
 """A mean is far from that of the other sites from this number of their deviations on."""
 
 _WIDER = 5.0
-"""The same for the ratio of the deviations."""
+"""A deviation is far from that of the other sites from this ratio on."""
 
 
 @dataclass(frozen=True)
@@ -37,7 +37,7 @@ class SiteRows:
     """Whether persons are the unit of private statistics."""
 
     excluded: Sequence[int] = ()
-    """See `metisfl.analyses.flow.counts`."""
+    """The numbers of rows that each criterion has excluded: see `metisfl.analyses.flow.counts`."""
 
     @property
     def rows(self) -> int:
@@ -75,19 +75,23 @@ class SiteRows:
                 self.log.warning(
                     "%s: column '%s' is %.4g ± %.3g here, and %.4g ± %.3g at the other sites; check its unit, and "
                     "whether it has codes for missing values",
-                    *(self.split.rows.name, column.name, *difference),
+                    self.split.rows.name,
+                    column.name,
+                    *difference,
                 )
 
     def _difference(self, statistics: StatisticsDocument, column: ColumnStatistics) -> tuple[float, ...] | None:
-        """The mean and the deviation here, and those at the other sites, if they differ enough for a warning."""
+        """Return the mean and the deviation here, and those at the other sites, if they differ enough for a warning."""
         values = self.split.rows.columns[column.name]
         values = values.take(self.split.counted) if self.rows else values
         values = values[~np.isnan(values)]
         if len(values) < 2:
             return None
-        own_mean, own_deviation = float(values.mean()), float(values.std())
-        counted = len(values) if self.rows and len(values) >= self.table.min_count else 0
-        counted *= statistics.count_error is None  # Without this site's values, little but noise might remain.
+        own_mean = float(values.mean())
+        own_deviation = float(values.std())
+        is_counted = self.rows and len(values) >= self.table.min_count
+        # Noisy statistics stay as they are: without this site's values, little but noise might remain.
+        counted = len(values) if is_counted and statistics.count_error is None else 0
         mean, deviation = _of_others(column, statistics.rows, counted, own_mean, own_deviation)
         is_far = abs(own_mean - mean) > _FAR * deviation or own_deviation > _WIDER * deviation
         # A site is also narrower than the others if one of them has a larger unit, but then it is near the median.
@@ -98,8 +102,8 @@ class SiteRows:
 
 
 def _of_others(column: ColumnStatistics, rows: int, count: int, mean: float, deviation: float) -> tuple[float, float]:
-    """Mean and deviation without this site's `count` values, which can dominate the total. If the total cannot contain
-    them, the site has joined later, and it is returned as it is."""
+    """Return the mean and the deviation without this site's `count` values, which can dominate the total. If the total
+    cannot contain them, the site has joined later, and the total is returned as it is."""
     assert column.mean is not None
     assert column.deviation is not None
     total = column.count or rows

@@ -25,11 +25,11 @@ _GOLDEN = np.uint64(0x9E3779B97F4A7C15)
 
 @dataclass(frozen=True)
 class Split:
-    """Indices into `rows`."""
+    """The division of a table into training rows and held-out rows, as indices into `rows`."""
 
     rows: Rows
     names: Digests
-    """Tell the rows apart, or their persons."""
+    """A number for each row that tells it, or its person, apart from the others."""
 
     train: NDArray[np.intp]
     test: NDArray[np.intp]
@@ -41,8 +41,8 @@ class Split:
 
     @classmethod
     def of(cls, rows: Rows, table: TableSpec, share: Share, key: str = "", *, by_position: bool = False) -> Split:
-        """`key`: the site's secret, if any. `by_position`: `train` and `test` are those of release 0.2. Raises
-        TableError if no row has a target."""
+        """Divide the rows. `key` is the site's secret, if any. With `by_position`, `train` and `test` are those of
+        release 0.2. Raises TableError if no row has a target."""
         assert rows.digests is not None
         names = _encrypted(rows.digests, key)
         if table.person is None:
@@ -60,15 +60,17 @@ class Split:
 
 
 def _encrypted(digests: Digests, key: str) -> Digests:
-    """AES as a pseudorandom function: without the key, a row's content says nothing about its place."""
+    """Apply AES as a pseudorandom function: without the key, a row's content says nothing about its place."""
     blocks = np.zeros((len(digests), 2), "<u8")
     blocks[:, 0] = digests
-    cipher = Cipher(algorithms.AES(hashlib.sha256(key.encode(errors="surrogateescape")).digest()), modes.ECB())
-    return np.frombuffer(cipher.encryptor().update(blocks.tobytes()), "<u8")[::2].astype(np.uint64)
+    aes_key = hashlib.sha256(key.encode(errors="surrogateescape")).digest()
+    encrypted = Cipher(algorithms.AES(aes_key), modes.ECB()).encryptor().update(blocks.tobytes())
+    first_halves = np.frombuffer(encrypted, "<u8")[::2]
+    return first_halves.astype(np.uint64)
 
 
 def _copy_numbers(digests: Digests) -> Digests:
-    """For each row, the number of identical rows before it."""
+    """Return for each row the number of identical rows before it."""
     numbers = np.zeros(len(digests), np.uint64)
     if not np.diff(np.sort(digests)).all():  # much faster than a stable order
         order = np.argsort(digests, kind="stable")

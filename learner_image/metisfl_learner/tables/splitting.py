@@ -15,7 +15,8 @@ from metisfl_learner.warnings.pending_warnings import Warn
 EVALUATE_ON = "table.evaluateOn"
 """The parameter that tells an evaluator which rows to use."""
 
-_ALL, _HELD_OUT = "all", "heldOut"
+_ALL = "all"
+_HELD_OUT = "heldOut"
 _USUAL = 0.2
 
 
@@ -28,7 +29,7 @@ class Share(NamedTuple):
 
     @classmethod
     def of(cls, held_out: float | None, fold: Sequence[int] | None) -> Share:
-        """From the arguments of `LearnerContext.table`. Raises ValueError."""
+        """Return the share that the arguments of `LearnerContext.table` ask for. Raises ValueError."""
         if fold is None:
             if held_out is not None and not 0 <= held_out <= 1:
                 raise ValueError(f"held_out is {held_out}; it must be a fraction from 0 to 1")
@@ -52,7 +53,7 @@ class Splitting:
     """What a learner's terms and its site say about the split."""
 
     by_position: bool = False
-    """The learner keeps the split of release 0.2, because it has trained with it."""
+    """Whether the learner keeps the split of release 0.2, because it has trained with it."""
 
     trained_on: Mapping[str, bool] = field(default_factory=dict)
     """For an evaluator: whether learners train on a path, if the controller can tell."""
@@ -65,10 +66,11 @@ class Splitting:
 
     state_dir: Path | None = None
     uids: Sequence[str] = ()
-    """Of the federation, and then of those that it continues."""
+    """The UID of the federation, and then the UIDs of those that it continues."""
 
     def of_evaluator(self, share: Share, source: Any, choice: str | None, warn: Warn) -> Share:
-        """The rows that an evaluator uses. `choice`: the parameter EVALUATE_ON. Raises ValueError."""
+        """Return the rows that an evaluator uses. `choice` is the value of the parameter EVALUATE_ON. Raises
+        ValueError."""
         if choice not in (None, _ALL, _HELD_OUT):
             raise ValueError(f"parameter {EVALUATE_ON} is '{choice}'; it must be {_ALL} or {_HELD_OUT}")
         if self.held_out_only:

@@ -30,10 +30,10 @@ class Package(NamedTuple):
 
     name: str
     beginning: bytes
-    """A regular expression."""
+    """A regular expression that matches the beginning of a file."""
 
     reader: str
-    """A function of pyreadstat."""
+    """The name of the function of pyreadstat that reads the format."""
 
 
 _PACKAGES = (
@@ -45,7 +45,8 @@ _PACKAGES = (
 
 
 def package_of(content: bytes) -> Package | None:
-    """Raises TableError for the packages' formats that are not read."""
+    """Recognise a file's format; None if it is that of no package. Raises TableError for the packages' formats that are
+    not read."""
     if content.startswith(b"**COMPRESSED** **COMPRESSED**"):
         raise TableError("it is a SAS file of PROC CPORT; save it as .sas7bdat, or as .xpt with the XPORT engine")
     if b"ASCII SPSS PORT FILE" in content[:200]:
@@ -54,7 +55,7 @@ def package_of(content: bytes) -> Package | None:
 
 
 def read_package(content: bytes, package: Package, request: Request) -> Sheet:
-    """Values that the file defines as missing are missing. Raises TableError."""
+    """Read a file in a package's format. Values that the file defines as missing are missing. Raises TableError."""
     if problem := lacking("tables", "pyreadstat"):
         raise TableError(f"it is a {package.name} file, and reading it {problem}")
     import pyreadstat
@@ -85,16 +86,20 @@ def read_package(content: bytes, package: Package, request: Request) -> Sheet:
 
 
 def _sheet(frame: Any, stored: Any, request: Request, text_of: Callable[[str], str]) -> Sheet:
-    """`text_of`: converts the headings and the labels."""
+    """Convert what pyreadstat has read to a sheet. `text_of` converts the headings and the labels."""
     short = [name for name, kind in stored.readstat_variable_types.items() if kind == "float"]
     frame = frame.astype({name: np.float32 for name in short if frame[name].dtype.kind == "f"})
     sheet = read_frame(frame.rename(columns=text_of), request)
     columns = []
     for name, cells in zip(frame.columns, sheet.columns, strict=True):
-        is_text, labels = stored.readstat_variable_types[name] == "string", stored.variable_value_labels.get(name, {})
-        # The labels of Stata's missing values, such as .a, have letters as their codes.
-        fitting = ((code, label) for code, label in labels.items() if isinstance(code, str) == is_text)
-        columns.append(replace(cells, labels={text_of(c) if is_text else c: text_of(label) for c, label in fitting}))
+        is_text = stored.readstat_variable_types[name] == "string"
+        labels = {}
+        for code, label in stored.variable_value_labels.get(name, {}).items():
+            # The labels of Stata's missing values, such as .a, have letters as their codes.
+            if isinstance(code, str) == is_text:
+                key = text_of(code) if is_text else code
+                labels[key] = text_of(label)
+        columns.append(replace(cells, labels=labels))
     return replace(sheet, columns=columns)
 
 
@@ -106,7 +111,8 @@ def _read_leniently(read: _Read, request: Request) -> Sheet:
     others: list[str] = []
 
     def text_of(text: str) -> str:
-        found = decoded(stored_bytes := text.encode(_BYTES), encoding)
+        stored_bytes = text.encode(_BYTES)
+        found = decoded(stored_bytes, encoding)
         if not others and found.encode(encoding, "replace") != stored_bytes and not text.isascii():
             others.append(found)
         return found
@@ -131,11 +137,13 @@ def _own_encoding(read: _Read) -> str:
 
 
 def _with_dates(read: _Read, names: Sequence[str]) -> dict[str, Any]:
-    """Those of the columns whose dates can be converted. Halving finds the others in a few passes."""
+    """Read those of the columns whose dates can be converted. Halving finds the others in a few passes."""
     if not names:
         return {}
     try:
         return dict(read(encoding=_BYTES, usecols=list(names))[0].items())
     except (OverflowError, ValueError):
         half = len(names) // 2
-        return _with_dates(read, names[:half]) | _with_dates(read, names[half:]) if half else {}
+        if not half:
+            return {}
+        return _with_dates(read, names[:half]) | _with_dates(read, names[half:])

@@ -43,12 +43,12 @@ _SAMPLE_ROWS = 100
 
 
 def is_plain_label(text: str) -> bool:
-    """Whether the text is a word such as Total or Mean, with at most a remark such as (n=50)."""
+    """Return whether the text is a word such as Total or Mean, with at most a remark such as (n=50)."""
     return _PLAIN.fullmatch(text) is not None
 
 
 def labelled_summary(labels: Mapping[int, str], numbers: Numbers, *, exact: bool = False) -> int | None:
-    """The first row whose numbers are what its label says of the rows around it.
+    """Return the first row whose numbers are what its label says of the rows around it.
 
     `labels`: by row, in ascending order, the cells of one column that contain LABEL.
     `exact`: a total must be the sum, in two columns or more. Small numbers often agree by chance.
@@ -64,8 +64,10 @@ def labelled_summary(labels: Mapping[int, str], numbers: Numbers, *, exact: bool
             continue
         above = slice(rows[place - 1] + 1 if place else 0, row)
         below = slice(row + 1, rows[place + 1] if place + 1 < len(rows) else None)
-        named = [f for words, f in _STATISTICS.items() if re.search(rf"\b({words})\b", labels[row], re.IGNORECASE)]
-        fits = any(_summarises(row, block, f, numbers) for f in named for block in (above, below, examples))
+        named = _statistics_named(labels[row])
+        fits = any(
+            _summarises(row, block, statistic, numbers) for statistic in named for block in (above, below, examples)
+        )
         # A total can also be a count, or be older than some of its rows.
         is_total = np.sum in named and not exact
         if fits or (is_total and (_summarises(row, examples, len, numbers) or _exceeds(row, examples, numbers))):
@@ -74,8 +76,13 @@ def labelled_summary(labels: Mapping[int, str], numbers: Numbers, *, exact: bool
     return confirmed[0] if 2 * len(confirmed) >= min(len(rows), _CHECKED_ROWS) else None
 
 
+def _statistics_named(label: str) -> list[Callable[[Any], Any]]:
+    return [statistic for words, statistic in _STATISTICS.items() if re.search(rf"\b({words})\b", label, re.IGNORECASE)]
+
+
 def unlabelled_total(numbers: Numbers) -> int | None:
-    """A row that is the sum of all others in two columns or more. With one column, only the last row is considered."""
+    """Return a row that is the sum of all others in two columns or more. With one column, only the last row is
+    considered."""
     votes: dict[int, int] = {}
     for values in numbers:
         if len(values) <= _LEAST_SUMMED:
@@ -99,17 +106,18 @@ def is_mean_of_others(row: int, numbers: Numbers) -> bool:
 
 
 def _exceeds(row: int, examples: NDArray[np.bool_], numbers: Numbers) -> bool:
-    """Whether each number of the row is far above all examples."""
+    """Return whether each number of the row is far above all examples."""
     filled = [values for values in numbers if np.isfinite(values[row])]
     largest = (np.fmax.reduce(values, where=examples, initial=0) for values in filled)
     return bool(filled) and all(0 < _FAR * most < values[row] for most, values in zip(largest, filled, strict=True))
 
 
 def _summarises(row: int, block: Any, statistic: Callable[[Any], Any], numbers: Numbers) -> bool:
-    """Whether most numbers of the row are the statistic of the block, up to the digits that the row shows."""
+    """Return whether most numbers of the row are the statistic of the block, up to the digits that the row shows."""
     agree = filled = 0
     for values in numbers:
-        if not np.isfinite(value := values[row]):
+        value = values[row]
+        if not np.isfinite(value):
             continue
         others = values[block]
         others = others[np.isfinite(others)]

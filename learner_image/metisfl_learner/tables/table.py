@@ -33,18 +33,20 @@ class Examples(NamedTuple):
 def report_missing(
     split: Split, table: TableSpec, log: Callable[[str], None], warn: Warn, unreported: Collection[str] = ()
 ) -> None:
-    """Counts stay in the site's log. `unreported`: columns that no warning names."""
-    file, rows = split.rows.name, len(split.rows.numbers)
+    """Log the numbers of missing values, and warn of dropped rows and of mostly empty columns. Counts stay in the
+    site's log. No warning names a column in `unreported`."""
+    file = split.rows.name
+    rows = len(split.rows.numbers)
     if dropped := rows - len(split.train) - len(split.test):
         message = "rows without a value in column '{}' are not used".format("' or '".join(table.outcomes))
         warn("RowsDropped", message, private=f"{dropped} of {rows} in {file}")
     counts = {each.name: np.count_nonzero(is_missing(split.rows.columns[each.name])) for each in table.inputs}
-    if missing := ", ".join(f"{count} in '{name}'" for name, count in counts.items() if count):
-        log(f"{file}: missing values in {rows} rows: {missing}")
-    if sparse := ", ".join(
-        f"'{name}'" for name, count in counts.items() if 2 * count > rows and name not in unreported
-    ):
-        warn("ValuesMissing", f"more than half of the values are missing in these columns: {sparse}")
+    missing = [f"{count} in '{name}'" for name, count in counts.items() if count]
+    if missing:
+        log(f"{file}: missing values in {rows} rows: {', '.join(missing)}")
+    sparse = [f"'{name}'" for name, count in counts.items() if 2 * count > rows and name not in unreported]
+    if sparse:
+        warn("ValuesMissing", f"more than half of the values are missing in these columns: {', '.join(sparse)}")
 
 
 class Table:
@@ -82,9 +84,8 @@ class Table:
             return Examples(x, x)
         if self._table.event is not None:
             return Examples(x, self._survival(self._table.target, self._table.event, rows))
-        return Examples(
-            x, self._rows.columns[self._table.target][rows].astype(np.int64 if self.classes else np.float32)
-        )
+        targets = self._rows.columns[self._table.target][rows]
+        return Examples(x, targets.astype(np.int64 if self.classes else np.float32))
 
     def _survival(self, time: str, event: str, rows: NDArray[np.intp]) -> NDArray[np.float32]:
         times, events = (self._rows.columns[name][rows] for name in (time, event))
@@ -101,9 +102,8 @@ class Table:
     def frame(self) -> Any:
         """All rows as a pandas DataFrame, before missing values are filled in and columns are scaled. The DataFrame's
         index gives each row's number in the file."""
-        read = self._rows.columns
-        columns = {
-            each.name: pd.Categorical.from_codes(read[each.name], each.values) if each.values else read[each.name]
-            for each in self._table.columns
-        }
+        columns = {}
+        for column in self._table.columns:
+            values = self._rows.columns[column.name]
+            columns[column.name] = pd.Categorical.from_codes(values, column.values) if column.values else values
         return pd.DataFrame(columns, index=pd.Index(self._rows.numbers, name="row"))

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import io
 import warnings
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from itertools import islice
 from typing import Any
 
@@ -24,13 +24,14 @@ _MAX_ROWS = 1 << 20
 
 
 def read_workbook(content: bytes, request: Request) -> Sheet:
-    """Raises TableError."""
+    """Read the table in the content of an .xlsx file. Raises TableError."""
     import openpyxl
 
     with decoding("an Excel workbook (.xlsx)"), warnings.catch_warnings():
         warnings.simplefilter("ignore")  # They are about styles and other parts that are not read.
         workbook = openpyxl.load_workbook(io.BytesIO(content), read_only=True, data_only=True)
-        worksheets, chosen = {each.title: each for each in workbook.worksheets}, request.options.sheet
+        worksheets = {each.title: each for each in workbook.worksheets}
+        chosen = request.options.sheet
         if chosen is not None and chosen not in worksheets:
             raise TableError(f"it has no sheet '{chosen}'; its sheets are {', '.join(map(shown, worksheets))}")
         heads = {title: _head(each) for title, each in worksheets.items() if chosen in (None, title)}
@@ -41,32 +42,43 @@ def read_workbook(content: bytes, request: Request) -> Sheet:
 
 
 def _head(worksheet: Any) -> Head:
-    """The first rows as text, up to the last column that has a value. Formatted empty cells can reach much further."""
+    """Return the first rows as text, up to the last column that has a value. Formatted empty cells can reach much
+    further."""
     worksheet.reset_dimensions()  # Some programs store wrong ones, which would hide rows.
     rows = list(islice(worksheet.iter_rows(values_only=True), HEAD_ROWS))
     used = max((at + 1 for row in rows for at, value in enumerate(row) if value is not None), default=0)
-    return [["" if value is None else str(value) for value in (*row, *[None] * used)[:used]] for row in rows]
+    return [_as_texts(row, used) for row in rows]
+
+
+def _as_texts(row: Sequence[Any], length: int) -> list[str]:
+    """Return the first `length` cells of a row as text, with empty cells added to a shorter row."""
+    texts = ["" if value is None else str(value) for value in row[:length]]
+    return texts + [""] * (length - len(texts))
 
 
 def _chosen(heads: Mapping[str, Head], request: Request) -> str:
-    """The sheet with the most expected headings. If none has any, it is the widest."""
-    matches = {title: best_match(head, request.headings)[1] for title, head in heads.items()}
-    scores = matches if any(matches.values()) else {t: max(map(width, head), default=0) for t, head in heads.items()}
-    if not (best := max(scores.values(), default=0)):
+    """Return the title of the sheet with the most expected headings, or of the widest sheet if none has any."""
+    scores = {title: best_match(head, request.headings)[1] for title, head in heads.items()}
+    if not any(scores.values()):
+        scores = {title: max(map(width, head), default=0) for title, head in heads.items()}
+    best = max(scores.values(), default=0)
+    if not best:
         raise TableError("it is empty")
     title, *others = sorted(scores, key=lambda each: -scores[each])
     advice = f"If both have rows of the table, put them in one sheet. Otherwise, name the right one in {PREFIX}sheet"
     if others and scores[others[0]] == best:
         raise TableError(f"sheets {shown(title)} and {shown(others[0])} fit equally. {advice}")
     # Sheets without headings cannot be told apart by them.
-    if near := [each for each in others if 2 * scores[each] >= best or (request.options.names and scores[each])]:
+    near = [each for each in others if 2 * scores[each] >= best or (request.options.names and scores[each])]
+    if near:
         private = f"sheet {shown(title)} is read, and {', '.join(map(shown, near))} is not"
         request.warn("SheetIgnored", f"another sheet nearly fits the table, and is not read. {advice}", private=private)
     return title
 
 
 def _body(worksheet: Any, skipped: int, headings: list[str]) -> Sheet:
-    rows, numbers = [], []
+    rows = []
+    numbers = []
     cells = worksheet.iter_rows(min_row=skipped + 1, max_col=len(headings), values_only=True)
     for number, row in enumerate(cells, skipped + 1):
         if number > _MAX_ROWS:
@@ -74,5 +86,7 @@ def _body(worksheet: Any, skipped: int, headings: list[str]) -> Sheet:
         if row.count(None) < len(row):
             rows.append(row)
             numbers.append(number)
-    columns = [Cells.of([row[index] for row in rows]) for index in range(len(headings))]
+    columns = []
+    for index in range(len(headings)):
+        columns.append(Cells.of([row[index] for row in rows]))
     return Sheet(headings, columns, np.array(numbers, np.intp), title=worksheet.title)
