@@ -23,13 +23,14 @@ from metisfl_learner.terms import Terms
 
 
 def check_analyses(terms: Terms, policy: PolicySpec | None, *, is_external: bool) -> None:
-    """The analyses of a Join, before any of their code is imported. Raises FatalError, which is a PolicyError if the
-    policy refuses.
+    """Check the analyses of a Join, before any of their code is imported. Raises FatalError, which is a PolicyError if
+    the policy refuses.
 
     `is_external`: the site has chosen its code itself, so the controller must not be able to name more.
     """
     try:
-        analyses, table = read_analyses(terms.analyses), terms.table_spec
+        analyses = read_analyses(terms.analyses)
+        table = terms.table_spec
     except ValueError as error:
         message = "the controller has sent analyses that this learner cannot read; use images of the same release"
         raise FatalError(ExitCode.REFUSED, message) from error
@@ -51,7 +52,8 @@ def check_analyses(terms: Terms, policy: PolicySpec | None, *, is_external: bool
 
 
 def _check_entry(entry: AnalysisSpec, policy: PolicySpec, analyses: Sequence[AnalysisSpec], recipe: Recipe) -> None:
-    if (kind := entry.entrypoint or entry.type) not in policy.analyses:
+    kind = entry.entrypoint or entry.type
+    if kind not in policy.analyses:
         needed = ", ".join(dict.fromkeys(each.entrypoint or each.type for each in analyses))
         raise PolicyError("analyses", f"{kind}, of analysis {entry.name}, is not allowed; the list must have {needed}")
     if entry.where is not None:
@@ -61,26 +63,29 @@ def _check_entry(entry: AnalysisSpec, policy: PolicySpec, analyses: Sequence[Ana
     # The site's own parameters do not reach an analysis, so they override nothing here.
     for name, value in sorted((entry.parameters or {}).items()):
         check_parameter(policy, name, value, f"analysis {entry.name}")
-    least = policy.min_time_step
-    if entry.type is AnalysisType.KAPLAN_MEIER and least is not None and entry.step_of_time < Decimal(least):
+    if policy.min_time_step is not None:
+        _check_time_steps(entry, policy.min_time_step, analyses, recipe)
+
+
+def _check_time_steps(entry: AnalysisSpec, least: str, analyses: Sequence[AnalysisSpec], recipe: Recipe) -> None:
+    """Raise PolicyError if an analysis could count times in steps below `least`, the policy's minTimeStep."""
+    is_kaplan_meier = entry.type is AnalysisType.KAPLAN_MEIER
+    if is_kaplan_meier and entry.step_of_time < Decimal(least):
         raise PolicyError(
             "minTimeStep", f"analysis {entry.name} has timeStep {entry.step_of_time}, and must have {least} or more"
         )
     # A derived column could be a time under another name.
     times = recipe.behind(filter(None, (name for each in analyses for name in (each.time, each.exposure))))
-    if (
-        entry.type is AnalysisType.KAPLAN_MEIER
-        and least is not None
-        and recipe.stretch(entry.time or "") > float(entry.step_of_time) / float(least)
-    ):
+    if is_kaplan_meier and recipe.stretch(entry.time or "") > float(entry.step_of_time) / float(least):
         raise PolicyError(
             "minTimeStep", f"analysis {entry.name} derives a time in which its steps could be below {least}"
         )
-    if least is not None and entry.baseline is not None:
+    if entry.baseline is not None:
         shortest = float(entry.baseline.shortest)
         if shortest < float(least) * recipe.stretch(entry.time or ""):
             raise PolicyError("minTimeStep", f"the baseline of analysis {entry.name} has pieces below {least}")
-    if least is not None and (ranked := [name for name in entry.medians or () if times & recipe.behind([name])]):
+    ranked = [name for name in entry.medians or () if times & recipe.behind([name])]
+    if ranked:
         raise PolicyError(
             "minTimeStep",
             f"analysis {entry.name} would count the time '{ranked[0]}' in steps below {least}; remove it from medians",
@@ -96,7 +101,7 @@ class AnalysesGate:
     ledger: Ledger
     similar_rows: SimilarRows
     used_rows: Callable[[], UsedRows] | None
-    """None for an aggregator."""
+    """Returns the rows that the analyses use. It is None for an aggregator."""
 
     def begin_answer(self, question: str, rows: int) -> None:
         asked = read_asked(question)
@@ -109,18 +114,19 @@ class AnalysesGate:
         self.ledger.analysis(question, rows, **step)
 
     def release_answer(self, question: str, answer: Summands) -> Summands:
-        """Judge the rows behind it. A site without rows for an analysis adds zeros."""
+        """Judge the rows behind an answer, and return what is sent. A site without rows for an analysis adds zeros."""
         if self.policy is not None:
-            sizes, least = Sizes.of(answer), self.policy.min_examples
+            sizes = Sizes.of(answer)
+            least = self.policy.min_examples
             if sizes.rows < least or 0 < sizes.used < least:
                 raise PolicyError("minExamples", f"an analysis needs at least {least} rows that it can use")
-        self._compare_rows(question)
-        if self.policy is not None and self.policy.show_own_sums and isinstance(asked := read_asked(question), Step):
+        asked = read_asked(question)
+        self._compare_rows(asked.analysis if isinstance(asked, Step) else None)
+        if self.policy is not None and self.policy.show_own_sums and isinstance(asked, Step):
             return asked.with_sites(answer, consenting)
         return answer
 
-    def _compare_rows(self, question: str) -> None:
-        analysis = asked.analysis if isinstance(asked := read_asked(question), Step) else None
+    def _compare_rows(self, analysis: str | None) -> None:
         if self.used_rows is None:
             self.similar_rows.repeat_notices(analysis)
         else:
@@ -128,7 +134,8 @@ class AnalysesGate:
 
 
 def _check_step(step: Step, policy: PolicySpec) -> None:
-    """Masks do not hide sums to which the other sites add zeros. Raises PolicyError."""
+    """Raise PolicyError if too few sites contribute to a step. Masks do not hide sums to which the other sites add
+    zeros."""
     if (masks := policy.secure_aggregation) is not None and (step.contributors or 0) < masks.min_contributors:
         raise PolicyError(
             "secureAggregation.minContributors",

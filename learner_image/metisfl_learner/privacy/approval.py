@@ -21,7 +21,7 @@ from metisfl_learner.terms import Terms
 
 @dataclass(frozen=True)
 class Approval:
-    """Methods raise PolicyError."""
+    """Compares terms and tasks with what the site's steward has approved. Its methods raise PolicyError."""
 
     approved: StudyTerms
     own_parameters: Mapping[str, str]
@@ -54,8 +54,10 @@ class Approval:
         _require(self.approved.trains and self.approved.initial_model_from_learner, "sending the initial model")
 
     def check_training(self, task: pb.Task, done: int) -> None:
-        """`done`: the trainings that this study has begun."""
-        approved, asked, training = self.approved, task.training, self.approved.training
+        """Check the settings of a training. `done` is the number of trainings that this study has begun."""
+        approved = self.approved
+        asked = task.training
+        training = approved.training
         _require(done < approved.most_trainings, f"more than {approved.most_trainings} trainings")
         if approved.protocol is not ProtocolType.ASYNCHRONOUS:
             _require(task.round <= approved.rounds, f"more than {approved.rounds} rounds")

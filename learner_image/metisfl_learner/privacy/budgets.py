@@ -54,16 +54,17 @@ class Steps:
         return replace(self, rate=step.sampling_rate, shared=step)
 
     def noise(self, budget: Budget, terms: pb.DifferentialPrivacy) -> float:
-        """With shared noise: that of a sum, to which this learner adds what is missing. Raises BudgetSpentError."""
+        """Return the noise multiplier. With shared noise, it is that of a sum, to which this learner adds what is
+        missing. Raises BudgetSpentError."""
         own = terms.noise_multiplier or budget.noise_for(self.rate, self.count, self.rounds_left, self.rounds)
         return own if self.shared is None else max(own, self.shared.noise_multiplier)
 
     def account(self, uid: str) -> str:
-        """The name of the account that pays in the federation with this UID."""
+        """Return the name of the account that pays in the federation with this UID."""
         return uid
 
     def charged(self, budget: Budget, noise: float, terms: pb.DifferentialPrivacy) -> Budget:
-        """Raises BudgetSpentError."""
+        """Return the budget after these steps. Raises BudgetSpentError."""
         return budget.charged(self.rate, noise, self.count)
 
 
@@ -87,14 +88,16 @@ class Answer(Steps):
         return uid + _HELD_OUT if self.held_out else uid
 
     def charged(self, budget: Budget, noise: float, terms: pb.DifferentialPrivacy) -> Budget:
-        """The first charge fixes the Rényi order. The best one for statistics can be a bad one for sampled steps."""
+        """Return the budget after this answer. The first charge fixes the Rényi order, which is chosen for the
+        training: the best order for statistics can be a bad one for sampled steps."""
         if budget.order is None:
             with suppress(BudgetSpentError):
                 budget = replace(budget, order=self.with_first_training(budget, terms).order)
         return budget.charged(self.rate, noise, self.count)
 
     def with_first_training(self, budget: Budget, terms: pb.DifferentialPrivacy) -> Budget:
-        """The budget after all statistics and the first round; unchanged for metrics. Raises BudgetSpentError."""
+        """Return the budget after all statistics and the first round; unchanged for metrics. Raises
+        BudgetSpentError."""
         if (steps := self.training) is None:
             return budget
         rest = replace(budget, spent=budget.spent + statistics_cost(terms.epsilon, terms.delta))
@@ -105,7 +108,7 @@ class Answer(Steps):
 class Charge:
     noise_multiplier: float
     spent: pb.PrivacySpent
-    """In this federation, with this training."""
+    """What the learner has spent in this federation, including this training."""
 
 
 @dataclass(frozen=True)
@@ -124,12 +127,15 @@ class SiteBudget:
     person: str | None = None
 
     def charge(self, terms: Terms, steps: Steps, least_noise: float, state_dir: Path) -> float:
-        """Returns the noise multiplier, which this budget may raise. Raises FatalError and RecordError."""
+        """Charge the steps, and return the noise multiplier, which this budget may raise. Raises FatalError and
+        RecordError."""
         record = self.site.record
         assert terms.differential_privacy is not None
         assert record is not None
-        uid, member = steps.account(terms.federation_uid), terms.learner_id if self.members else ""
-        name, person = record.account_name(uid, member, self.site.source), terms.protected_person
+        uid = steps.account(terms.federation_uid)
+        member = terms.learner_id if self.members else ""
+        name = record.account_name(uid, member, self.site.source)
+        person = terms.protected_person
         with record.budget.locked() as accounts:
             if self.person is not None and not bounds_persons(accounts, self.person):
                 raise self.site.refusal(
@@ -166,7 +172,7 @@ class SiteBudget:
         return noise
 
     def _reserved(self, terms: Terms, accounts: Sequence[Account], member: str) -> Divergences:
-        """What the federation's private metrics will still cost, so that training leaves it to them."""
+        """Return what the federation's private metrics will still cost, so that training leaves it to them."""
         privacy = terms.differential_privacy
         if privacy is None or not privacy.private_evaluations:
             return as_divergences()
@@ -189,7 +195,7 @@ class Budgets:
 
     @contextmanager
     def locked(self) -> Iterator[list[Account]]:
-        """The accounts. No other thread or process charges them until the block ends."""
+        """Yield the accounts. No other thread or process charges them until the block ends."""
         with fatal_if_unusable(), self._file.locked() as accounts:
             yield accounts
 
@@ -203,15 +209,16 @@ class Budgets:
         *,
         has_unreported: bool = False,
     ) -> Charge:
-        """Blocks until the charge is on disk. `known`, `reported`, `has_unreported`: what the controller says was
-        spent, see `pb.PrivacyPlan`.
+        """Charge the steps to all budgets, and block until that is on disk. `known`, `reported` and `has_unreported`
+        are what the controller says was spent: see `pb.PrivacyPlan`.
 
         Raises OutOfBudgetError if the federation's budget does not allow the steps, and FatalError if the site's does
         not or if a file cannot be used.
         """
         assert terms.differential_privacy is not None
         with self.locked() as accounts:
-            is_lost = is_behind(recorded := _recorded_epsilon(terms, steps, accounts), reported)
+            recorded = _recorded_epsilon(terms, steps, accounts)
+            is_lost = is_behind(recorded, reported)
             budget = _federation_budget(terms, steps, accounts, known, is_lost=is_lost)
             if is_lost and terms.private_metrics:
                 # The controller only knows what the training rows have cost.
@@ -242,8 +249,9 @@ class Budgets:
         return Charge(noise, pb.PrivacySpent(epsilon=after.spent_epsilon, divergences=after.spent, order=order))
 
     def _compare_with_dataset(self, terms: Terms, steps: Steps, noise: float, own: Budget, warn: Warn) -> None:
-        """The controller reports the largest ε of any learner, which is too low if several have the same rows. `own`
-        includes what a learner has taken over from its earlier name, so that alone causes no warning."""
+        """Warn if the data set has cost more than this learner has spent. The controller reports the largest ε of any
+        learner, which is too low if several have the same rows. `own` includes what a learner has taken over from its
+        earlier name, so that alone causes no warning."""
         # Policies without a name share one record, whatever their data.
         if (record := self._dataset.record) is None or record.dataset is None:
             return
@@ -259,7 +267,7 @@ class Budgets:
 
 
 def is_behind(recorded: float, reported: float) -> bool:
-    """Whether a record has less ε than its learner has reported, apart from rounding."""
+    """Return whether a record has less ε than its learner has reported, apart from rounding."""
     return recorded < reported * (1 - 1e-9)
 
 
@@ -272,10 +280,11 @@ def _recorded_epsilon(terms: Terms, steps: Steps, accounts: Sequence[Account]) -
 def _federation_budget(
     terms: Terms, steps: Steps, accounts: Sequence[Account], known: Sequence[float], *, is_lost: bool
 ) -> Budget:
-    """A federation that continues others begins with what they have spent. `is_lost`: its account is missing, or is an
-    old copy."""
+    """Return the federation's budget with what has been spent. A federation that continues others begins with what they
+    have spent. `is_lost` says that its account is missing, or is an old copy."""
     assert terms.differential_privacy is not None
-    epsilon, delta = terms.differential_privacy.epsilon, terms.differential_privacy.delta
+    epsilon = terms.differential_privacy.epsilon
+    delta = terms.differential_privacy.delta
     names = list(map(steps.account, (terms.federation_uid, *terms.earlier_uids)))
     earlier = (each for each in accounts if each.federation in names)
     if (person := terms.protected_person) is not None and any(each.person != person for each in earlier):

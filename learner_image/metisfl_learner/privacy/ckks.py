@@ -31,7 +31,7 @@ class Ckks(Encrypted):
         return decrypt_model(self._key, content, layout, version)
 
     def for_sums(self) -> Masks:
-        """The controller must read these sums, so masks hide each learner's part."""
+        """Return masks for the sums of statistics. The controller must read these sums, so they cannot be encrypted."""
         assert self._terms.encryption is not None
         required = pb.SecureAggregation(min_contributors=self._terms.encryption.min_contributors)
         return Masks(required, threads=1, warn=lambda *_, **__: None)

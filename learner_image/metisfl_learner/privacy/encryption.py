@@ -21,7 +21,8 @@ from metisfl_learner.updates.results import ReceivedModel, Result
 
 
 class Encrypted(Protection):
-    """Only version 0 and frozen tensors are sent and received in the clear."""
+    """A protection that encrypts with the model key. Only version 0 and frozen tensors are sent and received in the
+    clear."""
 
     def __init__(self, key: ModelKey, terms: Terms) -> None:
         assert terms.encryption is not None
@@ -29,18 +30,19 @@ class Encrypted(Protection):
         self._terms = terms
         self._weighting = terms.encryption.weighting
         self._contents: dict[int, asyncio.Future[Content]] = {}
-        """By the id of the clear content, for as long as that exists. Repeated uploads must have the same bytes."""
+        """The encrypted contents, by the id of the clear content, for as long as that exists. Repeated uploads must
+        have the same bytes."""
 
     @abstractmethod
     def encrypt(self, result: Result, layout: Layout) -> Buffer:
-        """The bytes for the whole model in `result.content`. Called in a thread. Raises EncryptionError."""
+        """Return the bytes for the whole model in `result.content`. Called in a thread. Raises EncryptionError."""
 
     @abstractmethod
     def decrypt(self, content: Buffer, version: int, layout: Layout) -> Buffer:
-        """A version as a flat buffer. Called in a thread. Raises EncryptionError."""
+        """Return a version as a flat buffer. Called in a thread. Raises EncryptionError."""
 
     def weight(self, report: pb.TrainingReport) -> float:
-        """The weight of an update in the mean. Raises EncryptionError."""
+        """Return the weight of an update in the mean. Raises EncryptionError."""
         weights = {"TrainingExamples": report.examples, "CompletedBatches": report.batches, "Participants": 1}
         if self._weighting not in weights:
             raise EncryptionError(f"this learner's release does not know aggregation.weighting {self._weighting}")
@@ -67,5 +69,6 @@ class Encrypted(Protection):
             raise EncryptionError(f"version {version} cannot be used: {error}") from error
 
     def protect_sum(self, task_id: str, question: str, words: NDArray[np.uint32]) -> NDArray[np.uint32]:
-        """The controller computes the statistics of tables, as it does without encryption."""
+        """Return the words unchanged: the controller computes the statistics of tables, as it does without
+        encryption."""
         return words

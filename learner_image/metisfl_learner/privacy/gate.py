@@ -34,6 +34,7 @@ from metisfl_learner.user_code.checks import LearnerError
 from metisfl_learner.warnings.pending_warnings import PendingWarnings, Warn
 
 if TYPE_CHECKING:
+    from metisfl.sites.policy import PolicySpec
     from metisfl.sites.record import Record
     from metisfl.sites.row_sets import UsedRows
     from metisfl_learner.privacy.analyses import AnalysesGate
@@ -66,8 +67,9 @@ class Gate:
         share_sums: bool = True,
         is_external: bool = False,
     ) -> None:
-        """`rules`: of the site's policy file. Without `budgets`, differential privacy is refused. `is_external`: see
-        `check_analyses`. `row_record`: keeps the rows of analyses; by default that of `record`."""
+        """`rules` are those of the site's policy file. Without `budgets`, differential privacy is refused. For
+        `is_external`, see `check_analyses`. `row_record` keeps the rows of analyses, and defaults to that of
+        `record`."""
         self.ledger = ledger or Ledger()
         self.safeguards = safeguards or Safeguards()
         self.record = record or SiteRecord()
@@ -86,19 +88,20 @@ class Gate:
     # ---- taking part
 
     def accept_entrypoint(self, entrypoint: str) -> None:
-        """Before the class is imported."""
+        """Check the entrypoint, before its class is imported."""
         if self._rules is not None:
             self._rules.check_entrypoint(entrypoint)
 
     def accept_for_group(self, terms: Terms, table: str) -> None:
-        """An aggregator's terms, before its group starts. `table`: the group's own copy of `spec.table`, as JSON."""
+        """Check an aggregator's terms, before its group starts. `table` is the group's own copy of `spec.table`, as
+        JSON."""
         self._accept_analyses(terms)
         if self._rules is not None:
             self._rules.check_terms(terms)
             self._rules.check_table(table, collects=not terms.statistics)
 
     def accept(self, terms: Terms, log: ContextLogger) -> None:
-        """The terms of a Join, before the class is created."""
+        """Check and keep the terms of a Join, before the learner is created."""
         if self._approval is not None:
             self._approval.check_terms(terms)
         self._accept_analyses(terms)
@@ -135,39 +138,42 @@ class Gate:
             # Imported only here, because other learners start faster without pydantic.
             from metisfl_learner.privacy.analyses import check_analyses
 
-            policy = None if self._rules is None else self._rules.spec
-            check_analyses(terms, policy, is_external=self._is_external)
+            check_analyses(terms, self._policy, is_external=self._is_external)
 
     def accept_examples(self, examples: int) -> None:
-        """The number of training examples, before it is sent."""
+        """Check the number of training examples, before it is sent."""
         if self._rules is not None:
             self._rules.check_examples(examples)
 
     def accept_rows(self, tables: Sequence[UsedRows], log: ContextLogger) -> None:
-        """The rows that expressions have chosen for statistics, training or validation, before any of them is used.
-        Writes to disk. If all answers have noise, a refusal would be the only exact one, so nothing is judged."""
+        """Judge the rows that expressions have chosen for statistics, training or validation, before any of them is
+        used. Writes to disk. If all answers have noise, a refusal would be the only exact one, so nothing is judged."""
         if tables and not self.private_metrics:
             from metisfl.sites.row_sets import TABLE
             from metisfl_learner.privacy.similar_rows import SimilarRows
 
             assert self._terms is not None
             for used in tables:
-                policy = None if self._rules is None else self._rules.spec
-                SimilarRows(self._terms, policy, self._row_record, self.ledger, log).admit(used, TABLE)
+                SimilarRows(self._terms, self._policy, self._row_record, self.ledger, log).admit(used, TABLE)
 
     def accept_script(self, smallest_batch: int | None) -> None:
-        """A script's loop cannot be observed, so its declared batch size is judged; None if it declares none."""
+        """Check a script's declared batch size, which is None if it declares none. A script's loop cannot be
+        observed."""
         if self._rules is not None:
             self._rules.check_script(smallest_batch)
 
     def protection(self, terms: Terms, threads: int, log: ContextLogger, warn: Warn) -> Protection:
-        """A new protection for accepted terms."""
+        """Return a new protection for accepted terms."""
         masking = None if self._rules is None else self._rules.spec.secure_aggregation
         return self.safeguards.protection(terms, threads, log, warn, masking)
 
     @property
+    def _policy(self) -> PolicySpec | None:
+        return None if self._rules is None else self._rules.spec
+
+    @property
     def budget(self) -> pb.DifferentialPrivacy | None:
-        """That of the accepted terms; None without differential privacy."""
+        """The differential privacy of the accepted terms; None if they have none."""
         return None if self._terms is None else self._terms.differential_privacy
 
     @property
@@ -183,7 +189,7 @@ class Gate:
 
     @property
     def allows_baseline(self) -> bool:
-        """The local baseline has no noise, so its metrics would undo differential privacy."""
+        """Whether a local baseline may be trained. It has no noise, so its metrics would undo differential privacy."""
         return self.budget is None
 
     # ---- what is asked for
@@ -196,7 +202,8 @@ class Gate:
         warnings: PendingWarnings,
         used_rows: Callable[[], UsedRows] | None = None,
     ) -> AnalysesGate | StatisticsGate:
-        """`rows`: the site's own training rows; None for an aggregator. `used_rows`: see `StatisticsNeeded`.
+        """Check that the learner may contribute to sums. `rows` is the number of the site's own training rows, or None
+        for an aggregator. For `used_rows`, see `StatisticsNeeded`.
 
         Returns the part of the gate that each answer passes: `begin_answer` before it is computed, and `release_answer`
         afterwards. These also raise ValueError.
@@ -206,7 +213,7 @@ class Gate:
         from metisfl_learner.privacy.questions import Questions, StatisticsGate
         from metisfl_learner.privacy.similar_rows import SimilarRows
 
-        policy = None if self._rules is None else self._rules.spec
+        policy = self._policy
         if terms.analyses:
             assert used_rows is not None or rows is None
             similar = SimilarRows(terms, policy, self._row_record, self.ledger, log)
@@ -214,23 +221,23 @@ class Gate:
         if policy is not None and self._questions is None:
             self._questions = Questions(policy, self.record)  # A collection counts once, also after a reconnection.
         gate = StatisticsGate(
-            terms,
-            self._rules,
-            self._approval,
-            self._questions,
-            self._budgets,
-            self.ledger,
-            log,
-            warnings,
-            rows is None,
-            cache(lambda: self.accept_rows([used_rows()] if used_rows else [], log)),
+            terms=terms,
+            rules=self._rules,
+            approval=self._approval,
+            questions=self._questions,
+            budgets=self._budgets,
+            ledger=self.ledger,
+            log=log,
+            warnings=warnings,
+            is_aggregator=rows is None,
+            accept_rows=cache(lambda: self.accept_rows([used_rows()] if used_rows else [], log)),
         )
         if not terms.evaluator:
             gate.begin(rows)
         return gate
 
     def begin_initialising(self) -> None:
-        """Also raises EncryptionError."""
+        """Check that the learner may send the initial model. Also raises EncryptionError."""
         if self._approval is not None:
             self._approval.check_initial_model()
         if self._rules is not None:
@@ -252,9 +259,11 @@ class Gate:
         if self._rules is not None:
             self._rules.check_training(task.training)
             self.record.count("trainings", self._rules.spec.max_trainings)
-        elif (text := ", ".join(f"{name} {value}" for name, value in settings.items())) != self._logged_settings:
-            self._logged_settings = text
-            log.info("the federation asks for training with %s", text)
+        else:
+            text = ", ".join(f"{name} {value}" for name, value in settings.items())
+            if text != self._logged_settings:
+                self._logged_settings = text
+                log.info("the federation asks for training with %s", text)
         baseline = {"localBaseline": True} if task.local_baseline else {}
         self.ledger.write(TRAINING, taskId=task.task_id, round=task.round, **settings, **baseline)
 
@@ -284,14 +293,15 @@ class Gate:
             plan.reported_epsilon,
             has_unreported=plan.has_unreported,
         )
-        rate, count, noise, epsilon = steps.rate, steps.count, charge.noise_multiplier, charge.spent.epsilon
-        context.logger.info("%d steps with noise multiplier %.3g; ε %.3g is spent", count, noise, epsilon)
+        noise = charge.noise_multiplier
+        epsilon = charge.spent.epsilon
+        context.logger.info("%d steps with noise multiplier %.3g; ε %.3g is spent", steps.count, noise, epsilon)
         shares = {} if steps.shared is None else {"shares": steps.shared.shares}
         self.ledger.write(
             "charge",
             taskId=task.task_id,
-            steps=count,
-            samplingRate=rate,
+            steps=steps.count,
+            samplingRate=steps.rate,
             noiseMultiplier=noise,
             epsilon=epsilon,
             **shares,
@@ -304,7 +314,7 @@ class Gate:
         self.ledger.write("merging", taskId=task.task_id, round=task.round, updates=len(task.updates))
 
     def usage(self) -> Usage | None:
-        """A new count of the rows of one training; None if the policy does not depend on them."""
+        """Return a new count of the rows of one training; None if the policy does not depend on them."""
         if self._rules is None or not self._rules.limits_rows:
             return None
         return Usage(self._rules.spec.min_batch_size)
@@ -312,27 +322,31 @@ class Gate:
     # ---- what has happened
 
     def release_code(self, entrypoint: str, code: Code) -> str:
-        """The digest for Join. The names of the files stay at the site, except in `release_error`."""
+        """Return the digest for Join. The names of the files stay at the site, except in `release_error`."""
         self._code_files = {path: name for name, path in code.files.items()}
         if code.sha256:
             self.ledger.write("code", entrypoint=entrypoint, sha256=code.sha256, files=sorted(code.files))
         return code.sha256
 
     def release_error(self, error: Exception, *, share_text: bool) -> str:
-        """What the controller is told of an error. It names the last line of the released code that led to it, but not
-        with differential privacy, because the line can depend on an example. Does not write to disk."""
+        """Return what the controller is told of an error. It names the last line of the released code that led to it,
+        but not with differential privacy, because the line can depend on an example. Does not write to disk."""
         cause = error.origin if isinstance(error, ReportedError) else error
         lines = [(frame.f_code.co_filename, line) for frame, line in traceback.walk_tb(cause.__traceback__)]
         if isinstance(cause, SyntaxError) and cause.filename and cause.lineno:
             lines.append((cause.filename, cause.lineno))
-        places = [f"{name}, line {line}" for file, line in lines if (name := self._code_files.get(Path(file)))]
-        return shareable_text(error, share_text=share_text, place=places[-1] if places and self.budget is None else "")
+        place = ""
+        if self.budget is None:
+            for file, line in lines:
+                if name := self._code_files.get(Path(file)):
+                    place = f"{name}, line {line}"
+        return shareable_text(error, share_text=share_text, place=place)
 
     def release_histogram(
         self, model: Buffer, examples: int, histogram: Callable[[], Sequence[int]], warn: Warn
     ) -> list[pb.MetricSums]:
-        """With private metrics: the sums of a learner's own evaluation; none if it must not be sent. `histogram`:
-        evaluates the model on so many examples."""
+        """Return the noisy sums of a learner's own evaluation with private metrics, or none if they must not be sent.
+        `histogram` evaluates the model on `examples` examples."""
         if not self._share_sums or (self._rules is not None and not self._rules.allows_histogram(examples)):
             warn(
                 "MetricsWithheld",
@@ -342,9 +356,11 @@ class Gate:
             return []
         assert self._terms is not None
         assert self._budgets is not None
-        if (sums := NoisyAnswers(self._terms, self._budgets, self.ledger, warn).metrics(model, histogram)) is None:
+        sums = NoisyAnswers(self._terms, self._budgets, self.ledger, warn).metrics(model, histogram)
+        if sums is None:
             warn("MetricsWithheld", "the privacy budget of the held-out examples is spent; see evaluatedVersions")
-        return [] if sums is None else [sums]
+            return []
+        return [sums]
 
     def release_rows(self, task: pb.Task, usage: Usage | None, warn: Warn) -> int:
         """Judge the rows behind an update or a baseline. `usage`: as its training has left it. Returns their number;
@@ -358,7 +374,8 @@ class Gate:
         return 0
 
     def release_group_rows(self, task: pb.Task, examples: int, warn: Warn) -> None:
-        """`release_rows` for an aggregator. `examples`: the total that its learners have counted; 0 if one has not."""
+        """Judge the rows behind an aggregator's update. `examples` is the total that its learners have counted, or 0 if
+        one of them has not."""
         if self._rules is None or not self._rules.limits_rows:
             return
         if examples:
@@ -381,7 +398,7 @@ class Gate:
         )
 
     def release_update(self, report: pb.TrainingReport, warn: Warn) -> None:
-        """Also raises LearnerError."""
+        """Check an update's report, and remove from it what must not be sent. Also raises LearnerError."""
         # An aggregator's group may still run on earlier terms.
         if self.budget is not None and report.privacy.epsilon > self.budget.epsilon:
             raise LearnerError("the group has a larger privacy budget than the federation; run `metisfl join` again")
@@ -399,7 +416,8 @@ class Gate:
     def release_evaluation(
         self, evaluation: pb.Evaluation, warn: Warn, *, protected: bool, persons: NDArray[np.int64] | None = None
     ) -> None:
-        """`protected`: whether updates have masks, encryption or noise. `persons`: `TableAccess.held_out_persons`."""
+        """Remove from an evaluation what must not be sent. `protected` says whether updates have masks, encryption or
+        noise. `persons` is `TableAccess.held_out_persons`."""
         if self.private_metrics:
             noisy = [each for each in evaluation.sums if each.name == NOISY_COUNTS]
             kept = {name: getattr(evaluation, name) for name in ("task_id", "model_version", "examples")}
@@ -420,7 +438,8 @@ class Gate:
             warn("ScoresNotMasked", f"{message}; `metisfl join --no-sums` withholds them")
 
     def _warn_of_exact_metrics(self, warn: Warn) -> None:
-        """A steward who requires masks may believe that only totals over several sites leave."""
+        """Warn that metrics are not masked. A steward who requires masks may believe that only totals over several
+        sites leave."""
         if self._rules is not None and self._rules.spec.secure_aggregation is not None:
             warn(
                 "MetricsNotMasked",
@@ -429,27 +448,29 @@ class Gate:
             )
 
     def _hide_small_counts(self, evaluation: pb.Evaluation, warn: Warn, persons: NDArray[np.int64] | None) -> None:
-        """In the sums of those pooled metrics that respect `table.minCount`."""
+        """Hide small counts in the sums of those pooled metrics that respect `table.minCount`."""
         for index, each in reversed(list(enumerate(evaluation.sums))):
             if (hide := POOLED_METRICS[each.name].without_small_counts) is None:
                 continue
             min_count = self._min_count if persons is None else least_rows(persons, self._min_count)
-            if (sums := hide(exact := sums_of(each.name, each.values), min_count)) is not None:
-                each.values[:] = sums.ravel()
-                if each.name == CALIBRATION and calibration.hides_error(exact, sums):
-                    message = "bins of calibration with a count below table.minCount are merged, so errors cancel"
-                    warn("CalibrationMerged", f"{message}; {calibration.AT_MOST} is an upper bound of the true error")
-                    # An aggregator may already have the bound of its learners, from before they merged their bins.
-                    if all(metric.name != calibration.AT_MOST for metric in evaluation.metrics):
-                        bound = calibration.upper_bound(exact)
-                        evaluation.metrics.add(name=calibration.AT_MOST, value=bound, examples=each.examples)
-            else:
+            exact = sums_of(each.name, each.values)
+            sums = hide(exact, min_count)
+            if sums is None:
                 warn("MetricsWithheld", f"{each.name} is not sent: it would show a count below table.minCount")
                 del evaluation.sums[index]
+                continue
+            each.values[:] = sums.ravel()
+            if each.name == CALIBRATION and calibration.hides_error(exact, sums):
+                message = "bins of calibration with a count below table.minCount are merged, so errors cancel"
+                warn("CalibrationMerged", f"{message}; {calibration.AT_MOST} is an upper bound of the true error")
+                # An aggregator may already have the bound of its learners, from before they merged their bins.
+                if all(metric.name != calibration.AT_MOST for metric in evaluation.metrics):
+                    bound = calibration.upper_bound(exact)
+                    evaluation.metrics.add(name=calibration.AT_MOST, value=bound, examples=each.examples)
 
     @property
     def _min_count(self) -> int:
-        """The federation's or the policy's, whichever is larger."""
+        """The `table.minCount` of the federation or of the policy, whichever is larger."""
         table = self._terms.table if self._terms else ""
         policy = self._rules.spec.table if self._rules else None
         if not table:
@@ -461,7 +482,8 @@ class Gate:
 
 
 def _check_recipe(terms: Terms) -> None:
-    """A site does not rely on the controller's validation."""
+    """Raise FatalError if the federation's expressions are invalid. A site does not rely on the controller's
+    validation."""
     from metisfl.spec.derived import recipe_of
 
     try:

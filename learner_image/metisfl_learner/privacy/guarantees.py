@@ -10,12 +10,14 @@ from metisfl.host import files
 from metisfl_learner.exits import ExitCode, FatalError
 
 FILE = "privacy.json"
-"""In the learner's state directory. It applies to all federations, because a controller chooses its own UID."""
+"""The file in the learner's state directory. It applies to all federations, because a controller chooses its own
+UID."""
 
 
 @dataclass(frozen=True)
 class Guarantees:
-    """`min_contributors` is 0 if it is not known. `epsilon` and `delta` are 0 without differential privacy."""
+    """The protections of a learner's updates. `min_contributors` is 0 if it is not known. `epsilon` and `delta` are 0
+    without differential privacy."""
 
     secure_aggregation: bool = False
     identity_keys: bool = False
@@ -29,7 +31,10 @@ class Guarantees:
     """0 unless the noise is shared."""
 
     def lost_in(self, offered: Guarantees) -> str | None:
-        """How `offered` is weaker than these; None if it is not."""
+        """Describe how `offered` is weaker than these guarantees; None if it is not."""
+        return self._lost_secrecy(offered) or self._lost_noise(offered)
+
+    def _lost_secrecy(self, offered: Guarantees) -> str | None:
         if self.encryption and not offered.encryption:
             return "this learner's models were encrypted before, and now it has no model key"
         if self.secure_aggregation and offered.encryption:
@@ -43,6 +48,9 @@ class Guarantees:
                 f"privacy.secureAggregation.minContributors was {self.min_contributors} before, and is now "
                 f"{offered.min_contributors}"
             )
+        return None
+
+    def _lost_noise(self, offered: Guarantees) -> str | None:
         if self.epsilon and not offered.epsilon:
             return "this learner trained with privacy.differentialPrivacy before, and now it is not set"
         if self.persons and not offered.persons:
@@ -63,19 +71,20 @@ class Guarantees:
 
     @classmethod
     def read(cls, file: Path) -> Guarantees:
-        """No guarantees if the file does not exist. Raises FatalError if it cannot be read."""
+        """Read the recorded guarantees, which are none if the file does not exist. Raises FatalError if it cannot be
+        read."""
         try:
             found = cls(**json.loads(files.decoded(file.read_bytes())))
             return cls(
-                bool(found.secure_aggregation),
-                bool(found.identity_keys),
-                int(found.min_contributors),
-                float(found.epsilon),
-                float(found.delta),
-                bool(found.encryption),
-                bool(found.persons),
-                bool(found.private_metrics),
-                int(found.colluders),
+                secure_aggregation=bool(found.secure_aggregation),
+                identity_keys=bool(found.identity_keys),
+                min_contributors=int(found.min_contributors),
+                epsilon=float(found.epsilon),
+                delta=float(found.delta),
+                encryption=bool(found.encryption),
+                persons=bool(found.persons),
+                private_metrics=bool(found.private_metrics),
+                colluders=int(found.colluders),
             )
         except (FileNotFoundError, NotADirectoryError):
             return cls()
@@ -87,7 +96,7 @@ class Guarantees:
             ) from error
 
     def write(self, file: Path) -> None:
-        """Raises OSError."""
+        """Record these guarantees in `file`. Raises OSError."""
         file.parent.mkdir(parents=True, exist_ok=True)
         # Earlier releases refuse a file with these keys, which is right only if they would have to enforce them.
         newer = ("persons", "private_metrics", "colluders")

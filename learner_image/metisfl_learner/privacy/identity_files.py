@@ -17,9 +17,10 @@ _MAKE = "make one with `ssh-keygen -t ed25519 -N '' -f FILE`"
 
 
 def read_identities(identity: Path, peers: Path) -> Identities:
-    """`identity`: this learner's private key. `peers`: the public keys of all learners, one per line. Raises
-    FatalError."""
-    own, known = _private_key(identity), _public_keys(peers)
+    """Read this learner's private key from `identity`, and the public keys of all learners from `peers`, which has one
+    per line. Raises FatalError."""
+    own = _private_key(identity)
+    known = _public_keys(peers)
     if own.public_key().public_bytes_raw() not in known:
         raise _error(peers, f"your own public key is missing: add the line in {identity}.pub, also at the other sites")
     if not MIN_CONTRIBUTORS <= len(known) <= LARGEST_COMPLETE:

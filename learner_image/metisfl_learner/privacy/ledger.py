@@ -31,7 +31,8 @@ EVALUATING = "evaluating"
 """Kinds of entries for work that begins."""
 
 _MAX_FIELD_CHARACTERS = 8192
-"""Of longer fields, such as the layout of a large model, only the digest is recorded."""
+"""The longest field that is recorded in full. A longer one, such as the layout of a large model, is replaced by its
+digest."""
 
 _SECRET_NAME = re.compile(r"passw|secret|credential|(token|api[-_.]?key|access[-_.]?key)$", re.IGNORECASE)
 _SECRET_PART = re.compile(r"(?<=://)[^/\s]+(?=@)|(?<=password=)[^&;\s]+", re.IGNORECASE)
@@ -48,14 +49,17 @@ class Site:
     confinement: str = ""
 
     def fields(self) -> dict[str, Any]:
-        """Without what looks like a password, because a ledger is shown to auditors."""
-        own = {
-            name: _HIDDEN if _SECRET_NAME.search(name) else _SECRET_PART.sub(_HIDDEN, value)
-            for name, value in sorted(self.parameters.items())
-        }
-        command = {"command": shlex.join(self._arguments())} if self.command else {}
-        confinement = {"confinement": self.confinement} if self.confinement else {}
-        return {"entrypoint": self.entrypoint, **command, **confinement, **({"ownParameters": own} if own else {})}
+        """Return the fields of a ledger entry, without what looks like a password: a ledger is shown to auditors."""
+        fields: dict[str, Any] = {"entrypoint": self.entrypoint}
+        if self.command:
+            fields["command"] = shlex.join(self._arguments())
+        if self.confinement:
+            fields["confinement"] = self.confinement
+        if self.parameters:
+            fields["ownParameters"] = {
+                name: _without_secrets(name, value) for name, value in sorted(self.parameters.items())
+            }
+        return fields
 
     def _arguments(self) -> Iterator[str]:
         for before, argument in pairwise(["", *self.command]):
@@ -66,6 +70,10 @@ class Site:
                 yield f"{_SECRET_PART.sub(_HIDDEN, name)}={_HIDDEN}"
             else:
                 yield _SECRET_PART.sub(_HIDDEN, argument)
+
+
+def _without_secrets(name: str, value: str) -> str:
+    return _HIDDEN if _SECRET_NAME.search(name) else _SECRET_PART.sub(_HIDDEN, value)
 
 
 class Ledger:
@@ -92,34 +100,35 @@ class Ledger:
                 raise FatalError(ExitCode.SETTINGS, f"the site's ledger cannot be read: {error}; {advice}") from error
 
     def write(self, kind: str, **fields: Any) -> None:
-        """Blocks until the entry is on disk."""
+        """Add an entry, and block until it is on disk."""
         with self._lock:
             self.counts[kind] += 1
             if self._file is not None:
                 self._append(self._file, kind, fields)
 
     async def record(self, kind: str, **fields: Any) -> None:
-        """`write` for the event loop."""
+        """Add an entry without blocking the event loop."""
         if self._file is not None:
             await asyncio.to_thread(self.write, kind, **fields)
 
     async def joined(self, response: pb.JoinResponse) -> None:
-        """The terms of all later entries, and what the site has chosen itself."""
+        """Record the terms of all later entries, and what the site has chosen itself."""
         terms = {name: value for name, value in fields_of(response).items() if name != "lease"}
         await self.record("terms", **terms, **self._site)
 
     def question(self, question: str, rows: int) -> None:
-        """A question for the statistics, in full. Blocks until the entry is on disk."""
+        """Record a question for the statistics, in full. Blocks until the entry is on disk."""
         self._answers = "statistics"
         self.write("question", question=question, examples=rows)
 
     def analysis(self, question: str, rows: int, **step: Any) -> None:
-        """A question of an analysis; only its digest if it is long. Blocks until the entry is on disk."""
+        """Record a question of an analysis, or only its digest if it is long. Blocks until the entry is on disk."""
         self._answers = "sums"
         self.write("analysis", **step, question=_bounded(question), examples=rows)
 
     async def message(self, message: pb.LearnerMessage) -> None:
-        """Heartbeats are left out, and so are the keys and shares of secure aggregation, which are secret."""
+        """Record a message of the Tasks stream. Heartbeats are left out, and so are the keys and shares of secure
+        aggregation, which are secret."""
         if self._file is None:
             return
         for warning in message.warnings:
@@ -132,7 +141,7 @@ class Ledger:
             await self.record(str(kind), **fields_of(part), bytes=part.ByteSize())
 
     async def sum(self, message: pb.SumMessage) -> None:
-        """A step of a sum for statistics or analyses. Size and digest are those of the masked values."""
+        """Record a step of a sum for statistics or analyses. Size and digest are those of the masked values."""
         if self._file is None:
             return
         for warning in message.warnings:
@@ -148,7 +157,8 @@ class Ledger:
             await self.message(pb.LearnerMessage(masking=message.following))
 
     async def upload(self, result: Result, content: Content) -> None:
-        """Size and digest are those of the values after encoding, masks and encryption, before compression."""
+        """Record an upload. Size and digest are those of the values after encoding, masks and encryption, before
+        compression."""
         if self._file is not None:
             await self.record(
                 pb.UploadKind.Name(content.kind).removeprefix("UPLOAD_KIND_").lower(),
@@ -177,7 +187,7 @@ class Ledger:
 
 
 def fields_of(message: Message) -> dict[str, Any]:
-    """A message in protobuf's JSON form, without the lease, which is a credential."""
+    """Return a message in protobuf's JSON form, without the lease, which is a credential."""
     fields = MessageToDict(message)
     fields.pop("leaseId", None)
     if "privacy" in fields:

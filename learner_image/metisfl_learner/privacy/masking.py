@@ -37,7 +37,8 @@ from metisfl_learner.warnings.pending_warnings import Warn
 
 @dataclass(eq=False)
 class _Session:
-    """`reply`: the last reply in the exchange of keys, which is sent again after an interrupted stream."""
+    """The keys of one task. `reply` is the last reply in the exchange of keys, which is sent again after an interrupted
+    stream."""
 
     task_id: str
     secrets: LearnerSession
@@ -60,7 +61,7 @@ class Comparison:
 
     is_controller_outdated: bool = False
     is_required: bool = False
-    """The policy refuses learners that do not attest."""
+    """Whether the policy refuses learners that do not attest."""
 
     @classmethod
     def of(cls, terms: Terms, *, is_required: bool = False) -> Comparison:
@@ -68,11 +69,17 @@ class Comparison:
         # Not `stable_split`: a site that began with release 0.2 keeps its own.
         common = [terms.table, terms.analyses, noise.epsilon, noise.delta, noise.clip_norm]
         common += [noise.noise_multiplier, noise.persons]
-        # By the UID, a site's budget recognises two of its learners in one sum.
-        common += [noise.colluders, terms.federation_uid] if noise.colluders else []
+        if noise.colluders:
+            # By the UID, a site's budget recognises two of its learners in one sum.
+            common += [noise.colluders, terms.federation_uid]
         # A learner that joins during the sums may know statistics that the others do not have yet.
         scaled = [*common, terms.statistics, terms.preparation]
-        return cls(json.dumps(common), json.dumps(scaled), not terms.passes_attestations, is_required)
+        return cls(
+            for_sums=json.dumps(common),
+            for_training=json.dumps(scaled),
+            is_controller_outdated=not terms.passes_attestations,
+            is_required=is_required,
+        )
 
 
 class Masks(Protection):
@@ -88,7 +95,8 @@ class Masks(Protection):
         *,
         colluders: int = 0,
     ) -> None:
-        """`identities`: if this learner knows the others' identity keys. `colluders`: with shared noise."""
+        """`identities` is given if this learner knows the others' identity keys. `colluders` is above 0 with shared
+        noise."""
         self._colluders = colluders
         self._terms = terms
         self._identities = identities
@@ -99,9 +107,10 @@ class Masks(Protection):
         self._following: _Session | None = None
 
     def begin(self, task_id: str) -> pb.LearnerMessage:
-        """A TRAIN task has arrived: create and announce its keys, unless it already has some."""
+        """Create and announce the keys of a TRAIN task that has arrived, unless it already has some."""
         if self._session is None or self._session.task_id != task_id:
-            prepared, self._following = self._following, None
+            prepared = self._following
+            self._following = None
             self._session = prepared if prepared and prepared.task_id == task_id else self._new_session(task_id)
         return pb.LearnerMessage(masking=self._session.reply)
 
@@ -130,8 +139,8 @@ class Masks(Protection):
         return step.masking.HasField("contributors")
 
     def _reply(self, session: _Session | None, task_id: str, step: pb.MaskingStep) -> pb.LearnerMessage | None:
-        """The response to the controller's next step; None if it needs none. Steps may be repeated after an interrupted
-        stream. Raises SecureAggregationError."""
+        """Return the response to the controller's next step; None if it needs none. Steps may be repeated after an
+        interrupted stream. Raises SecureAggregationError."""
         if session is None or session.task_id != task_id:
             raise SecureAggregationError("the keys are gone: this learner was restarted, or has a newer task")
         match step.WhichOneof("step"):
@@ -173,7 +182,8 @@ class Masks(Protection):
                 "the controller's release does not pass on attestations, so a sum cannot be unmasked if a contributor "
                 "is lost after it has sent its values; upgrade the controller",
             )
-        if not (count := sum(not member.attests for member in roster.members)):
+        count = sum(not member.attests for member in roster.members)
+        if not count:
             return
         self._identities.check(roster)  # A stranger is not to be taken for an earlier learner.
         problem = f"the release of {count} of {len(roster.members)} learners does not attest what they were told"
@@ -194,7 +204,7 @@ class Masks(Protection):
         return self._identities is not None
 
     async def describe_training(self, task: pb.Task, model: Buffer, layout: Layout) -> tuple[str | float, ...]:
-        """What learners with identity keys confirm to each other. The last value is the round."""
+        """Return what learners with identity keys confirm to each other. The last value is the round."""
         if self._identities is None:
             return ()
         digest = await asyncio.to_thread(model_digest, task.frozen_sha256, model, layout)
@@ -203,15 +213,15 @@ class Masks(Protection):
         return digest, training.batch_size, training.learning_rate, training.proximal_mu, task.round
 
     def _statement(self, session: _Session, task: tuple[str | float, ...]) -> str:
-        """The settings that all contributors must agree on. By giving learners different ones, a controller could make
-        all updates but one negligible in the sum."""
+        """Return the settings that all contributors must agree on. By giving learners different ones, a controller
+        could make all updates but one negligible in the sum."""
         assert session.roster is not None
         terms = self._terms
         weighing = [session.roster.largest_examples, terms.clipping_range, terms.clip_norm, terms.local_momentum]
         return json.dumps([*task, *weighing, *session.roster.shifts])
 
     async def protect(self, result: Result, encoder: UpdateEncoder) -> Result:
-        """Waits until the keys have been exchanged."""
+        """Return the masked result, once the keys have been exchanged."""
         if result.initial:
             return result  # Version 0 is public. It contains no training: see `PreparedLearner.untrained`.
         session = self._session
@@ -221,7 +231,8 @@ class Masks(Protection):
         if session.content is None:
             self._claim_share(session, result)
             session.content = asyncio.ensure_future(asyncio.to_thread(self._mask, session, result, encoder))
-        content, report = await asyncio.shield(session.content), copy(result.report)
+        content = await asyncio.shield(session.content)
+        report = copy(result.report)
         report.attestation = session.secrets.attest()
         return replace(result, content=content, report=report)
 
@@ -236,7 +247,8 @@ class Masks(Protection):
             raise SecureAggregationError("this learner's update lacks its share of the noise")
 
     def protect_sum(self, task_id: str, question: str, words: NDArray[np.uint32]) -> NDArray[np.uint32]:
-        session, masked = self._session_of_sum(task_id), words.copy()
+        session = self._session_of_sum(task_id)
+        masked = words.copy()
         told = Told(self._statement(session, (question,)), self._comparison.for_sums)
         session.secrets.mask(masked, self._threads, told)
         return masked
@@ -253,11 +265,21 @@ class Masks(Protection):
     def _mask(self, session: _Session, result: Result, encoder: UpdateEncoder) -> Content:
         assert session.roster is not None
         # The update stays as it is: if the controller restarts, it is masked again, with new keys.
-        (update,), section = result.content.buffers, aligned_zeros(encoder.uploads.nbytes + 4 * SPARE_WORDS)
-        layout = encoder.layout
+        section = aligned_zeros(encoder.uploads.nbytes + 4 * SPARE_WORDS)
         vector = masked_values(section)[:-SPARE_WORDS]
-        quantisation = Quantisation(self._terms.clipping_range, len(session.roster.members))
-        largest = session.roster.largest_examples
+        self._write_integers(session.roster, result, encoder.layout, vector)
+        told = self._told(session, result, encoder.layout)
+        packing = _packing(session.roster, encoder)
+        if packing is not None:
+            vector = packing.pack(masked_values(section))
+        session.secrets.mask(vector, self._threads, told, packing is not None)
+        return Content.of(pb.UPLOAD_KIND_UPDATE, masked_sections(encoder.layout, packing), section[: vector.nbytes])
+
+    def _write_integers(self, roster: pb.Roster, result: Result, layout: Layout, vector: NDArray[np.uint32]) -> None:
+        """Write the weighted update to `vector` as the integers that are masked, and warn if values were clipped."""
+        (update,) = result.content.buffers
+        quantisation = Quantisation(self._terms.clipping_range, len(roster.members))
+        largest = roster.largest_examples
         weight = self._weight(result.report, largest)
         clipped = 0
         for segment, part in masked_parts(layout):
@@ -281,15 +303,15 @@ class Masks(Protection):
                 "rate, or use a larger privacy.secureAggregation.clippingRange",
                 private=f"{clipped} of {len(vector)} values",
             )
+
+    def _told(self, session: _Session, result: Result, layout: Layout) -> Told:
+        """Return what this learner was told for the result's training, which all contributors must agree on."""
         step = () if result.share is None else astuple(result.share.step)
         # The round decides the learning rate of a schedule. It is among the terms, which earlier learners do not sign.
-        task, number = result.trained_from[:-1], result.trained_from[-1:]
-        terms = json.dumps([self._comparison.for_training, _structure(layout, result), *number])
-        told = Told(self._statement(session, (*task, *step)), terms)
-        if (packing := _packing(session.roster, encoder)) is not None:
-            vector = packing.pack(masked_values(section))
-        session.secrets.mask(vector, self._threads, told, packing is not None)
-        return Content.of(pb.UPLOAD_KIND_UPDATE, masked_sections(layout, packing), section[: vector.nbytes])
+        settings = result.trained_from[:-1]
+        round_number = result.trained_from[-1:]
+        terms = json.dumps([self._comparison.for_training, _structure(layout, result), *round_number])
+        return Told(self._statement(session, (*settings, *step)), terms)
 
     def _weight(self, report: pb.TrainingReport, largest: int) -> float:
         if report.batches < 1:
@@ -301,14 +323,14 @@ class Masks(Protection):
 
 
 def _structure(layout: Layout, result: Result) -> list[object]:
-    """Which values are trained, and which have the same noise. If only one learner trained a tensor, a sum would show
-    its update. Names are left out, because learners may have their own."""
+    """Return which values are trained, and which have the same noise. If only one learner trained a tensor, a sum would
+    show its update. Names are left out, because learners may have their own."""
     segments = [(str(each.dtype), each.elements, is_quantised(each)) for each in layout.segments]
     return [segments, [] if result.share is None else result.share.copies(layout)]
 
 
 def _packing(roster: pb.Roster, encoder: UpdateEncoder) -> Packing | None:
-    """Raises SecureAggregationError."""
+    """Return the packing into 16 bits that the roster asks for, if any. Raises SecureAggregationError."""
     if roster.shifts and not encoder.transport.packs:
         raise SecureAggregationError("the controller asks for 16 bits, and this learner has agreed to codec Float32")
     return packing_of(encoder.layout, tuple(roster.shifts), roster.session)

@@ -10,6 +10,7 @@ been paid for.
 from __future__ import annotations
 
 import hashlib
+import math
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
@@ -36,13 +37,14 @@ if TYPE_CHECKING:
     from metisfl.tables.private_statistics import PrivateQuestion
 
 FILE = "private-answers.json"
-"""In the learner's state directory. By the digest of each question: its answer, or null if it is only paid for."""
+"""The file in the learner's state directory. It maps the digest of each question to its answer, or to null if the
+answer is only paid for."""
 
 
 @dataclass(frozen=True)
 class NoisyAnswers:
-    """For terms with differential privacy. Methods block. They raise FatalError if the site's budget is spent, or if a
-    file cannot be used."""
+    """The noisy answers under terms with differential privacy. Methods block. They raise FatalError if the site's
+    budget is spent, or if a file cannot be used."""
 
     terms: Terms
     budgets: Budgets
@@ -50,15 +52,18 @@ class NoisyAnswers:
     warn: Warn
 
     def statistics(self, question: PrivateQuestion, exact: Summands) -> Summands:
-        """Raises SumError if the federation's budget is spent."""
+        """Return the exact summands with noise. Raises SumError if the federation's budget is spent."""
         # Imported only here, because learners without a table start faster without pydantic.
         from metisfl.tables.private_statistics import PrivateDeviations
 
-        if not (sensitivity := question.sensitivity(self.terms.table_spec)):
+        sensitivity = question.sensitivity(self.terms.table_spec)
+        if not sensitivity:
             return exact
-        (units, *values), plan = exact.wide, question.plan
-        steps = plan.steps or plan.epochs * -(-max(units, 1) // plan.batch_size)
-        training = Steps(plan.batch_size / max(units, plan.batch_size), steps, plan.rounds, plan.rounds)
+        units, *values = exact.wide
+        plan = question.plan
+        steps = plan.steps or plan.epochs * math.ceil(max(units, 1) / plan.batch_size)
+        rate = plan.batch_size / max(units, plan.batch_size)
+        training = Steps(rate=rate, count=steps, rounds_left=plan.rounds, rounds=plan.rounds)
         try:
             noise = statistics_noise(self._privacy.epsilon, self._privacy.delta)
             known = plan.divergences
@@ -76,15 +81,16 @@ class NoisyAnswers:
         return Summands(tuple(wide), exact.counts)
 
     def metrics(self, model: Buffer, histogram: Callable[[], Sequence[int]]) -> pb.MetricSums | None:
-        """None if the budget of the held-out rows is spent. `histogram`: evaluates the model; its errors depend on the
-        rows, so it is only called when the answer has been paid for."""
+        """Return a model's histogram with noise; None if the budget of the held-out rows is spent. `histogram`
+        evaluates the model. Its errors depend on the rows, so it is only called when the answer has been paid for."""
         try:
             noise = metrics_noise(self._privacy.epsilon, self._privacy.delta, self._privacy.private_evaluations)
             cost = Answer(multiplier=noise, held_out=True)
             counts = self._once(model.data, cost, lambda: with_noise(histogram(), noise * SCALE))
         except (BudgetSpentError, OutOfBudgetError):
             return None
-        return pb.MetricSums(name=NOISY_COUNTS, values=[*np.divide(counts, SCALE), *[noise**2] * len(counts)])
+        variances = [noise**2] * len(counts)
+        return pb.MetricSums(name=NOISY_COUNTS, values=[*np.divide(counts, SCALE), *variances])
 
     @property
     def _privacy(self) -> pb.DifferentialPrivacy:
@@ -94,9 +100,11 @@ class NoisyAnswers:
     def _once(
         self, question: memoryview | bytes, cost: Answer, answer: Callable[[], list[int]], known: Sequence[float] = ()
     ) -> list[int]:
+        """Return the stored answer to a question. A new question is charged, and its answer is computed and stored."""
         terms = (cost.account(self.terms.federation_uid), self.terms.table, self._privacy.SerializeToString())
         key = hashlib.sha256(repr(terms).encode() + hashlib.sha256(question).digest()).hexdigest()
-        if key not in (stored := self._read()):
+        stored = self._read()
+        if key not in stored:
             charge = self.budgets.charge(self.terms, cost, known, self.warn)
             self.ledger.write(
                 "charge",

@@ -23,44 +23,47 @@ class Protection(ABC):
 
     @abstractmethod
     async def protect(self, result: Result, encoder: UpdateEncoder) -> Result:
-        """What to upload for a result that `encoder` has created, with the same bytes in every call for one task.
-        Raises SecureAggregationError or EncryptionError if the result must not be sent."""
+        """Return what to upload for a result that `encoder` has created, with the same bytes in every call for one
+        task. Raises SecureAggregationError or EncryptionError if the result must not be sent."""
 
     @abstractmethod
     def protect_sum(self, task_id: str, question: str, words: NDArray[np.uint32]) -> NDArray[np.uint32]:
-        """What to send as this learner's part of an exact sum (`metisfl.wire.sums`), once the exchange of this task has
-        no reply any more. Raises SecureAggregationError."""
+        """Return what to send as this learner's part of an exact sum (`metisfl.wire.sums`), once the exchange of this
+        task has no reply any more. Raises SecureAggregationError."""
 
     def attest_sum(self, task_id: str) -> bytes:
-        """The signature to send with what `protect_sum` has returned, if the learner has an identity key."""
+        """Return the signature to send with what `protect_sum` has returned, if the learner has an identity key."""
         return b""
 
     def prepare_sum(self, following: pb.FollowingSum) -> pb.MaskingReply | None:
-        """The reply to a step of an exchange whose question has not arrived yet; None if this learner declines."""
+        """Return the reply to a step of an exchange whose question has not arrived yet; None if this learner
+        declines."""
         return None
 
     async def read(self, received: ReceivedModel, version: int, layout: Layout) -> ReceivedModel:
-        """The model in a downloaded version. Raises EncryptionError."""
+        """Return the model in a downloaded version. Raises EncryptionError."""
         return received
 
     def for_sums(self) -> Protection:
-        """The protection for the statistics of tables."""
+        """Return the protection for the statistics of tables."""
         return self
 
     def begin(self, task_id: str) -> pb.LearnerMessage | None:
-        """A TRAIN task or a question for a sum has arrived. Returns the message that starts its exchange."""
+        """Return the message that starts the exchange of a TRAIN task or of a question for a sum, which has just
+        arrived."""
         return None
 
     def respond(self, step: pb.Task) -> pb.LearnerMessage | None:
-        """The reply to a task of one of STEP_KINDS. Raises SecureAggregationError."""
+        """Return the reply to a task of one of STEP_KINDS. Raises SecureAggregationError."""
         return None
 
     def opens_sum(self, step: pb.Task) -> bool:
-        """Whether the reply to this step helps the controller to read the sum that contains the task's result."""
+        """Return whether the reply to this step helps the controller to read the sum that contains the task's
+        result."""
         return False
 
     def unacknowledged(self) -> pb.LearnerMessage | None:
-        """A message to send again after the Tasks stream was interrupted."""
+        """Return a message to send again after the Tasks stream was interrupted."""
         return None
 
     @property
@@ -69,7 +72,7 @@ class Protection(ABC):
         return False
 
     async def describe_training(self, task: pb.Task, model: Buffer, layout: Layout) -> tuple[str | float, ...]:
-        """The value of `Result.trained_from` for a training that starts from `model`."""
+        """Return the value of `Result.trained_from` for a training that starts from `model`."""
         return ()
 
 

@@ -39,7 +39,8 @@ class Questions:
     """The questions of the current collection, by their kind."""
 
     def admit(self, terms: Terms, text: str, rows: int) -> None:
-        """Raises PolicyError, FatalError if the record cannot be used, and ValueError if the text is no question."""
+        """Check and count a question. Raises PolicyError, FatalError if the record cannot be used, and ValueError if
+        the text is no question."""
         question = read_question(text)
         if not isinstance(question, Presence | PrivateQuestion):
             self._check_contributors(question.contributors)
@@ -51,7 +52,8 @@ class Questions:
         self._asked[question.kind].add(text)
 
     def _check_contributors(self, contributors: dict[str, int] | None) -> None:
-        """Masks do not hide a column to which the other learners add zeros."""
+        """Raise PolicyError if too few learners have a column. Masks do not hide a column to which the other learners
+        add zeros."""
         if (masks := self.policy.secure_aggregation) is None:
             return
         if contributors is None:
@@ -61,7 +63,8 @@ class Questions:
                 f"{masks.min_contributors} learners with each column need release 0.3.0 or later. Upgrade them, or "
                 "join when the statistics are known",
             )
-        if few := [name for name, count in contributors.items() if count < masks.min_contributors]:
+        few = [name for name, count in contributors.items() if count < masks.min_contributors]
+        if few:
             raise PolicyError(
                 "secureAggregation.minContributors",
                 f"the statistics of column {few[0]!r} need {masks.min_contributors} learners that have it",
@@ -81,7 +84,7 @@ class StatisticsGate:
     log: ContextLogger
     warnings: PendingWarnings
     is_aggregator: bool
-    """Its learners have added the noise in their own gates."""
+    """Whether this is an aggregator, whose learners have added the noise in their own gates."""
 
     accept_rows: Callable[[], None]
     """Calls `Gate.accept_rows` once."""
@@ -104,7 +107,7 @@ class StatisticsGate:
         self.ledger.question(question, rows)
 
     def release_answer(self, question: str, answer: Summands) -> Summands:
-        """The answer, with noise if the statistics are private. Also raises SumError."""
+        """Return the answer, with noise if the statistics are private. Also raises SumError."""
         asked = read_question(question)
         if isinstance(asked, PrivateQuestion) and not self.is_aggregator:
             assert self.budgets is not None
@@ -120,7 +123,8 @@ class StatisticsGate:
         self.warnings.add(reason, message)
 
     def _require_noise(self, is_private: bool) -> None:
-        """`is_private`: whether what is asked for has noise. It then lacks the limits of exact statistics."""
+        """Raise FatalError unless statistics have noise exactly if the federation has differential privacy.
+        `is_private` says whether what is asked for has noise, in which case it lacks the limits of exact statistics."""
         if self.terms.differential_privacy is not None and not is_private:
             raise FatalError(ExitCode.REFUSED, "the federation has differential privacy, and asks for exact statistics")
         if self.terms.differential_privacy is None and is_private:
@@ -128,20 +132,21 @@ class StatisticsGate:
 
     def _warn_of_constant_columns(self, asked: Moments, answer: Summands) -> None:
         columns = asked.totals(self.terms.table_spec, answer).columns
-        if not (constant := {name: column for name, column in columns.items() if column.is_constant}):
+        constant = {name: column for name, column in columns.items() if column.is_constant}
+        if not constant:
             return
         message = "these columns have one value in all of the site's rows: {}; check whether it stands for missing"
         self.log.warning(message.format("%s"), ", ".join(map(repr, constant)))
         # The name of a category would let the controller guess the value of every row, which masks should hide.
         is_masked = self.terms.secure_aggregation is not None or self.terms.encryption is not None
-        names = dict.fromkeys(
-            "a category" if is_masked and each.categories else repr(name) for name, each in constant.items()
-        )
-        self.warnings.add("ColumnConstant", message.format(", ".join(names)))
+        names = []
+        for name, column in constant.items():
+            names.append("a category" if is_masked and column.categories else repr(name))
+        self.warnings.add("ColumnConstant", message.format(", ".join(dict.fromkeys(names))))
 
 
 def _is_private(question: str) -> bool:
-    """False also for a text that is no question."""
+    """Return whether the text is a question for private statistics."""
     with suppress(ValueError):
         return isinstance(read_question(question), PrivateQuestion)
     return False

@@ -47,7 +47,8 @@ class SiteRecord:
             raise self.refusal(LIMITS[kind], f"all {most} {NOUNS[kind]} have been used")
 
     def refusal(self, name: str, problem: str) -> PolicyError:
-        """For a limit that has been reached. The controller reads it, so it does not name the data set."""
+        """Return the error for a limit that has been reached. The controller reads it, so it does not name the data
+        set."""
         if self.record is not None and self.record.dataset is None:
             problem += (
                 ", by all federations under policies without spec.dataset. To keep unrelated data apart, give each "

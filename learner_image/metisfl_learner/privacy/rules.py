@@ -27,7 +27,8 @@ if TYPE_CHECKING:
     from metisfl.secure_aggregation.identities import Identities
     from metisfl.sites.policy import PolicySpec
 
-STRONG_EPSILON, STRONG_DELTA = 10.0, 1e-3
+STRONG_EPSILON = 10.0
+STRONG_DELTA = 1e-3
 """Up to this budget, noise protects the rows of a small sample. The controller chooses the budget, so without a limit
 it could evade minExamples by asking for almost no noise."""
 
@@ -36,14 +37,15 @@ _Figure = TypeVar("_Figure", model_pb2.Metric, pb.MetricSums)
 
 
 class PolicyError(FatalError):
-    """The message is also sent to the controller, so it names the field and nothing of the site's data."""
+    """A refusal by the site's policy. The message is also sent to the controller, so it names the field and nothing of
+    the site's data."""
 
     def __init__(self, name: str, problem: str) -> None:
         super().__init__(ExitCode.POLICY, f"{POLICY_REFUSAL}, spec.{name}: {problem}")
 
 
 def check_parameter(policy: PolicySpec, name: str, value: str, setter: str = "the federation") -> None:
-    """A parameter of the learner's class, or of a custom analysis. Raises PolicyError."""
+    """Check a parameter of the learner's class, or of a custom analysis. Raises PolicyError."""
     if policy.parameters is None:
         return
     if name not in policy.parameters:
@@ -53,35 +55,37 @@ def check_parameter(policy: PolicySpec, name: str, value: str, setter: str = "th
 
 
 def check_expressions(policy: PolicySpec) -> None:
-    """For a federation that has some. Raises PolicyError."""
+    """Raise PolicyError unless the policy allows `spec.where` and `spec.derived`."""
     if not policy.expressions:
         raise PolicyError("expressions", "the federation has where or derived, which the policy must allow")
 
 
 @dataclass(frozen=True)
 class Rules:
-    """The methods named `check_…` raise PolicyError."""
+    """The rules of a site's policy. The methods named `check_…` raise PolicyError."""
 
     spec: PolicySpec
     own_parameters: Mapping[str, str] = field(default_factory=dict)
-    """They replace the federation's, whose values therefore do not matter."""
+    """The site's own parameters. They replace the federation's, whose values therefore do not matter."""
 
     group: PolicySpec | None = None
     """For a learner behind the site's own aggregator: the whole policy, of which `spec` is its part."""
 
     @classmethod
     def of_member(cls, policy: PolicySpec) -> Rules:
-        """For a learner behind the site's own aggregator. It enforces what the aggregator cannot see: which columns
-        and rows are read, the size of each step, and the privacy budget."""
-        names: tuple[str, ...] = (
+        """Return the rules for a learner behind the site's own aggregator. That learner enforces what the aggregator
+        cannot see: which columns and rows are read, the size of each step, and the privacy budget."""
+        names = (
             "dataset",
             "differential_privacy",
             "min_batch_size",
             "table",
             "analyses",
             "min_time_step",
+            "expressions",
+            "row_sets",
+            "row_set_exceptions",
         )
-        names += ("expressions", "row_sets", "row_set_exceptions")
         part = {name: getattr(policy, name) for name in names}
         return cls(type(policy)(**part), group=policy)
 
@@ -106,7 +110,8 @@ class Rules:
                 raise PolicyError("table.person", "with unit Person, the policy must name the column of the persons")
 
     def check_identities(self, terms: Terms, identities: Identities | None) -> None:
-        """Without identity keys, a modified controller could pose as the learners that add the rest of the noise."""
+        """Check that shared noise has identity keys. Without them, a modified controller could pose as the learners
+        that add the rest of the noise."""
         allowed = self.spec.differential_privacy and self.spec.differential_privacy.shared_noise
         if not (terms.colluders and allowed):
             return
@@ -119,7 +124,8 @@ class Rules:
             )
 
     def check_table(self, declaration: str, *, collects: bool) -> None:
-        """`declaration`: `spec.table` as JSON. `collects`: whether the learner would contribute to its statistics."""
+        """Check the table's columns, person and `minCount`. `declaration` is `spec.table` as JSON. `collects` says
+        whether the learner would contribute to its statistics."""
         if has_expressions(declaration):
             check_expressions(self.spec)
         if (allowed := self.spec.table) is None or not declaration:
@@ -133,12 +139,12 @@ class Rules:
             raise PolicyError("table.person", f"the federation must set table.person to {allowed.person!r}")
         if allowed.columns is not None:
             names = set(map(comparable, allowed.columns))
-            # The person's column decides which rows are counted, so statistics depend on it.
-            read = [
-                *(column.name for column in table.columns),
-                *([table.person] if table.person and not allowed.person else []),
-            ]
-            if other := [name for name in read if comparable(name) not in names]:
+            read = [column.name for column in table.columns]
+            if table.person and not allowed.person:
+                # The person's column decides which rows are counted, so statistics depend on it.
+                read.append(table.person)
+            other = [name for name in read if comparable(name) not in names]
+            if other:
                 raise PolicyError("table.columns", f"the federation may not read the column {other[0]!r}")
         if collects and table.is_private:
             if allowed.min_count > 1 and self.spec.differential_privacy is None:
@@ -152,7 +158,7 @@ class Rules:
             )
 
     def check_examples(self, examples: int) -> None:
-        """`examples`: those behind an update."""
+        """Check the number of examples behind an update."""
         if examples < self.spec.min_examples:
             raise PolicyError("minExamples", f"an update needs at least {self.spec.min_examples} training examples")
 
@@ -162,7 +168,8 @@ class Rules:
         return max((self.group or self.spec).min_examples, self.spec.min_batch_size) > 1
 
     def relies_on_noise(self, budget: pb.DifferentialPrivacy | None, shared: SharedStep | None = None) -> bool:
-        """Whether a private training counts as one on all rows of the site, whatever the size of its secret samples.
+        """Return whether a private training counts as one on all rows of the site, whatever the size of its secret
+        samples.
 
         A policy that asks for neither masks nor a budget has not agreed to depend on the noise of other sites. The
         site's own share of a `shared` step must then be enough.
@@ -174,7 +181,7 @@ class Rules:
         return epsilon_of(shared.cost_without_masks, budget.delta) <= STRONG_EPSILON
 
     def check_samples(self, examples: int, size: int) -> None:
-        """`check_steps` for the expected sizes of secret samples, if the site cannot rely on their noise."""
+        """Check the expected sizes of secret samples like `check_steps`, if the site cannot rely on their noise."""
         remedy = (
             f"raise training.batchSize, or use an epsilon up to {STRONG_EPSILON:g} with a delta up to "
             f"{STRONG_DELTA:g}; shared noise may also need secureAggregation in the policy"
@@ -187,8 +194,8 @@ class Rules:
                 raise PolicyError(name, f"the noise is too weak for samples of fewer than {least} examples; {remedy}")
 
     def check_steps(self, examples: int, smallest: int | None = None) -> None:
-        """`examples`: the different rows in all steps of a training. `smallest`: those in its smallest step; None for
-        an aggregator, whose learners check that."""
+        """Check the rows of a training. `examples` is the number of different rows in all steps. `smallest` is the
+        number in its smallest step, or None for an aggregator, whose learners check that."""
         if examples < self.spec.min_examples:
             raise PolicyError(
                 "minExamples",
@@ -224,7 +231,8 @@ class Rules:
             raise PolicyError("merge", "another learner must merge; leave this one out of topology.swarm.mergeGroups")
 
     def check_statistics(self, rows: int | None) -> None:
-        """`rows`: the training rows behind them; None while an aggregator does not know them."""
+        """Check that statistics may be sent. `rows` is the number of training rows behind them, or None while an
+        aggregator does not know it."""
         if not self.spec.send_statistics:
             raise PolicyError("sendStatistics", "set table.statistics to Disabled, or join when they are known")
         if rows is not None and rows < self.spec.min_examples:
@@ -248,15 +256,23 @@ class Rules:
                 del metrics[index]
 
     def _lists(self, metric: str) -> bool:
-        names = METRICS if metric == NOISY_COUNTS else (CALIBRATION if metric == AT_MOST else metric,)
-        return self.spec.metrics is None or all(name in self.spec.metrics for name in names)
+        """Return whether the policy allows a metric, or all the metrics that it reveals."""
+        allowed = self.spec.metrics
+        if allowed is None:
+            return True
+        if metric == NOISY_COUNTS:
+            return all(name in allowed for name in METRICS)
+        if metric == AT_MOST:
+            return CALIBRATION in allowed
+        return metric in allowed
 
     def allows_histogram(self, examples: int) -> bool:
-        """Whether that of private metrics may be sent."""
+        """Return whether the histogram of private metrics may be sent."""
         return self._lists(NOISY_COUNTS) and examples >= self.spec.min_examples
 
     def _check_table_options(self, parameters: Mapping[str, str]) -> None:
-        table, own = self.spec.table, self.own_parameters
+        table = self.spec.table
+        own = self.own_parameters
         if table is not None and table.columns is not None:
             self._reserve("table.columns", could_filter(parameters, own), parameters)
         if self.spec.refuses_similar_rows:  # Options such as table.names also change how rows are recognised.
@@ -266,8 +282,9 @@ class Rules:
 
     def _reserve(self, rule: str, names: Iterable[str], parameters: Mapping[str, str]) -> None:
         """Refuse the options with these names, unless the policy lists their exact values."""
-        # A group's parameters include the site's own. Its aggregator has checked those of the federation.
-        for name in () if self.group else names:
+        if self.group:
+            return  # A group's parameters include the site's own. Its aggregator has checked those of the federation.
+        for name in names:
             if parameters[name] not in (self.spec.parameters or {}).get(name, ()):
                 advice = f"unless the policy's parameters list the value {parameters[name]!r}"
                 raise PolicyError(rule, f"only the site may set the parameter {name!r}, {advice}")
@@ -296,8 +313,9 @@ class Rules:
             raise PolicyError("differentialPrivacy.metrics", problem)
 
     def _check_sizes(self, terms: Terms) -> None:
-        """The numbers of examples are exact and cost nothing. They would count the rows with a given value if the
-        federation could have these rows dropped as missing, or held out together as one person."""
+        """Check that the federation cannot control the numbers of examples, which are exact and cost nothing. They
+        would count the rows with a given value if the federation could have these rows dropped as missing, or held out
+        together as one person."""
         if not (self._requires_private_metrics and terms.table):
             return
         if json.loads(terms.table).get("person") and not (self.spec.table and self.spec.table.person):

@@ -60,7 +60,7 @@ class Safeguards:
 
     @property
     def key_fingerprint(self) -> str:
-        """Empty without a model key."""
+        """The fingerprint of the model key; empty without one."""
         return "" if self._key is None else self._key.fingerprint
 
     def accept(self, terms: Terms, log: ContextLogger) -> None:
@@ -96,7 +96,8 @@ class Safeguards:
         if terms.encryption is None:
             return
         if self._key is None or terms.encryption.key_fingerprint != self._key.fingerprint:
-            needed, own = terms.encryption.key_fingerprint, self.key_fingerprint or "none"
+            needed = terms.encryption.key_fingerprint
+            own = self.key_fingerprint or "none"
             raise FatalError(
                 ExitCode.REFUSED, f"the federation needs the model key {needed}, and this learner has {own}"
             )
@@ -105,19 +106,19 @@ class Safeguards:
             raise FatalError(ExitCode.REFUSED, "the controller has sent invalid settings for encryption")
 
     def check_untrained(self) -> None:
-        """For a learner that has seen versions. Raises EncryptionError if its initial model must not be sent."""
+        """Raise EncryptionError if a learner that has seen versions must not send its initial model."""
         if self._key is not None and len(self._untrained) > 1:
             raise EncryptionError("this learner's model has changed, and may contain weights of an encrypted version")
 
     def first_weights(self, layout: Layout, untrained: Weights) -> Weights:
-        """The initial weights of this process's first instance with this layout. A later instance may return trained
-        ones, for example if the model is a global variable, and initial weights are sent in the clear."""
+        """Return the initial weights of this process's first instance with this layout. A later instance may return
+        trained ones, for example if the model is a global variable, and initial weights are sent in the clear."""
         return self._untrained.setdefault(layout.digest, untrained)
 
     def protection(
         self, terms: Terms, threads: int, log: ContextLogger, warn: Warn, policy: MaskingPolicy | None
     ) -> Protection:
-        """A new protection for accepted terms. Raises FatalError if the policy needs an identity key."""
+        """Return a new protection for accepted terms. Raises FatalError if the policy needs an identity key."""
         if self._key is not None:
             log.info("models are encrypted with the model key %s", self._key.fingerprint)
             return _ENCRYPTED[terms.transport.scheme](self._key, terms)

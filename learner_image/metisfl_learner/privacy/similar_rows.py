@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import hashlib
 import hmac
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from datetime import UTC, datetime
 from itertools import chain, groupby
 from typing import NamedTuple
 
 import numpy as np
+from numpy.typing import NDArray
 
 from metisfl.logs import ContextLogger
 from metisfl.sites.budget_file import RecordError
@@ -26,14 +27,14 @@ from metisfl_learner.privacy.rules import PolicyError
 from metisfl_learner.terms import Terms
 
 _USUAL_MIN_COUNT = 11
-"""For a policy without `table.minCount`. Otherwise, a study could switch the rule off with its own."""
+"""The `table.minCount` of a policy that sets none. Otherwise, a study could switch the rule off with its own."""
 
 
 class _Similar(NamedTuple):
     own: RecordedSet
     other: RecordedSet
     difference: Difference
-    """If `other` is `own`: its size."""
+    """How the two sets differ, or the size of `own` if `other` is the same set."""
 
     def __str__(self) -> str:
         persons = plural(self.difference.persons, "person")
@@ -55,9 +56,11 @@ class _Study:
         self.snapshot, order = Snapshot.of(used, bytes.fromhex(key))
         self.rows: dict[RecordedSet, RowSet] = {}
         content = hmac.new(bytes.fromhex(key), f"{terms.table}{terms.analyses}{self.snapshot.name}".encode(), "sha256")
-        sets = {name: [rows[order] for rows in some] for name, some in used.sets.items()}
-        parts = {name: {c: rows[order] for c, rows in some.items()} for name, some in used.of_columns.items()}
-        conditions = {name: {c: rows[order] for c, rows in some.items()} for name, some in used.conditions.items()}
+        sets = {}
+        for name, variants in used.sets.items():
+            sets[name] = [rows[order] for rows in variants]
+        parts = {name: _reordered(some, order) for name, some in used.of_columns.items()}
+        conditions = {name: _reordered(some, order) for name, some in used.conditions.items()}
         for rows in chain(*sets.values(), *(some.values() for some in (*parts.values(), *conditions.values()))):
             content.update(np.packbits(rows).data)
         self.exception = f"{terms.federation}/{content.hexdigest()[:12]}"
@@ -78,13 +81,14 @@ class _Study:
         self.rows = {each: rows for each, rows in self.rows.items() if rows.any()}
 
     def unrecorded(self, history: RowHistory, analysis: str | None) -> list[RecordedSet]:
-        """The sets of one analysis or all. One that is recorded was judged before a restart, or by another learner of
-        the group."""
+        """Return the sets of one analysis or all. One that is recorded was judged before a restart, or by another
+        learner of the group."""
         recorded = {replace(each, snapshot="", bitmap="") for each in history.sets}
         return [each for each in self.rows if analysis in (None, each.analysis) and each not in recorded]
 
     def similar(self, sets: Sequence[RecordedSet], history: RowHistory, min_count: int) -> list[_Similar]:
-        """For each analysis of these sets: the first similar set among them or in the history, if there is one."""
+        """Return for each analysis of these sets the first similar set among them or in the history, if there is
+        one."""
         found: dict[str, _Similar] = {}
         for own in sets:
             if own.condition and (persons := self.snapshot.count(self.rows[own], min_count)) < min_count:
@@ -104,7 +108,7 @@ class _Study:
     def _others(
         self, sets: Sequence[RecordedSet], history: RowHistory
     ) -> Iterator[tuple[Comparison, RecordedSet, RowSet, Sequence[RecordedSet]]]:
-        """Each set to compare with, its rows, and those of `sets` that come after it."""
+        """Yield each set to compare with, its rows, and those of `sets` that come after it."""
         comparison = Comparison(self.snapshot, self.snapshot)
         for index, other in enumerate(sets):
             yield comparison, other, self.rows[other], sets[index + 1 :]
@@ -125,10 +129,15 @@ class SimilarRows:
     def __init__(
         self, terms: Terms, policy: PolicySpec | None, record: Record | None, ledger: Ledger, log: ContextLogger
     ) -> None:
-        self._terms, self._record, self._ledger, self._log = terms, record, ledger, log
+        self._terms = terms
+        self._record = record
+        self._ledger = ledger
+        self._log = log
         self._refuses = policy is not None and policy.refuses_similar_rows
         self._exceptions = (policy and policy.row_set_exceptions) or ()
-        least = 1 if policy is None else (policy.table and policy.table.min_count) or _USUAL_MIN_COUNT
+        least = 1
+        if policy is not None:
+            least = (policy.table and policy.table.min_count) or _USUAL_MIN_COUNT
         self._min_count = max(terms.table_spec.min_count, least)
         self._in_memory = RowHistory()
         self._study: _Study | None = None
@@ -136,12 +145,13 @@ class SimilarRows:
         self._known_notices: int | None = None
 
     def begin(self) -> None:
-        """Before a question is counted, so that the sums of a record without row sets are those of earlier releases."""
+        """Open the history before a question is counted, so that the sums of a record without row sets are known to be
+        those of earlier releases."""
         if self._known_notices is None:
             self._with_history(self._begin)
 
     def admit(self, used: UsedRows, analysis: str | None) -> None:
-        """Before an answer is sent: judge the rows of its analysis, and store them.
+        """Judge and store the rows of an analysis, before its answer is sent.
 
         For the census, `analysis` is None. All analyses are then judged, so that a refusal comes before any result.
         Only the rows of criteria are stored, which the census counts. Rows that are never summed must not stand in the
@@ -153,7 +163,7 @@ class SimilarRows:
             self._judged.add(analysis)
 
     def preview(self, used: UsedRows) -> tuple[str, list[str]]:
-        """The study's name for `rowSetExceptions`, and what `admit` would refuse. It needs a record, in which it
+        """Return the study's name for `rowSetExceptions`, and what `admit` would refuse. It needs a record, in which it
         stores no rows. Raises RecordError."""
         assert self._record is not None
         with RowHistory.locked(self._record) as history:
@@ -164,8 +174,8 @@ class SimilarRows:
         return study.exception, [str(each) for each in similar]
 
     def repeat_notices(self, analysis: str | None) -> None:
-        """For an aggregator, which has no rows. Its learners have judged theirs, but the steward reads its log and its
-        ledger."""
+        """Repeat the notices of an aggregator's learners. The aggregator has no rows to judge, but the steward reads
+        its log and its ledger."""
         if analysis not in self._judged:
             self._with_history(self._repeat_notices)
             self._judged.add(analysis)
@@ -200,7 +210,8 @@ class SimilarRows:
             history.save()
 
     def _repeat_notices(self, history: RowHistory) -> None:
-        new, self._known_notices = history.notices[self._known_notices :], len(history.notices)
+        new = history.notices[self._known_notices :]
+        self._known_notices = len(history.notices)
         for notice in new:
             if notice.study == self._terms.federation:
                 self._note(notice)
@@ -218,7 +229,8 @@ class SimilarRows:
         self._log.warning("%s: %s", notice.outcome, notice.message)
 
     def _refusal(self, similar: _Similar, exception: str) -> PolicyError:
-        """The controller reads it, so it names neither the difference, nor the condition, nor the other study."""
+        """Return the error for similar rows. The controller reads it, so it names neither the difference, nor the
+        condition, nor the other study."""
         analysis = similar.own.analysis
         if analysis == TABLE or similar.own.condition or similar.other.condition:
             return PolicyError(
@@ -248,8 +260,13 @@ class SimilarRows:
         return action(self._in_memory)
 
 
+def _reordered(sets: Mapping[str, RowSet], order: NDArray[np.intp]) -> dict[str, RowSet]:
+    return {name: rows[order] for name, rows in sets.items()}
+
+
 def _with_sources(columns: Sequence[str], used: UsedRows) -> tuple[str, ...]:
-    """A derived column can be another one under a new name."""
+    """Return the columns with those that they are derived from. A derived column can be another one under a new
+    name."""
     return tuple(dict.fromkeys(chain(columns, *(used.sources.get(name, ()) for name in columns))))
 
 

@@ -49,7 +49,8 @@ class Swarm(Encrypted):
         return (await asyncio.to_thread(model_digest, task.frozen_sha256, model, layout),)
 
     def encrypt(self, result: Result, layout: Layout) -> Buffer:
-        uid, version = self._terms.federation_uid, result.produces
+        uid = self._terms.federation_uid
+        version = result.produces
         label = Label(uid, version)
         if not result.merged:
             label = Label(uid, version, result.task_id, self.weight(result.report), str(result.trained_from[0]))
@@ -70,8 +71,9 @@ class Swarm(Encrypted):
         download_base: Callable[[], Awaitable[Buffer]],
         on_unchanged: Callable[[], None] = lambda: None,
     ) -> Buffer:
-        """The mean of a MERGE task's updates, as a flat buffer. One update is in memory at a time. `on_unchanged`:
-        called if the mean equals the previous version. Raises UpdateRefusedError and EncryptionError."""
+        """Return the mean of a MERGE task's updates, as a flat buffer. One update is in memory at a time.
+        `on_unchanged`: called if the mean equals the previous version. Raises UpdateRefusedError and
+        EncryptionError."""
         ids = {update.task_id for update in task.updates}
         if not ids or len(ids) < len(task.updates):
             raise EncryptionError("the task must name at least one update, and none twice")
@@ -95,10 +97,9 @@ class Swarm(Encrypted):
                     await asyncio.to_thread(add, update, *own)
                 else:
                     content = await download_update(update.task_id)
-                    await asyncio.to_thread(
-                        add, update, *await asyncio.to_thread(swarm.decrypt, self._key, content, layout)
-                    )
-                    del content  # so that the next download can use its memory
+                    label, model = await asyncio.to_thread(swarm.decrypt, self._key, content, layout)
+                    await asyncio.to_thread(add, update, label, model)
+                    del content, model  # so that the next download can use their memory
             except EncryptionError as error:
                 raise UpdateRefusedError(update.task_id, str(error)) from error
         merged = await asyncio.to_thread(mean.result)
@@ -115,7 +116,7 @@ class Swarm(Encrypted):
 
 
 def _difference(found: Label, expected: Label) -> str | None:
-    """How an update differs from what the task says about it."""
+    """Describe how an update differs from what the task says about it; None if it does not."""
     if not found.is_update:
         return "it is a version, and not an update"
     if found.federation_uid != expected.federation_uid:
