@@ -18,7 +18,7 @@ _SHOWN_LAYERS = 8
 
 
 def frozen_norms(model: nn.Module, warn: Callable[[str, str], None]) -> list[nn.Module]:
-    """The layers with running statistics that were put into evaluation mode in order to freeze them.
+    """Return the layers with running statistics that were put into evaluation mode in order to freeze them.
 
     The mode alone does not show that, because pretrained models are often loaded in it. Either the layer needs no
     gradients, or it was singled out: its parent is in training mode, and has no other layer that looks just loaded.
@@ -53,7 +53,7 @@ def frozen_norms(model: nn.Module, warn: Callable[[str, str], None]) -> list[nn.
 
 
 def _looks_loaded(module: nn.Module) -> bool:
-    """Whether a module is in evaluation mode, although that has no effect on it and it was not frozen."""
+    """Return whether a module is in evaluation mode, although that has no effect on it and it was not frozen."""
     if module.training or isinstance(module, _NormBase | _DropoutNd):
         return False
     return next(module.parameters(), None) is None or not _needs_no_gradients(module)
@@ -77,12 +77,12 @@ def names_without_batch_norm(model: nn.Module) -> list[str]:
 
 
 def normalises_batches(model: nn.Module) -> bool:
-    """Whether a model uses the mean and variance of its batches."""
+    """Return whether a model uses the mean and variance of its batches."""
     return any(isinstance(module, _BatchNorm) and module.training for module in model.modules())
 
 
 def without_single_examples(batches: Iterable[Any], usage: Usage | None = None) -> Iterator[Any]:
-    """Leave out batches of one example, which remain at the end of an epoch; not where all batches are like that."""
+    """Leave out the batches of one example that remain at the end of an epoch, unless all batches have one example."""
     largest = 0
     for batch in batches:
         size = batch_size(batch)

@@ -8,10 +8,11 @@ from torch.utils.data import BatchSampler
 
 
 def step_sizes(loader: Any, examples: int, batches: int, accumulated: int) -> tuple[int, int] | tuple[None, None]:
-    """The examples in a full step and in the last step of an epoch, over all ranks. None if the loader forms batches in
-    its own way. A trainer's settings do not tell, because a script may supply its own loader or sampler.
+    """Return the numbers of examples in a full step and in the last step of an epoch, over all ranks. Both are None if
+    the loader forms batches in its own way. A trainer's settings do not tell, because a script may supply its own
+    loader or sampler.
 
-    `batches`: those that a rank takes in an epoch. `accumulated`: those in one step.
+    `batches` is the number of batches that a rank takes in an epoch, and `accumulated` the number in one step.
     """
     batcher = getattr(loader, "batch_sampler", None)
     batcher = getattr(batcher, "batch_sampler", batcher)  # Accelerate wraps it to divide the batches among the ranks.
@@ -26,4 +27,5 @@ def step_sizes(loader: Any, examples: int, batches: int, accumulated: int) -> tu
     if 0 < drawn - examples < replicas:  # A DistributedSampler repeats examples to give all ranks equally many.
         drawn = examples
     size = batch * accumulated
-    return size, min(drawn, batches * batch) % size or size
+    rest = min(drawn, batches * batch) % size
+    return size, rest or size

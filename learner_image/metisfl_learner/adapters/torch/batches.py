@@ -1,4 +1,4 @@
-"""From what people have, tensors, data sets and DataLoaders, to batches."""
+"""Turns tensors, data sets and DataLoaders into batches."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ targets last."""
 
 
 Collate: TypeAlias = Callable[[list[Any]], Any]
-"""From examples to a batch, as in a DataLoader."""
+"""A function that merges examples into a batch, as in a DataLoader."""
 
 
 class Batches(Protocol):
@@ -48,7 +48,7 @@ class Batches(Protocol):
 
     @property
     def dataset(self) -> Dataset[Any]:
-        """Where they come from."""
+        """The data set that the examples come from."""
         ...
 
     @property
@@ -57,33 +57,34 @@ class Batches(Protocol):
         ...
 
     def for_training(self, task: TrainingTask, done: int) -> Iterator[Any]:
-        """As many batches as the task asks for. If it asks for steps, batches in a fixed order continue after the
+        """Yield as many batches as the task asks for. If it asks for steps, batches in a fixed order continue after the
         `done` ones of earlier tasks. Reports progress, and so may raise TaskCancelled."""
         ...
 
     def for_evaluation(self, size: Callable[[], int]) -> Iterable[Any]:
-        """Each example once. `size` gives the batch size for data that have none of their own."""
+        """Return batches with each example once. `size` gives the batch size for data that have none of their own."""
         ...
 
     def size(self, task: TrainingTask) -> int:
-        """How many examples a batch of the task has; 1 if that is not known."""
+        """Return how many examples a batch of the task has; 1 if that is not known."""
         ...
 
     def an_epoch(self, task: TrainingTask) -> int:
-        """How many batches an epoch has."""
+        """Return how many batches an epoch has."""
         ...
 
     def passes(self, task: TrainingTask) -> float:
-        """How many epochs the task takes, the last one perhaps in part."""
+        """Return how many epochs the task takes, the last one perhaps in part."""
         ...
 
     def first(self) -> Any:
-        """A batch of a few examples, to try the model with."""
+        """Return a batch of a few examples, to try the model with."""
         ...
 
 
 def batches_of(name: str, examples: Examples | None, collate: Collate | None = None) -> Batches:
-    """`name`, for messages: "train" or "test". Raises TypeError and ValueError for data that cannot be used."""
+    """Return the batches of the data with this `name`, "train" or "test". Raises TypeError and ValueError for data that
+    cannot be used."""
     if examples is None:
         return DatasetBatches(Columns(name, (torch.empty(0),)))
     if isinstance(examples, DataLoader):
@@ -134,7 +135,7 @@ class Columns(Dataset[Any]):
 
 
 def first_column(dataset: Dataset[Any]) -> Tensor | None:
-    """The inputs of a data set that consists of tensors; None for others."""
+    """Return the inputs of a data set that consists of tensors; None for others."""
     return dataset.tensors[0] if type(dataset) in (Columns, TensorDataset) else None
 
 
@@ -171,7 +172,8 @@ class DatasetBatches:
         return iter(DataLoader(self.dataset, batch_sampler=_Indices(batches), collate_fn=self._collate))
 
     def _in_any_shape(self, batches: Iterable[Array]) -> Iterator[Any]:
-        """Examples that cannot be stacked, such as scans of different sizes, come one at a time."""
+        """Yield the batches at these indices. Examples that cannot be stacked, such as scans of different sizes, come
+        one at a time."""
         if isinstance(self.dataset, Columns):
             return self._at(batches)
         collate = partial(_together_or_alone, self._collate or default_collate)
@@ -207,11 +209,14 @@ class LoaderBatches:
             yield batch
 
     def _endless(self, start: int, usage: Usage | None) -> Iterator[Any]:
-        """Without the batches that are too short for the site's policy. If all are, the policy refuses the training."""
-        batches, least = _from_batch(start, self._loader), 0 if usage is None else usage.min_batch_size
+        """Yield the loader's batches endlessly, without those that are too short for the site's policy. If all are too
+        short, they are yielded, and the policy refuses the training."""
+        batches = _from_batch(start, self._loader)
+        least = _least_rows(usage)
         while True:
             empty = True
-            for batch in batches if usage is None else _counted(batches, self.examples, usage, least):
+            allowed = batches if usage is None else _counted(batches, self.examples, usage, least)
+            for batch in allowed:
                 empty = False
                 yield batch
             if empty and batches is self._loader:
@@ -227,9 +232,13 @@ class LoaderBatches:
         return getattr(self._loader.batch_sampler, "batch_size", 1)
 
     def an_epoch(self, task: TrainingTask) -> int:
-        size, least = self.size(task), 0 if task.usage is None else task.usage.min_batch_size
-        skips_last = 0 < self.examples - (len(self._loader) - 1) * size < least <= size < self.examples
-        return len(self._loader) - skips_last
+        size = self.size(task)
+        batches = len(self._loader)
+        last_size = self.examples - (batches - 1) * size
+        # The last batch is skipped if it is the only one that is too short for the site's policy.
+        if 0 < last_size < _least_rows(task.usage) <= size < self.examples:
+            return batches - 1
+        return batches
 
     def passes(self, task: TrainingTask) -> float:
         return (task.steps or task.epochs * self.an_epoch(task)) / self.an_epoch(task)
@@ -238,8 +247,14 @@ class LoaderBatches:
         return next(iter(self._loader))
 
 
+def _least_rows(usage: Usage | None) -> int:
+    """Return the smallest batch that the site's policy allows; 0 without a limit."""
+    return 0 if usage is None else usage.min_batch_size
+
+
 def _from_batch(start: int, loader: DataLoader[Any]) -> Iterable[Any]:
-    """The rest of a pass over a loader; a whole pass if the loader shuffles, as it then has no order to continue."""
+    """Return the rest of a pass over a loader; a whole pass if the loader shuffles, as it then has no order to
+    continue."""
     if not start or isinstance(_sampler_of(loader), RandomSampler | SubsetRandomSampler | WeightedRandomSampler):
         return loader
     if (indices := _indices_of(loader)) is None:
@@ -249,7 +264,7 @@ def _from_batch(start: int, loader: DataLoader[Any]) -> Iterable[Any]:
 
 
 def _counted(batches: Iterable[Any], examples: int, usage: Usage, least: int) -> Iterator[Any]:
-    """The batches of one pass that have at least `least` rows, each added to `usage`."""
+    """Yield the batches of one pass that have at least `least` rows, and add each to `usage`."""
     for batch, rows, length in _with_rows(batches):
         size = batch_size(batch) if rows is None else len(rows)
         if rows is None:
@@ -263,8 +278,8 @@ def _counted(batches: Iterable[Any], examples: int, usage: Usage, least: int) ->
 
 
 def _with_rows(loader: Any) -> Iterator[tuple[Any, Array | None, int]]:
-    """Each batch with its different rows, if the loader shows them, and the length of their data set. A sampler may
-    draw a row twice."""
+    """Yield each batch with its different rows, if the loader shows them, and the length of their data set. A sampler
+    may draw a row twice."""
     indices = _indices_of(loader)
     if indices is None or not isinstance(loader.dataset, Sized) or not getattr(loader, "in_order", True):
         yield from ((batch, None, 0) for batch in loader)
@@ -277,13 +292,15 @@ def _with_rows(loader: Any) -> Iterator[tuple[Any, Array | None, int]]:
             yield each
 
     for batch in _with_indices(loader, watched()):
-        keys, length = drawn.popleft(), len(loader.dataset)
+        keys = drawn.popleft()
+        length = len(loader.dataset)
         are_rows = all(isinstance(key, int | np.integer) and 0 <= key < length for key in keys)
-        yield batch, np.unique(np.array(keys, np.int64)) if are_rows else None, length
+        rows = np.unique(np.array(keys, np.int64)) if are_rows else None
+        yield batch, rows, length
 
 
 def keeps_order(examples: Examples | None) -> bool:
-    """Whether an evaluation gets all examples in the order of their data set."""
+    """Return whether an evaluation gets all examples in the order of their data set."""
     if not isinstance(examples, DataLoader):
         return True
     is_plain = type(_indices_of(examples)) is BatchSampler and getattr(examples, "in_order", True)
@@ -291,7 +308,7 @@ def keeps_order(examples: Examples | None) -> bool:
 
 
 def _indices_of(loader: Any) -> Iterable[Any] | None:
-    """The indices of each batch; None unless the loader makes its batches from them in the usual way."""
+    """Return the indices of each batch; None unless the loader makes its batches from them in the usual way."""
     is_usual = isinstance(loader, DataLoader) and type(loader).__iter__ is DataLoader.__iter__
     return loader.batch_sampler if is_usual else None
 
@@ -309,7 +326,7 @@ def _sampler_of(loader: DataLoader[Any]) -> Any:
 
 
 def _examples_of(name: str, loader: DataLoader[Any]) -> int:
-    """How many examples a pass over a loader uses. A sampler may leave some out."""
+    """Return how many examples a pass over a loader uses. A sampler may leave some out."""
     if isinstance(loader.dataset, IterableDataset):
         raise TypeError(f"the data set of the {name} DataLoader has no length; a map-style data set is needed")
     if loader.batch_sampler is None:  # each item of the data set is a batch
@@ -321,14 +338,21 @@ def _examples_of(name: str, loader: DataLoader[Any]) -> int:
 
 
 def batch_size(batch: Any) -> int:
-    """How many examples a batch has: the length of its first tensor, and of the targets in a tuple. 0 if it has another
-    form."""
+    """Return how many examples a batch has: the length of its first tensor, and of the targets in a tuple. 0 if it has
+    another form."""
     if isinstance(batch, Tensor):
         return batch.size(0) if batch.ndim else 0
     if isinstance(batch, Mapping):
-        return next((size for value in batch.values() if (size := batch_size(value))), 0)
+        return _first_size(batch.values())
     if isinstance(batch, tuple | list):
-        return next((size for value in reversed(batch) if (size := batch_size(value))), 0)
+        return _first_size(reversed(batch))
+    return 0
+
+
+def _first_size(parts: Iterable[Any]) -> int:
+    for part in parts:
+        if size := batch_size(part):
+            return size
     return 0
 
 
@@ -336,12 +360,13 @@ def tensors_in(batch: Any) -> Iterator[Tensor]:
     if isinstance(batch, Tensor):
         yield batch
     elif isinstance(batch, Mapping | tuple | list):
-        for value in batch.values() if isinstance(batch, Mapping) else batch:
+        parts = batch.values() if isinstance(batch, Mapping) else batch
+        for value in parts:
             yield from tensors_in(value)
 
 
 def parts_of(batch: Any, size: int | None) -> list[Any]:
-    """A batch in parts of at most `size` examples; None: as it is."""
+    """Divide a batch into parts of at most `size` examples. With None, the batch stays whole."""
     if size is None or (total := batch_size(batch)) <= size:
         return [batch]
     return [_rows(batch, slice(start, start + size)) for start in range(0, total, size)]
@@ -357,14 +382,14 @@ def _rows(batch: Any, rows: slice) -> Any:
 
 
 def moved(batch: Any, device: torch.device) -> Any:
-    """A batch with all its tensors on a device."""
+    """Return a batch with all its tensors on a device."""
     # On Apple's GPUs, such a copy may read memory that is free again (github.com/pytorch/pytorch/issues/189690).
     non_blocking = device.type not in ("cpu", "mps")
     return mapped(lambda value: value.to(device, non_blocking=non_blocking) if hasattr(value, "to") else value, batch)
 
 
 def mapped(function: Callable[[Any], Any], batch: Any) -> Any:
-    """A batch, or a model's outputs, with `function` applied to each value in dictionaries and tuples."""
+    """Return a batch, or a model's outputs, with `function` applied to each value in dictionaries and tuples."""
     if isinstance(batch, Mapping):
         return {name: mapped(function, value) for name, value in batch.items()}
     if isinstance(batch, tuple | list):
@@ -373,7 +398,7 @@ def mapped(function: Callable[[Any], Any], batch: Any) -> Any:
 
 
 def labels_of(dataset: Dataset[Any]) -> Array | None:
-    """The class of each example, if a data set tells it without reading all examples: those of tensors, of
+    """Return the class of each example, if a data set tells it without reading all examples: those of tensors, of
     dictionaries in a list, of Hugging Face, and with `targets`, as torchvision has them."""
     if isinstance(dataset, Subset):
         labels = labels_of(dataset.dataset)
@@ -387,7 +412,9 @@ def labels_of(dataset: Dataset[Any]) -> Array | None:
 def _targets_of(dataset: Any) -> Any:
     if isinstance(dataset, list) and dataset and isinstance(dataset[0], Mapping):
         name = next((name for name in TARGETS if name in dataset[0]), None)
-        return None if name is None else [example[name] for example in dataset]
+        if name is None:
+            return None
+        return [example[name] for example in dataset]
     # Data sets of Hugging Face have columns.
     name = next((name for name in TARGETS if name in getattr(dataset, "column_names", ())), None)
     return getattr(dataset, "targets", None) if name is None else dataset[name][:]

@@ -14,7 +14,7 @@ from metisfl_learner.checks.example_sets.description import TARGETS
 
 
 def call(model: nn.Module, batch: Any) -> tuple[Any, Any]:
-    """The model's outputs for a batch, and the targets.
+    """Call the model with a batch, and return its outputs and the targets.
 
     | batch | call |
     |---|---|
@@ -29,8 +29,7 @@ def call(model: nn.Module, batch: Any) -> tuple[Any, Any]:
     if isinstance(batch, Mapping):
         return _with_names(model, batch)
     if _are_crops(batch):
-        names = [name for name, value in batch[0].items() if isinstance(value, Tensor)]
-        return _with_names(model, {name: torch.cat([crop[name] for crop in batch]) for name in names})
+        return _with_names(model, _joined_crops(batch))
     if not isinstance(batch, tuple | list) or len(batch) < 2:
         raise TypeError(
             f"a batch is a {type(batch).__name__}{_length(batch)}; it must have inputs and targets, as a tuple or a "
@@ -46,10 +45,18 @@ def call(model: nn.Module, batch: Any) -> tuple[Any, Any]:
 
 
 def _are_crops(batch: Any) -> bool:
-    """Whether these are dictionaries with the same names, each with inputs and targets."""
+    """Return whether these are dictionaries with the same names, each with inputs and targets."""
     if not isinstance(batch, tuple | list) or not batch or not all(isinstance(each, Mapping) for each in batch):
         return False
     return all(each.keys() == batch[0].keys() for each in batch) and any(name in batch[0] for name in TARGETS)
+
+
+def _joined_crops(crops: Any) -> dict[str, Tensor]:
+    joined = {}
+    for name, value in crops[0].items():
+        if isinstance(value, Tensor):
+            joined[name] = torch.cat([crop[name] for crop in crops])
+    return joined
 
 
 def _with_names(model: nn.Module, batch: Mapping[str, Any]) -> tuple[Any, Any]:
@@ -57,7 +64,7 @@ def _with_names(model: nn.Module, batch: Mapping[str, Any]) -> tuple[Any, Any]:
     targets = None if label is None else batch[label]
     inputs = {name: value for name, value in batch.items() if name != label and isinstance(value, Tensor)}
     accepted = _arguments(model)
-    taken = inputs if accepted is None else {name: value for name, value in inputs.items() if name in accepted}
+    taken = {name: value for name, value in inputs.items() if accepted is None or name in accepted}
     if not taken:
         if len(inputs) != 1:
             raise TypeError(
@@ -71,7 +78,7 @@ def _with_names(model: nn.Module, batch: Mapping[str, Any]) -> tuple[Any, Any]:
 
 
 def _arguments(model: nn.Module) -> set[str] | None:
-    """Names that forward() takes; None if it takes any."""
+    """Return the names that forward() takes; None if it takes any."""
     parameters = inspect.signature(unwrapped(model).forward).parameters.values()
     if any(parameter.kind is parameter.VAR_KEYWORD for parameter in parameters):
         return None

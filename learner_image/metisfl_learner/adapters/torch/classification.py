@@ -37,20 +37,21 @@ class ClassificationCall:
         return self.options.get("ignore_index", IGNORED)
 
     def denominator(self) -> Tensor | int | None:
-        """What PyTorch divided the sum of the targets' losses by; None if the result is not a mean."""
+        """Return what PyTorch divided the sum of the targets' losses by; None if the result is not a mean."""
         if self.options.get("reduction", "mean") != "mean":
             return None
         if self.function in THRESHOLDS:
             return self.targets.numel()
         if self.targets.is_floating_point():
             return self.targets.numel() // self.targets.shape[min(1, self.targets.ndim - 1)]
-        counted, weight = self.targets != self.ignored_label, self.options.get("weight")
+        counted = self.targets != self.ignored_label
+        weight = self.options.get("weight")
         if weight is None:
             return counted.sum()
         return (weight[self.targets.long() * counted] * counted).sum(dtype=torch.float32)
 
     def accuracy(self) -> Mean | None:
-        """NaN for soft targets, and None where weights may mask some of the targets."""
+        """Return the batch's accuracy: NaN for soft targets, and None where weights may mask some of the targets."""
         if self.function in THRESHOLDS:
             weighted = self.options.get("weight") is not None
             return None if weighted else binary_accuracy(self.scores > THRESHOLDS[self.function], self.targets)
@@ -83,13 +84,13 @@ class ClassificationCalls(TorchFunctionMode):
 
 
 def label_accuracy(predicted: Tensor, labels: Tensor, ignored: int = IGNORED) -> Mean:
-    """The fraction of correct classes, among the labels that are neither negative nor `ignored`."""
+    """Return the fraction of correct classes, among the labels that are neither negative nor `ignored`."""
     counted = (labels >= 0) & (labels.long() != ignored)
     count = counted.sum()
     return Mean(((predicted == labels) & counted).sum() / count, count)
 
 
 def binary_accuracy(predicted: Tensor, targets: Tensor) -> Mean:
-    """The fraction of correct decisions, over all labels of all examples; NaN unless all targets are 0 or 1."""
+    """Return the fraction of correct decisions, over all labels of all examples; NaN unless all targets are 0 or 1."""
     correct = (predicted == targets).float().where((targets == 0) | (targets == 1), torch.nan)
     return Mean(correct.mean(), targets.numel())

@@ -38,7 +38,8 @@ class DefaultLoss:
                 "function of what the model returns and the targets"
             )
         if scores.ndim > 2 and targets.ndim == scores.ndim - 1 and self._has_classes_last(scores, targets):
-            scores, targets = scores.flatten(0, -2), targets.flatten()
+            scores = scores.flatten(0, -2)
+            targets = targets.flatten()
         if scores.ndim < 2 or scores.shape[1] == 1:
             raise ValueError(
                 f"the model has one output, and the default loss, cross-entropy, needs one for each class. {_CHOOSE}"
@@ -52,11 +53,13 @@ class DefaultLoss:
         return ClassificationCall(function, scores, targets, {}, function(scores, targets))
 
     def _has_classes_last(self, scores: Tensor, labels: Tensor) -> bool:
-        """A batch that happens to have as many tokens as classes is treated like the batches before it."""
-        second, last = scores.shape[2:] == labels.shape[1:], scores.shape[1:-1] == labels.shape[1:]
-        if second != last:
-            self._classes_last = last
-        elif second and self._classes_last is None:
+        """Return whether the classes are on the last axis. A batch that happens to have as many tokens as classes is
+        treated like the batches before it."""
+        fits_second = scores.shape[2:] == labels.shape[1:]
+        fits_last = scores.shape[1:-1] == labels.shape[1:]
+        if fits_second != fits_last:
+            self._classes_last = fits_last
+        elif fits_second and self._classes_last is None:
             self._warn(
                 "AmbiguousClassAxis",
                 "the shape of the model's outputs does not show which axis has the classes. The default loss uses axis "

@@ -13,14 +13,14 @@ from metisfl_learner.adapters.torch.batches import batch_size, tensors_in
 
 
 def bytes_per_example(model: nn.Module, forward: Callable[[Any], Any], batch: Any) -> int:
-    """The size of an example's inputs or of its largest activation, measured in `forward(batch)`.
+    """Return the size of an example's inputs or of its largest activation, measured in `forward(batch)`.
 
     Inputs alone would not do: a language model computes hundreds of kilobytes of logits for a token of eight bytes.
     """
     sizes = [_bytes(batch)]
     with ExitStack() as hooks:
         # TorchScript has no hooks, and torch.compile would compile the model again with them.
-        if not any(isinstance(m, torch.jit.ScriptModule) or hasattr(m, "_orig_mod") for m in model.modules()):
+        if not any(isinstance(each, torch.jit.ScriptModule) or hasattr(each, "_orig_mod") for each in model.modules()):
             for module in model.modules():
                 hooks.enter_context(module.register_forward_hook(lambda _, __, out: sizes.append(_bytes(out))))
         sizes.append(_bytes(forward(batch)))

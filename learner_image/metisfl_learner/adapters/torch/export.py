@@ -23,7 +23,8 @@ _DESCRIBE = "the model's class and config must describe all of its layers, or th
 
 
 def export_module(model: nn.Module, folder: Path, context: LearnerContext, batch: Any, *, merge: bool) -> None:
-    """`batch`: a few examples, on which outputs are compared. Changes `model`. Raises ValueError."""
+    """Write a module to `folder`, and check that it loads again. `batch` has a few examples on which outputs are
+    compared. This changes `model`. Raises ValueError."""
     inner = unwrapped(model)
     if merge:
         _export_merged(inner, folder, context, batch)
@@ -79,8 +80,8 @@ def _export_whole(model: Any, folder: Path, context: LearnerContext, batch: Any,
 
 
 def _export_adapter(model: Any, folder: Path, context: LearnerContext, batch: Any) -> None:
-    """The adapter gives another model if the federation's base is not the pretrained one, for example because of a new
-    layer, or of trained layers that PEFT does not save."""
+    """Write only the adapter, and check it. The adapter gives another model if the federation's base is not the
+    pretrained one, for example because of a new layer, or of trained layers that PEFT does not save."""
     base = model.get_base_model() if merging.is_wrapped(model) else model
     name = getattr(base, "name_or_path", "")
     if not name:
@@ -110,8 +111,9 @@ def _export_adapter(model: Any, folder: Path, context: LearnerContext, batch: An
 
 
 def _base_loader(base: Any) -> Callable[[str], Any]:
-    """Loads a pretrained model with the configuration and the quantisation of `base`."""
-    config, options = copy.deepcopy(base.config), {}
+    """Return a function that loads a pretrained model with the configuration and the quantisation of `base`."""
+    config = copy.deepcopy(base.config)
+    options = {}
     quantizer = getattr(base, "hf_quantizer", None)
     if quantizer is not None and not quantizer.pre_quantized:
         # In a configuration, it would say that the checkpoint is quantised already.
@@ -123,7 +125,8 @@ def _base_loader(base: Any) -> Callable[[str], Any]:
 
 
 def _first_difference(loaded: Mapping[str, Tensor], trained: Mapping[str, Tensor]) -> str | None:
-    """Tensors are compared in the dtype that they were loaded in, which is the choice of whoever loads them."""
+    """Return the name of the first tensor that differs, if any. Tensors are compared in the dtype that they were loaded
+    in, which is the choice of whoever loads them."""
     for name, tensor in trained.items():
         if name not in loaded or not torch.equal(loaded[name].cpu(), tensor.to("cpu", loaded[name].dtype)):
             return name
@@ -131,17 +134,19 @@ def _first_difference(loaded: Mapping[str, Tensor], trained: Mapping[str, Tensor
 
 
 def _require_outputs(loaded: Any, expected: Array | None, batch: Any, advice: str, *, coarse: bool = False) -> None:
-    """Equal tensors give other outputs if a layer without tensors was replaced, or an adapter was scaled."""
+    """Raise ValueError if the loaded model has other outputs. Equal tensors give other outputs if a layer without
+    tensors was replaced, or an adapter was scaled."""
     if expected is not None:
         quantized.keep_format(loaded)
         require_same_outputs(_outputs(loaded, batch), expected, advice, coarse=coarse or _is_coarse(loaded))
 
 
 def _outputs(model: nn.Module, batch: Any) -> Array | None:
-    """The logits of a model of Transformers. None if it has none, or does not take the batch as it is."""
+    """Return the logits of a model of Transformers. None if it has none, or does not take the batch as it is."""
     if not isinstance(batch, Mapping):
         return None
-    device, types = next(model.parameters()).device, _float_types(model)
+    device = next(model.parameters()).device
+    types = _float_types(model)
     inputs = {name: value.to(device) if isinstance(value, Tensor) else value for name, value in batch.items()}
     autocast = torch.autocast(device.type, torch.float16, enabled=types >= {torch.float16, torch.float32})
     torch.manual_seed(0)  # some models draw random numbers in evaluation mode, too

@@ -23,7 +23,7 @@ class DeviceGenerator:
 
 
 def accelerators_of(tensors: Iterable[Tensor]) -> list[torch.device]:
-    """The devices of these tensors other than the CPU, in the order of their first use."""
+    """Return the devices of these tensors other than the CPU, in the order of their first use."""
     return list(dict.fromkeys(tensor.device for tensor in tensors if tensor.device.type not in ("cpu", "meta")))
 
 

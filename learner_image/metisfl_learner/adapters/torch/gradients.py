@@ -85,7 +85,7 @@ class StepTerms:
     correction: Correction | None = None
 
     def before_step(self, scale: float = 1.0) -> None:
-        """`scale`: the factor of a loss scale that the gradients still have."""
+        """Add the proximal term to the gradients. `scale` is the factor of a loss scale that they still have."""
         if self.proximal is not None:
             self.proximal.add_to_gradients(scale)
 
@@ -95,7 +95,8 @@ class StepTerms:
 
 
 def _schedule_factors(optimizers: Iterable[Any]) -> dict[int, float]:
-    """The fraction of the full learning rate that a scheduler has left, by the id of each parameter that it slows."""
+    """Return the fraction of the full learning rate that a scheduler has left, by the id of each parameter that it
+    slows."""
     factors: dict[int, float] = {}
     for optimizer in optimizers:
         for group in getattr(optimizer, "param_groups", ()):

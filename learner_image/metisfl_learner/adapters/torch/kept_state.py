@@ -18,7 +18,7 @@ _ZIP = b"PK\x03\x04"
 
 
 class KeptState:
-    """In the learner's state directory, or in memory without one.
+    """An optimiser's state, kept in the learner's state directory, or in memory without one.
 
     Only what the optimiser keeps for each parameter: learning rate and other settings are those of the task.
     """
@@ -47,12 +47,9 @@ class KeptState:
 
 
 def _encode(description: list[Any], state: dict[Any, dict[str, Any]]) -> Iterator[Flat]:
-    """Aligned parts: the size of a document of `torch.save`, the document, and the bytes of each tensor that it has a
-    placeholder for. Inside the document, tensors would be copied twice in each direction."""
-    outline = {
-        index: {name: value.to("meta") if _is_plain(value) else value for name, value in values.items()}
-        for index, values in state.items()
-    }
+    """Yield the aligned parts of a stored state: the size of a document of `torch.save`, the document, and the bytes of
+    each tensor that it has a placeholder for. Inside the document, tensors would be copied twice in each direction."""
+    outline = {index: _with_placeholders(values) for index, values in state.items()}
     file = io.BytesIO()
     torch.save({"optimizer": description, "state": outline}, file)
     document = np.frombuffer(file.getbuffer(), np.uint8)
@@ -60,11 +57,23 @@ def _encode(description: list[Any], state: dict[Any, dict[str, Any]]) -> Iterato
     contents = [tensor.detach().cpu().reshape(-1).view(torch.uint8).numpy() for tensor in tensors]
     for part in (np.array([document.size], ">u8").view(np.uint8), document, *contents):
         yield part
-        yield np.zeros(-part.size % _ALIGNMENT, np.uint8)
+        yield np.zeros(_padding(part.size), np.uint8)
+
+
+def _with_placeholders(values: dict[str, Any]) -> dict[str, Any]:
+    outline = {}
+    for name, value in values.items():
+        outline[name] = value.to("meta") if _is_plain(value) else value
+    return outline
+
+
+def _padding(size: int) -> int:
+    """Return the number of bytes from `size` to the next aligned position."""
+    return -size % _ALIGNMENT
 
 
 def _decode(stored: Flat) -> Any:
-    """The document, with tensors that share the memory of `stored`."""
+    """Return the document, with tensors that share the memory of `stored`."""
     if stored[: len(_ZIP)].tobytes() == _ZIP:
         return _load(stored)  # Earlier releases stored only a document, with the tensors in it.
     end = _ALIGNMENT + int.from_bytes(stored[:8].tobytes(), "big")
@@ -72,7 +81,7 @@ def _decode(stored: Flat) -> Any:
     for values in saved["state"].values():
         for name, value in values.items():
             if isinstance(value, torch.Tensor) and value.is_meta:
-                start = end + -end % _ALIGNMENT
+                start = end + _padding(end)
                 end = start + value.nbytes
                 values[name] = torch.from_numpy(stored[start:end]).view(value.dtype).view(value.shape)
     return saved

@@ -15,17 +15,20 @@ IGNORED = -100
 
 
 def predicted_tokens(model: nn.Module, batch: Any) -> int | None:
-    """How many labels count in the loss that a model computes for a dictionary; None unless they belong to tokens."""
+    """Return how many labels count in the loss that a model computes for a dictionary; None unless they belong to
+    tokens."""
     if not isinstance(batch, Mapping):
         return None
     labels = next((batch[name] for name in TARGETS if name in batch), None)
     if not isinstance(labels, Tensor) or labels.ndim < 2 or labels.is_floating_point():
         return None
-    return int((labels[:, 1:] if _is_causal(unwrapped(model)) else labels).ne(IGNORED).sum())
+    predicted = labels[:, 1:] if _is_causal(unwrapped(model)) else labels
+    return int(predicted.ne(IGNORED).sum())
 
 
 def _is_causal(model: nn.Module) -> bool:
-    """Whether this is a language model of Transformers that predicts each token but the first from the earlier ones."""
+    """Return whether this is a language model of Transformers that predicts each token but the first from the earlier
+    ones."""
     # Transformers derives loss_type from the name of the class. It is None for names such as GPT2LMHeadModel.
     if not hasattr(model, "can_generate") or model.config.is_encoder_decoder:
         return False

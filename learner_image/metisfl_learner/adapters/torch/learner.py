@@ -183,7 +183,8 @@ class TorchLearner(ModuleLearner):
         self._max_grad_norm = max_grad_norm
         self._metrics = metrics or {}
         self._pooled_metrics = pooled_names(pooled_metrics, private=context.private_metrics)
-        self.__keep_optimizer, self.__collate = keep_optimizer, collate
+        self.__keep_optimizer = keep_optimizer
+        self.__collate = collate
         self._precision = mixed_precision
         context.placement.mixed_precision = str(mixed_precision or "").removeprefix("torch.")
         self._loss_scale = KeptScale(context) if mixed_precision == torch.float16 else None
@@ -270,7 +271,9 @@ class TorchLearner(ModuleLearner):
 
     def evaluate(self, weights: Weights) -> Evaluation:
         self._set_mode(training=False)
-        examples, means, collected = 0, Means(), Collected(self._metrics, self.context.logger)
+        examples = 0
+        means = Means()
+        collected = Collected(self._metrics, self.context.logger)
         pooled = PooledMetrics(self._pooled_metrics)
         # Not inference_mode: models that keep tensors from one forward pass for the next could not train afterwards.
         with self._during_evaluation(weights), torch.no_grad(), self._autocast():
@@ -315,7 +318,7 @@ class TorchLearner(ModuleLearner):
         return batch_size(batch) if tokens is None else tokens
 
     def _loss_weight(self, batch: Any, default: int) -> int:
-        """`default` is for batches of a custom type, whose size is not known."""
+        """Return the weight of a batch's loss. `default` is for batches of a custom type, whose size is not known."""
         return documented(self).loss_terms(batch) or (0 if batch_size(batch) else default)
 
     @property
@@ -332,7 +335,10 @@ class TorchLearner(ModuleLearner):
     def _default_means(self, outputs: Any, targets: Any) -> dict[str, Mean]:
         loss = self._loss(outputs, targets)
         accuracy = self._batch_accuracy(loss, scores_of(outputs), targets)
-        return {"loss": loss.mean()} | ({} if accuracy is None else {"accuracy": accuracy})
+        means = {"loss": loss.mean()}
+        if accuracy is not None:
+            means["accuracy"] = accuracy
+        return means
 
     def _batch_accuracy(self, loss: Loss, scores: Any, targets: Any) -> Mean | None:
         return loss.accuracy(scores, targets)
@@ -366,11 +372,12 @@ class TorchLearner(ModuleLearner):
 
     @cached_property
     def _frozen_norms(self) -> list[nn.Module]:
-        """Found before the first change of mode, so that a subclass may freeze layers at the end of its constructor."""
+        """The frozen normalisation layers. They are found before the first change of mode, so that a subclass may
+        freeze layers at the end of its constructor."""
         return frozen_norms(self.model, self.context.warn)
 
     def _try_to_train(self) -> None:
-        """What a task does, except that the model stays as it is."""
+        """Do what a training task does with one batch, but leave the model as it is."""
         self._set_mode(training=True)
         parameters = self._trainable_parameters()
         optimizer = self._optimizer(parameters, _TRIAL_RATE)
@@ -391,7 +398,8 @@ class TorchLearner(ModuleLearner):
     def _try_to_evaluate(self) -> None:
         self._set_mode(training=False)
         with torch.no_grad(), self._autocast():
-            batch, pooled = next(self._parts([self._test.first()])), PooledMetrics(self._pooled_metrics)
+            batch = next(self._parts([self._test.first()]))
+            pooled = PooledMetrics(self._pooled_metrics)
             outputs, targets = self._forward(batch)
             self._pool(pooled, batch, outputs, targets)
             _ = pooled.sums  # raises if a metric does not fit the model
@@ -437,14 +445,17 @@ class TorchLearner(ModuleLearner):
             (indices,) = task.batches(self.train_examples)
             with self._private_gradients.training():
                 sums = self._private_gradients.clipped_sums(indices.tolist(), privacy)
-        privacy.submit(
-            {name: total.view(p.shape).cpu().numpy() for (name, p), total in zip(parameters.items(), sums, strict=True)}
-        )
+        arrays = {}
+        for (name, parameter), total in zip(parameters.items(), sums, strict=True):
+            arrays[name] = total.view(parameter.shape).cpu().numpy()
+        privacy.submit(arrays)
         return TrainingResult(weights, self.train_examples)
 
     def _shared_parameters(self) -> dict[str, nn.Parameter]:
-        """The trainable parameters by their first names in the federation. Raises ValueError if one is not sent."""
-        parameters, in_state = self._trainable_parameters(), parameters_in_state(self.model)
+        """Return the trainable parameters by their first names in the federation. Raises ValueError if one is not
+        sent."""
+        parameters = self._trainable_parameters()
+        in_state = parameters_in_state(self.model)
         names = {id(in_state[name]): name for name in reversed(self._roles.sent) if name in in_state}
         if any(id(parameter) not in names for parameter in parameters):
             raise ValueError("with shared noise, all trained parameters must be sent: remove the personal layers")
@@ -461,16 +472,16 @@ class TorchLearner(ModuleLearner):
         if self._coupling_in(examples.spread(_TRIED_EXAMPLES)) is Coupling.COMPARES:
             raise ValueError(COMPARING_LOSS)
         gradients = ExampleGradients(
-            self.model,
-            self._trainable_parameters(),
-            self._forward,
-            lambda outputs, targets: self._loss(outputs, targets).value,
-            self._autocast,
+            model=self.model,
+            parameters=self._trainable_parameters(),
+            forward=self._forward,
+            loss=lambda outputs, targets: self._loss(outputs, targets).value,
+            autocast=self._autocast,
         )
         return PrivateGradients(gradients, examples, self._micro_batch_size, self.context.warn)
 
     def _losses(self, batch: Any) -> Iterator[Mean]:
-        """The losses of a batch's parts."""
+        """Return the losses of a batch's parts."""
         parts = parts_of(batch, self._micro_batch_size)
         if len(parts) > 1 and self._needs_whole(batch, parts):
             return whole_batch_losses(self.model, parts, self._autocast_forward, self._autocast_loss)
@@ -482,10 +493,11 @@ class TorchLearner(ModuleLearner):
         return loss.mean().or_weight(self._loss_weight(batch, 1))
 
     def _needs_whole(self, batch: Any, parts: list[Any]) -> bool:
-        """Whether the loss of a batch is not the mean of its parts' losses."""
+        """Return whether the loss of a batch is not the mean of its parts' losses."""
         if self._coupling is None:
             self._coupling = self._coupling_in(parts)
-            few = parts_of(batch, min(max(2, batch_size(parts[0])), 4))[0]
+            few_examples = min(max(2, batch_size(parts[0])), 4)
+            few = parts_of(batch, few_examples)[0]
             if not self._loss.is_given and differs_in_parts(self.model, few, self._mean_loss):
                 self.context.warn(
                     "LossInMicroBatches",
@@ -497,11 +509,8 @@ class TorchLearner(ModuleLearner):
     def _coupling_in(self, batches: Iterable[Any]) -> Coupling | None:
         if (loss := self._loss.custom) is None:
             return Coupling.NONE
-        with (
-            _unchanged(self.model),
-            _unchanged(loss) if isinstance(loss, nn.Module) else nullcontext(),
-            torch.no_grad(),
-        ):
+        loss_unchanged = _unchanged(loss) if isinstance(loss, nn.Module) else nullcontext()
+        with _unchanged(self.model), loss_unchanged, torch.no_grad():
             return coupling_of(loss, map(self._autocast_forward, batches))
 
     def _autocast_forward(self, batch: Any) -> tuple[Any, Any]:
@@ -529,7 +538,8 @@ class TorchLearner(ModuleLearner):
 
 
 def _sgd(parameters: Iterable[nn.Parameter], learning_rate: float) -> Any:
-    """The same steps as GradientDescent's, in an optimiser that schedulers and scalers can work with."""
+    """Return an optimiser that takes the same steps as GradientDescent, and that schedulers and scalers can work
+    with."""
     return torch.optim.SGD(parameters, lr=learning_rate)
 
 
@@ -538,8 +548,12 @@ def _is_plain_sgd(optimizer: Any, parameters: Iterable[nn.Parameter]) -> bool:
         return isinstance(optimizer, GradientDescent)
     if {id(each) for group in optimizer.param_groups for each in group["params"]} != set(map(id, parameters)):
         return False
-    options = ("lr", "momentum", "weight_decay", "maximize")
-    return all([group[name] for name in options] == [_TRIAL_RATE, 0, 0, False] for group in optimizer.param_groups)
+    return all(map(_is_plain_group, optimizer.param_groups))
+
+
+def _is_plain_group(group: Mapping[str, Any]) -> bool:
+    settings = (group["lr"], group["momentum"], group["weight_decay"], group["maximize"])
+    return settings == (_TRIAL_RATE, 0, 0, False)
 
 
 @contextmanager

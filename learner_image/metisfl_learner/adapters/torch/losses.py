@@ -17,11 +17,11 @@ from metisfl_learner.adapters.torch.means import Mean
 from metisfl_learner.warnings.pending_warnings import Warn
 
 LossFunction: TypeAlias = Callable[[Any, Any], Tensor]
-"""From the model's outputs and the targets of a batch to their mean loss."""
+"""A function from the model's outputs and the targets of a batch to their mean loss."""
 
 
 def scores_of(outputs: Any) -> Any:
-    """The tensor of a model's outputs: `logits` of those that return several things, as Hugging Face's do."""
+    """Return the tensor of a model's outputs: `logits` of those that return several things, as Hugging Face's do."""
     scores = _output(outputs, "logits")
     return outputs if scores is None else scores
 
@@ -46,7 +46,7 @@ class Loss:
         return Mean(self.value, None if self.call is None else self.call.denominator())
 
     def accuracy(self, scores: Any, targets: Any) -> Mean | None:
-        """None if it is not known how the scores predict the targets."""
+        """Return the batch's accuracy; None if it is not known how the scores predict the targets."""
         if not isinstance(targets, Tensor):
             return None
         if self.has_own_labels(scores, targets):
@@ -55,12 +55,12 @@ class Loss:
 
     @property
     def whole_call(self) -> ClassificationCall | None:
-        """`call`, unless the loss has further terms."""
+        """The classification call, unless the loss has further terms."""
         return self.call if self.call is not None and self.call.result is self.value else None
 
     def has_own_labels(self, scores: Any, targets: Any) -> bool:
-        """Whether these are a classifier's scores and labels. They take precedence over the arguments of the call, as
-        margins and smoothing change them for the loss only."""
+        """Return whether these are a classifier's scores and labels. They take precedence over the arguments of the
+        call, as margins and smoothing change them for the loss only."""
         if not (isinstance(scores, Tensor) and isinstance(targets, Tensor)) or targets.is_floating_point():
             return False
         has_labels = scores.ndim == 2 and scores.shape[1] > 1 and targets.shape == scores.shape[:1]
@@ -68,7 +68,8 @@ class Loss:
 
 
 class BatchLoss:
-    """The given function; without one the loss that the model returned, or else cross-entropy."""
+    """Computes a batch's loss with the given function. Without one, it uses the loss that the model returned, or else
+    cross-entropy."""
 
     def __init__(self, function: LossFunction | None, warn: Warn) -> None:
         self._function = function
@@ -76,7 +77,7 @@ class BatchLoss:
         self._warn = warn
         self._shapes_fit = False
         self.ignored_label = IGNORED
-        """That of the last batch."""
+        """The label that the loss of the last batch has ignored."""
 
     @property
     def is_given(self) -> bool:
@@ -112,9 +113,11 @@ class BatchLoss:
 
 
 def _is_sum(function: LossFunction, loss: Loss) -> bool:
-    """Known for PyTorch's loss modules, and for functions that return one of its classification losses."""
+    """Return whether a loss is a sum. This is only known for PyTorch's loss modules, and for functions that return one
+    of its classification losses."""
     call = loss.whole_call
-    return (getattr(function, "reduction", None) if call is None else call.options.get("reduction")) == "sum"
+    reduction = getattr(function, "reduction", None) if call is None else call.options.get("reduction")
+    return reduction == "sum"
 
 
 def refuse_broadcasting(loss: LossFunction, outputs: Any, targets: Any) -> None:
@@ -141,14 +144,15 @@ def refuse_broadcasting(loss: LossFunction, outputs: Any, targets: Any) -> None:
 
 
 def _two_examples(like: Tensor, first: float, second: float) -> Tensor:
-    """A batch with the shape of `like`, its dtype and device, but for the number of examples."""
+    """Return a batch of two examples that are filled with these values, and have the shape, dtype and device of those
+    in `like`."""
     values = torch.tensor([first, second]).to(like)
     return values.reshape(2, *[1] * (like.ndim - 1)).expand(2, *like.shape[1:]).contiguous()
 
 
 def _mixes_examples(loss: LossFunction, outputs: Tensor, targets: Tensor) -> bool:
-    """Whether the loss of a batch is neither the mean nor the sum of its examples' losses, but would be if outputs had
-    the shape of targets."""
+    """Return whether the loss of a batch is neither the mean nor the sum of its examples' losses, but would be if
+    outputs had the shape of targets."""
     total = sum(loss(outputs[i : i + 1], targets[i : i + 1]) for i in range(len(outputs)))
 
     def consists_of_examples(batch: Tensor) -> bool:

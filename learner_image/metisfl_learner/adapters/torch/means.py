@@ -16,7 +16,7 @@ class Mean:
 
     value: Any
     weight: Any
-    """None if it is not known yet."""
+    """The denominator; None if it is not known yet."""
 
     def __float__(self) -> float:
         return float(self.value)
@@ -42,7 +42,7 @@ class WeightedFloat(float):
 
 
 def mean_of(value: Any, examples: int) -> Mean:
-    """A metric that users' code returned for a batch of so many examples."""
+    """Return the Mean for a metric that users' code has returned for a batch with this number of examples."""
     return value.source if isinstance(value, WeightedFloat) else Mean(value, examples)
 
 
@@ -58,12 +58,15 @@ class Means:
             self._sums[name] = total + mean.total, weight + _precise(mean.weight)
 
     def result(self) -> dict[str, float]:
-        """NaN for a mean of no terms."""
-        return {name: float(total / weight) if weight else torch.nan for name, (total, weight) in self._sums.items()}
+        """Return the mean of each name; NaN for a mean of no terms."""
+        means = {}
+        for name, (total, weight) in self._sums.items():
+            means[name] = float(total / weight) if weight else torch.nan
+        return means
 
 
 def _precise(value: Any) -> Any:
-    """A number that many others can be added to. Not every device has float64."""
+    """Convert a value to a type that many others can be added to. Not every device has float64."""
     if not isinstance(value, Tensor):
         return value
     if value.is_cpu and value.numel() == 1:

@@ -13,22 +13,24 @@ from metisfl_learner.adapters.torch.tensors import quantized
 
 
 def is_wrapped(model: nn.Module) -> bool:
-    """Whether it comes from `get_peft_model`."""
+    """Return whether the model comes from `get_peft_model`."""
     return hasattr(model, "get_base_model") and hasattr(model, "peft_config")
 
 
 def has_adapter(model: nn.Module) -> bool:
-    """Also one from `add_adapter` or `load_adapter` of Transformers, which change a model without wrapping it."""
+    """Return whether the model has an adapter of PEFT, including one from `add_adapter` or `load_adapter` of
+    Transformers, which change a model without wrapping it."""
     return is_wrapped(model) or bool(getattr(model, "_hf_peft_config_loaded", False))
 
 
 def can_merge(model: nn.Module) -> bool:
-    """Prompt tuning, for example, changes no weights."""
+    """Return whether the model's adapter can be merged. Prompt tuning, for example, changes no weights."""
     return hasattr(model, "merge_and_unload") if is_wrapped(model) else has_adapter(model)
 
 
 def in_float32(model: Any) -> Any:
-    """The same function as a PeftModel with float32 weights on the CPU. `model` cannot be used afterwards.
+    """Return a PeftModel that computes the same function with float32 weights on the CPU. `model` cannot be used
+    afterwards.
 
     A short training changes a weight by less than the distance between two numbers of bfloat16 or of a quantisation.
     Raises ValueError.
@@ -42,7 +44,8 @@ def in_float32(model: Any) -> Any:
     if quantized.is_quantized(model):
         # PEFT's layers for quantised weights quantise the merged ones again.
         adapter, config = _only_adapter(model.active_adapters, model.peft_config)
-        state, base = _plain_parameters(model), model.unload()
+        state = _plain_parameters(model)
+        base = model.unload()
         if not hasattr(base, "dequantize"):
             raise ValueError("adapters cannot be merged into these quantised weights; omit --merge")
         model = _wrapped(base.dequantize(), adapter, config, state)
@@ -60,7 +63,7 @@ def _plain_parameters(model: nn.Module) -> dict[str, Tensor]:
 
 
 def _wrapped(base: nn.Module, adapter: str, config: Any, state: Mapping[str, Tensor]) -> Any:
-    """`base` with a new adapter that has the values in `state`."""
+    """Return `base` with a new adapter that has the values in `state`."""
     from peft import PeftModel
 
     config = copy.deepcopy(config)

@@ -37,10 +37,11 @@ class Collected:
             self._targets.append(mapped(_on_cpu, targets))
 
     def result(self) -> dict[str, Any]:
-        """The metrics by name; NaN for those that are not defined for these examples."""
+        """Return the metrics by name; NaN for those that are not defined for these examples."""
         if not self._metrics:
             return {}
-        outputs, targets = _joined(self._outputs, 0, 0.0), _joined(self._targets, self._ignored_label, torch.nan)
+        outputs = _joined(self._outputs, 0, 0.0)
+        targets = _joined(self._targets, self._ignored_label, torch.nan)
         return {name: self._compute(name, metric, outputs, targets) for name, metric in self._metrics.items()}
 
     def _compute(self, name: str, metric: Metric, outputs: Tensor, targets: Tensor) -> Any:
@@ -56,7 +57,7 @@ class Collected:
 
 
 def _on_cpu(value: Any) -> Any:
-    """NumPy and scikit-learn do not know all half-precision types."""
+    """Move a tensor to the CPU, with floats as float32: NumPy and scikit-learn do not know all half-precision types."""
     if not isinstance(value, Tensor):
         return value
     return value.to("cpu", torch.float32 if value.is_floating_point() else value.dtype)
@@ -66,16 +67,29 @@ def _joined(batches: Sequence[Any], integer_fill: int, float_fill: float) -> Any
     """Concatenate batches, which are padded to one shape."""
     first = batches[0]
     if isinstance(first, Mapping):
-        return {name: _joined([batch[name] for batch in batches], integer_fill, float_fill) for name in first}
+        joined = {}
+        for name in first:
+            joined[name] = _joined([batch[name] for batch in batches], integer_fill, float_fill)
+        return joined
     if isinstance(first, tuple):
         return tuple(_joined(column, integer_fill, float_fill) for column in zip(*batches, strict=True))
     if not isinstance(first, Tensor):
         return first
-    shape = [max(sizes) for sizes in zip(*(batch.shape[1:] for batch in batches), strict=True)]
-    fill = float_fill if first.is_floating_point() else integer_fill if first.dtype != torch.bool else False
+    shapes = [batch.shape[1:] for batch in batches]
+    shape = [max(sizes) for sizes in zip(*shapes, strict=True)]
+    if first.is_floating_point():
+        fill = float_fill
+    elif first.dtype == torch.bool:
+        fill = False
+    else:
+        fill = integer_fill
     return torch.cat([_padded(batch, shape, fill) for batch in batches])
 
 
 def _padded(batch: Tensor, shape: Sequence[int], fill: float) -> Tensor:
     missing = [size - own for size, own in zip(shape, batch.shape[1:], strict=True)]
-    return pad(batch, [side for end in reversed(missing) for side in (0, end)], value=fill) if any(missing) else batch
+    if not any(missing):
+        return batch
+    # pad() takes the numbers to add before and after each axis, beginning with the last axis.
+    sides = [side for end in reversed(missing) for side in (0, end)]
+    return pad(batch, sides, value=fill)

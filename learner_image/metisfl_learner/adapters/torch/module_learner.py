@@ -60,9 +60,8 @@ class ModuleLearner(Learner):
         self._training_batch_size: int | None = None
         quantized.keep_format(model)
         send = send if isinstance(send, str) else own_patterns(send, model)
-        current, earlier = (
-            roles(model, send, frozen_scales=context.frozen_scales, earlier_layout=each) for each in (False, True)
-        )
+        current = roles(model, send, frozen_scales=context.frozen_scales)
+        earlier = roles(model, send, frozen_scales=context.frozen_scales, earlier_layout=True)
         self._roles = earlier if context.earlier_layout else current
         context.layouts.differ = current != earlier
         context.layouts.can_mix = context.layouts.differ and trains_in_earlier_release(model)
@@ -77,7 +76,7 @@ class ModuleLearner(Learner):
         self._loader_position = KeptArrays(context, "loader-position")
 
     def _begin_with(self, train: Examples | None, test: Examples | None, collate: Collate | None) -> None:
-        """The part of the construction that differs between the learners of a group."""
+        """Set the data. This is the part of the construction that differs between the learners of a group."""
         torch.set_num_threads(self.context.threads)
         self._train = batches_of("train", train, collate)
         self._test = batches_of("test", test, collate)
@@ -119,7 +118,8 @@ class ModuleLearner(Learner):
         return self.evaluate(weights)
 
     def export_model(self, weights: Weights, folder: Path, *, merge: bool = False) -> None:
-        if missing := [name for name in map(self._tensor_names.of, self._roles.personal) if name not in weights]:
+        missing = [name for name in map(self._tensor_names.of, self._roles.personal) if name not in weights]
+        if missing:
             raise ValueError(
                 f"'{missing[0]}' is trained at each site and not sent, so the global model is incomplete; export a "
                 f"site's {PERSONAL_FILE}, which a local run has in learners/NAME/{PUBLISHED_FOLDER}"
@@ -128,7 +128,8 @@ class ModuleLearner(Learner):
         export_module(self.model, folder, self.context, self._export_batch(), merge=merge)
 
     def _export_batch(self) -> Any:
-        """The model's keyword arguments for a few examples, to compare the outputs of an export; None if unknown."""
+        """Return the model's keyword arguments for a few examples, to compare the outputs of an export; None if
+        unknown."""
         return None
 
     @contextmanager
@@ -152,9 +153,9 @@ class ModuleLearner(Learner):
         warn_of_unsent(tensors_outside(self.model, stepped.values()), self.context.warn)
         if self._personal is not None:
             self._personal.keep()
-        if self._constants and (
-            names := changed(self._constants, checksums(constant_tensors(self.model, self._roles)))
-        ):
+        if not self._constants:
+            return
+        if names := changed(self._constants, checksums(constant_tensors(self.model, self._roles))):
             self.context.warn(
                 "FrozenTensorChanged",
                 f"training has changed '{names[0]}', which is frozen and not sent in each round, so the metrics are "
@@ -174,7 +175,8 @@ class ModuleLearner(Learner):
             declare(self, "input_names", {kind: names})
 
     def _terms(self, parameters: Iterable[nn.Parameter], task: TrainingTask) -> StepTerms:
-        """What the task adds to the steps of these parameters. Personal ones have no global value to stay near."""
+        """Return what the task adds to the steps of these parameters. Personal ones have no global value to stay
+        near."""
         terms = StepTerms(task.learning_rate)
         if not task.proximal_mu and task.correction is None:
             return terms
@@ -192,7 +194,8 @@ class ModuleLearner(Learner):
         return self._tensor_names.sent(state.weights_of(self.model, self._roles.sent))
 
     def _views(self) -> Weights:
-        """The same in the module's own memory. They change with the module, so the user's code must not get them."""
+        """Return the sent tensors in the module's own memory. They change with the module, so the user's code must not
+        get them."""
         return self._tensor_names.sent(state.views_of(self.model, self._roles.sent))
 
     def _load_tensors(self, weights: Weights) -> None:
@@ -205,11 +208,14 @@ class ModuleLearner(Learner):
             self._personal.restore()
 
     def _sent_names(self) -> SentNames:
-        """Without wrappers, unless the federation has them, or a subclass may read weights by the module's names."""
-        plain, example = plain_names(self.model), self.context.wrapped_name
+        """Return the tensors' names in the federation. They lack the prefixes of wrappers, unless the federation's
+        model has those, or a subclass may read weights by the module's names."""
+        plain = plain_names(self.model)
+        example = self.context.wrapped_name
         modules = (getattr(getattr(type(self), method), "__module__", "") for method in _WITH_WEIGHTS)
         has_own_code = not all(module.startswith("metisfl_learner.adapters.") for module in modules)
-        return SentNames({} if has_own_code or example is None or example in plain else plain)
+        keeps_prefixes = has_own_code or example is None or example in plain
+        return SentNames({} if keeps_prefixes else plain)
 
     def _personal_tensors(self) -> PersonalTensors | None:
         names = self._roles.personal

@@ -18,7 +18,7 @@ class Optimizer(Protocol):
 
 
 OptimizerFactory: TypeAlias = Callable[[Iterable[nn.Parameter], float], Optimizer]
-"""From parameters and a learning rate to an optimiser."""
+"""A function from parameters and a learning rate to an optimiser."""
 
 
 def require_factory(name: str, value: object, example: str) -> None:
@@ -40,7 +40,7 @@ def full_rate(group: Mapping[str, Any]) -> Any:
 
 
 def learning_rates(optimizer: Any) -> list[float]:
-    """The rate of each parameter group before any schedule; empty if the optimiser does not show them."""
+    """Return the rate of each parameter group before any schedule; empty if the optimiser does not show them."""
     rates = []
     for group in getattr(optimizer, "param_groups", ()):
         rate = full_rate(group)
@@ -50,7 +50,7 @@ def learning_rates(optimizer: Any) -> list[float]:
 
 
 def ignores_rate(factory: OptimizerFactory, made: Optimizer, parameters: list[nn.Parameter], rate: float) -> bool:
-    """Whether the optimiser that `factory` has `made` for this rate would have been the same for another one."""
+    """Return whether the optimiser that `factory` has `made` for this rate would have been the same for another one."""
     rates = learning_rates(made)
     if not rates or rate in rates:
         return False

@@ -14,7 +14,7 @@ from metisfl_learner.pooling import PooledMetrics
 
 
 def add_predicted_classes(pooled: PooledMetrics, loss: Loss, scores: Any, targets: Any) -> None:
-    """The decisions that the accuracy is computed from. Adds nothing if it is not known how the scores predict."""
+    """Add the decisions that the accuracy is computed from. Adds nothing if it is not known how the scores predict."""
     call = loss.whole_call
     if loss.has_own_labels(scores, targets):
         add_labels(pooled, scores, targets, loss.ignored_label)
@@ -33,7 +33,7 @@ def add_predicted_classes(pooled: PooledMetrics, loss: Loss, scores: Any, target
 
 
 def add_labels(pooled: PooledMetrics, scores: Tensor, labels: Tensor, ignored: int) -> None:
-    """`scores`: with the classes on the last axis."""
+    """Add predictions of one class for each example. `scores` has the classes on the last axis."""
     counted = (labels >= 0) & (labels.long() != ignored)
     pooled.add_classes(_array(labels[counted]), _array(scores.argmax(dim=-1)[counted]), scores.shape[-1])
     if pooled.needs_scores:
@@ -41,7 +41,7 @@ def add_labels(pooled: PooledMetrics, scores: Tensor, labels: Tensor, ignored: i
 
 
 def add_decisions(pooled: PooledMetrics, logits: Tensor, targets: Tensor) -> None:
-    """Labels are on axis 1. Further axes, such as those of pixels, count as examples."""
+    """Add binary decisions, whose labels are on axis 1. Further axes, such as those of pixels, count as examples."""
     if targets.ndim > 2:
         logits, targets = (each.movedim(1, -1).flatten(0, -2) for each in (logits, targets))
     pooled.add_decisions(_array(targets), _array(logits > 0))
@@ -59,7 +59,8 @@ def add_survival(pooled: PooledMetrics, risks: Any, targets: Any) -> None:
 
 
 def add_cross_entropy(pooled: PooledMetrics, loss: Loss, tokens: int | None) -> None:
-    """Without label smoothing and class weights. `tokens`: what a loss that the model returns is the mean of."""
+    """Add the cross-entropy without label smoothing and class weights. `tokens` is the number of terms in a loss that
+    the model returns."""
     call = loss.call
     if call is not None and call.function not in THRESHOLDS and not call.targets.is_floating_point():
         total = cross_entropy(call.scores.float(), call.targets, ignore_index=call.ignored_label, reduction="sum")

@@ -21,7 +21,7 @@ _SMALLEST_SCALE = 2.0**-24
 
 
 def needs_float32(model: nn.Module, optimizer: OptimizerFactory, mixed_precision: torch.dtype | None) -> bool:
-    """Whether a model has float16 parameters that cannot be trained as they are.
+    """Return whether a model has float16 parameters that cannot be trained as they are.
 
     GradScaler refuses float16 gradients. Optimisers such as Adam add `eps` to a divisor, and its default is 0 in
     float16, so they return NaN.
@@ -72,11 +72,12 @@ class KeptScale:
 
 
 def has_collapsed(scale: float, metrics: Mapping[str, float]) -> bool:
-    """Whether NaN has halved a loss scale in each step, from which later tasks would not recover. A scale below 1 is
-    right for large gradients of a finite loss. `metrics`: of the training."""
-    return scale < (_SMALLEST_SCALE if math.isfinite(metrics.get("train_loss", 0)) else 1)
+    """Return whether NaN has halved a loss scale in each step, from which later tasks would not recover. A scale below
+    1 is right for large gradients of a finite loss. `metrics` are those of the training."""
+    loss_is_finite = math.isfinite(metrics.get("train_loss", 0))
+    return scale < (_SMALLEST_SCALE if loss_is_finite else 1)
 
 
 def without_float16(batch: Any) -> Any:
-    """A batch for a model that was converted to float32."""
+    """Convert a batch's float16 tensors for a model that was converted to float32."""
     return mapped(lambda x: x.float() if isinstance(x, Tensor) and x.dtype == torch.float16 else x, batch)

@@ -23,7 +23,8 @@ def observe_saving(method: Callable[[int], None]) -> None:
 
 @cache
 def _register() -> None:
-    """PyTorch cannot remove a hook, so there is one for all observers. Results of None leave the work to PyTorch."""
+    """Register one hook for all observers, because PyTorch cannot remove a hook. Its results of None leave the work to
+    PyTorch."""
     torch.serialization.register_package(_PRIORITY, _notify, lambda _storage, _location: None)
 
 

@@ -10,7 +10,7 @@ from metisfl_learner.adapters.torch.optimizers import require_factory
 from metisfl_learner.learner import TrainingTask
 
 SchedulerFactory: TypeAlias = Callable[[Any], Any]
-"""From an optimiser to a scheduler of torch.optim.lr_scheduler."""
+"""A function from an optimiser to a scheduler of torch.optim.lr_scheduler."""
 
 Interval: TypeAlias = Literal["epoch", "step"]
 
@@ -33,7 +33,7 @@ class Schedule:
             raise ValueError(f"scheduler_interval is '{self.interval}'; it must be 'epoch' or 'step'")
 
     def scheduler_after(self, steps: int, optimizer: Any) -> Any:
-        """A new scheduler that has been stepped so many times."""
+        """Return a new scheduler that has been stepped `steps` times."""
         scheduler = self.factory(optimizer)
         # PyTorch warns of a scheduler that is stepped before its optimiser. Without gradients, this changes nothing.
         optimizer.zero_grad()
@@ -43,11 +43,11 @@ class Schedule:
         return scheduler
 
     def over(self, batches: Iterable[Any], optimizer: Any, task: TrainingTask, an_epoch: int) -> Iterator[Any]:
-        """The batches of a task, with the scheduler's steps between them. An epoch has `an_epoch` batches, and a task
+        """Yield the batches of a task, and step the scheduler between them. An epoch has `an_epoch` batches, and a task
         with steps counts as one epoch."""
         period = 1 if self.interval == "step" else task.steps or an_epoch
-        a_round = (task.steps or task.epochs * an_epoch) // period
-        scheduler = self.scheduler_after((task.round - 1) * a_round, optimizer)
+        steps_per_round = (task.steps or task.epochs * an_epoch) // period
+        scheduler = self.scheduler_after((task.round - 1) * steps_per_round, optimizer)
         for number, batch in enumerate(batches, start=1):
             yield batch
             if number % period == 0:

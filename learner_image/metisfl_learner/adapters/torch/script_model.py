@@ -49,7 +49,8 @@ class ScriptModule:
         self._names = names = SentNames(plain_names(module))
         quantized.keep_format(module)
         send = send if isinstance(send, str) else own_patterns(send, module)
-        current, earlier = (roles(module, send, earlier_layout=each) for each in (False, True))
+        current = roles(module, send)
+        earlier = roles(module, send, earlier_layout=True)
         self._roles = found = earlier if earlier_layout else current
         if evaluator and found.personal:
             raise ValueError(
@@ -73,7 +74,7 @@ class ScriptModule:
         self._before: dict[str, int] = {}
         self._steps: Counter[Any] = Counter()
         self._hook: Any = None
-        """It counts the optimisers' steps during a round, and is None between rounds."""
+        """The hook that counts the optimisers' steps during a round. It is None between rounds."""
 
     def specs(self, names: Collection[str]) -> list[TensorSpec]:
         return [
@@ -90,8 +91,12 @@ class ScriptModule:
         with torch.no_grad():
             for name in filter(sharded.__contains__, weights):
                 shards.load_part(sharded[name], state.tensor_of(weights[name]))
-        # Each array of a sharded model is a memory map with a file descriptor of its own, so few may exist at once.
-        rest = {name: weights[name].copy() if sharded else weights[name] for name in weights if name not in sharded}
+        rest = {}
+        for name in weights:
+            if name not in sharded:
+                # Each array of a sharded model is a memory map with a file descriptor of its own, so few may exist at
+                # once.
+                rest[name] = weights[name].copy() if sharded else weights[name]
         if rest and (differing := state.load(self._module, self._names.own(rest))):
             warn_of_other_values(differing[0], self.warnings.setdefault)
         if not weights.keys().isdisjoint(self.frozen):
@@ -115,7 +120,8 @@ class ScriptModule:
 
     @contextmanager
     def evaluating(self) -> Iterator[None]:
-        """Evaluation changes neither the modes of the layers nor the random numbers of training."""
+        """Switch to evaluation mode, and restore the modes of the layers and the random numbers of training
+        afterwards."""
         modes = [(layer, layer.training) for layer in self._module.modules()]
         self._module.eval()
         with ExitStack() as restore:
@@ -149,7 +155,7 @@ class ScriptModule:
         self._require_same_roles(parameters)
         after = checksums(self._trained())
         own = {id(parameter) for parameter in parameters.values()}
-        held = {each: {id(p) for group in each.param_groups for p in group["params"]} for each in self._steps}
+        held = {optimizer: _parameter_ids(optimizer) for optimizer in self._steps}
         stepped: set[int] = set().union(*held.values())
         copied = [name for name in changed(self._before, after) if id(parameters[name]) not in stepped]
         if copied and stepped - own:
@@ -159,10 +165,15 @@ class ScriptModule:
             )
         warn_of_unsent(self.trained_outside(self._steps), self.warnings.setdefault)
         steps = max((count for each, count in self._steps.items() if held[each] & own), default=0)
+        return steps, self._digest(after, parameters)
+
+    def _digest(self, trained: Mapping[str, int], parameters: Mapping[str, nn.Parameter]) -> str:
+        """Combine the checksums of the trained parameters that must be equal in all ranks."""
         in_state = parameters_in_state(self._module)
+        sent = [in_state[name] for name in self._roles.sent if name in in_state]
         # Shards differ between the ranks on purpose.
-        sent = {id(in_state[n]) for n in self._roles.sent if n in in_state and not shards.is_sharded(in_state[n])}
-        return steps, str(hash(tuple(value for name, value in after.items() if id(parameters[name]) in sent)))
+        compared = {id(parameter) for parameter in sent if not shards.is_sharded(parameter)}
+        return str(hash(tuple(value for name, value in trained.items() if id(parameters[name]) in compared)))
 
     def process_group(self) -> tuple[int, int] | None:
         if torch.distributed.is_available() and torch.distributed.is_initialized():
@@ -184,11 +195,14 @@ class ScriptModule:
         return {name: own[name] for name in names}
 
     def _sharded_tensors(self) -> dict[str, torch.Tensor]:
-        """The module's own, by their names in the federation. Raises ValueError if the state hides which they are."""
-        parameters, buffers = parameters_in_state(self._module), set(map(memory_of, self._module.buffers()))
+        """Return the module's sharded tensors, by their names in the federation. Raises ValueError if the state hides
+        which they are."""
+        parameters = parameters_in_state(self._module)
+        buffers = set(map(memory_of, self._module.buffers()))
         found = {}
         for name, value in self._module.state_dict(keep_vars=True).items():
-            if shards.is_sharded(tensor := parameters.get(name, value)):
+            tensor = parameters.get(name, value)
+            if shards.is_sharded(tensor):
                 if name not in parameters and memory_of(value) not in buffers:
                     raise ValueError(
                         f"'{name}' is a copy of a sharded tensor; change state_dict() only to save the model"
@@ -204,12 +218,17 @@ class ScriptModule:
         if added := parameters.keys() - self._known.keys():
             raise ValueError(f"parameter '{min(added)}' was added during training; build the model before the loop")
         outside = parameters_outside_state(self._module)
-        watched = constant_tensors(self._module, self._roles) | {n: p for n, p in outside.items() if not self._known[n]}
+        watched = constant_tensors(self._module, self._roles)
+        watched |= {name: parameter for name, parameter in outside.items() if not self._known[name]}
         if thawed := changed(self._constants, checksums(watched)):
             raise ValueError(
                 f"'{min(thawed)}' needed no gradient when the loop began, so it is not sent, but the script has "
                 "changed it; pass send='all'"
             )
+
+
+def _parameter_ids(optimizer: Any) -> set[int]:
+    return {id(parameter) for group in optimizer.param_groups for parameter in group["params"]}
 
 
 def _empty_like(value: object) -> object:

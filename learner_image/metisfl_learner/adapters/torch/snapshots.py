@@ -14,12 +14,14 @@ _HOOKS = ("_backward_hooks", "_post_accumulate_grad_hooks")
 
 
 def _tensor(tensor: Tensor) -> Saved | None:
-    """Subclasses, such as quantised weights, and results of computations have more state than their values."""
+    """Save a plain tensor; None for others. Subclasses, such as quantised weights, and results of computations have
+    more state than their values."""
     if type(tensor) not in (Tensor, nn.Parameter) or not tensor.is_leaf or tensor.grad is not None:
         return None
     if tensor.layout is not torch.strided or tensor.is_quantized or tensor.is_meta or tensor.is_inference():
         return None
-    memory, requires_grad = tensor.data, tensor.requires_grad
+    memory = tensor.data
+    requires_grad = tensor.requires_grad
     values = unexpanded(memory)
     before = torch.empty(values.shape, dtype=values.dtype, device="cpu").copy_(values)
     hooks = {name: getattr(tensor, name) for name in _HOOKS}

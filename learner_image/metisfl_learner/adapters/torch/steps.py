@@ -58,22 +58,27 @@ class Steps:
         self._finish_step()
 
     def _finish_step(self) -> None:
-        """A step that the scaler has skipped is corrected too, because the next control variate counts it."""
+        """Correct and count a step. One that the scaler has skipped is corrected too, because the next control variate
+        counts it."""
         self._terms.after_step(self._optimizer)
         self.taken += 1
 
     def _accumulate(self, losses: Iterable[Mean]) -> None:
-        """Only one part is in memory at a time, and its weight is known only after its forward pass. The gradients are
-        therefore a running mean."""
+        """Compute the gradients of the weighted mean of the losses. Only one part is in memory at a time, and its
+        weight is known only after its forward pass. The gradients are therefore a running mean."""
         weight: Any = 0
         for index, loss in enumerate(losses):
             value: Tensor = loss.value
-            weight = weight + loss.weight if index else loss.weight
-            if index:
+            if index == 0:
+                weight = loss.weight
+            else:
+                weight = weight + loss.weight
                 share = loss.weight / (weight + (weight == 0))  # 0 while all labels were ignored
                 self._scale_gradients(1 - share)
                 value = value * share
-            (value if self._scaler is None else self._scaler.scale(value)).backward()
+            if self._scaler is not None:
+                value = self._scaler.scale(value)
+            value.backward()
             self.means.add({"train_loss": loss})
 
     def _scale_gradients(self, factor: Any) -> None:

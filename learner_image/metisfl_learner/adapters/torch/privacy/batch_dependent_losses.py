@@ -21,7 +21,7 @@ from metisfl_learner.adapters.torch.means import Mean, Means
 from metisfl_learner.adapters.torch.tensors.buffers import restored_buffers
 
 Loss: TypeAlias = Callable[[Any, Any], Tensor]
-"""From outputs and targets to their mean loss."""
+"""A function from outputs and targets to their mean loss."""
 
 Pair: TypeAlias = tuple[Any, Any]
 """The outputs and the targets of some examples."""
@@ -38,13 +38,13 @@ class Coupling(enum.IntEnum):
 
     NONE = 0
     FACTOR = 1
-    """By a factor that is the same for all, as for the root of a mean."""
+    """It depends on them by a factor that is the same for all, as for the root of a mean."""
     COMPARES = 2
 
 
 def coupling_of(loss: Loss, pairs: Iterable[Pair]) -> Coupling | None:
-    """`pairs` are read until they show it. None if the loss had no gradient, as the Cox loss without an event. NONE
-    also if it cannot be computed for random outputs."""
+    """Find out how a loss couples its examples. `pairs` are read until they show it. Returns None if the loss had no
+    gradient, as the Cox loss without an event, and NONE if it cannot be computed for random outputs."""
     result: Coupling | None = Coupling.NONE
     for outputs, targets in _trials(pairs):
         found: list[Coupling] = []
@@ -59,7 +59,8 @@ def coupling_of(loss: Loss, pairs: Iterable[Pair]) -> Coupling | None:
 
 
 def differs_in_parts(model: nn.Module, batch: Any, loss: Callable[[Any], Mean]) -> bool:
-    """For a loss that the model computes itself: whether that of a batch is not the mean of its examples' losses."""
+    """Return whether the loss that a model computes itself for a batch differs from the mean of its examples'
+    losses."""
 
     def mean(parts: Iterable[Any], seed: int) -> float:
         means = Means()
@@ -73,7 +74,9 @@ def differs_in_parts(model: nn.Module, batch: Any, loss: Callable[[Any], Mean]) 
         model.eval()
         with torch.no_grad():
             whole = mean([batch], 0)
-            return mean([batch], 1) == whole and abs(mean(parts_of(batch, 1), 0) - whole) > 0.05 * abs(whole)
+            if mean([batch], 1) != whole:
+                return False  # The loss is random, so a difference would show nothing.
+            return abs(mean(parts_of(batch, 1), 0) - whole) > 0.05 * abs(whole)
     except Exception:  # noqa: BLE001 - a model may only return a loss in training
         return False
     finally:
@@ -84,7 +87,7 @@ def differs_in_parts(model: nn.Module, batch: Any, loss: Callable[[Any], Mean]) 
 def whole_batch_losses(
     model: nn.Module, parts: Sequence[Any], forward: Callable[[Any], Pair], loss: Loss
 ) -> Iterator[Mean]:
-    """For each part, a value that equals the loss of the whole batch. The mean of their gradients is its gradient.
+    """Yield for each part a value that equals the loss of the whole batch. The mean of their gradients is its gradient.
 
     The model runs twice, and only one part's activations are in memory at a time (Gao et al. 2021, arXiv 2101.06983).
     Raises ValueError if the outputs cannot be joined.
@@ -108,13 +111,14 @@ def whole_batch_losses(
 
 
 def _trials(pairs: Iterable[Pair]) -> Iterator[Pair]:
-    """Batches of at least two rows. Outputs that fit no others are repeated."""
+    """Yield batches of at least two rows. Outputs that fit no others are repeated."""
     waiting: dict[Any, list[Pair]] = {}
     for pair in pairs:
         if not batch_size(pair[0]):
             return
         form = tuple(each.shape[1:] for each in tensors_in(pair))
-        (group := waiting.setdefault(form, [])).append(pair)
+        group = waiting.setdefault(form, [])
+        group.append(pair)
         rows = sum(batch_size(outputs) for outputs, _ in group)
         values = sum(each.numel() for each in tensors_in(list(waiting.values())))
         if rows >= _TRIED_ROWS or values >= _TRIED_VALUES:
@@ -125,13 +129,18 @@ def _trials(pairs: Iterable[Pair]) -> Iterator[Pair]:
 
 def _trial(group: list[Pair]) -> Iterator[Pair]:
     with suppress(ValueError):
-        yield _concatenated(group * 2 if len(group) == 1 and batch_size(group[0][0]) == 1 else group)
+        first_outputs, _ = group[0]
+        is_one_row = len(group) == 1 and batch_size(first_outputs) == 1
+        yield _concatenated(group * 2 if is_one_row else group)
 
 
 def _couplings(loss: Loss, outputs: Any, targets: Any, draw: Callable[[Tensor], Tensor]) -> Iterator[Coupling]:
-    """Changes half of the rows at a time, so that each pair of rows is separated once."""
-    rows, like = batch_size(outputs), list(filter(_has_float_rows, tensors_in(outputs)))
-    first, second = ([draw(each).to(_as_leaf(each)) for each in like] for _ in range(2))
+    """Change half of the rows at a time, and yield how the gradients of the others react. Each pair of rows is
+    separated once."""
+    rows = batch_size(outputs)
+    like = list(filter(_has_float_rows, tensors_in(outputs)))
+    first = [draw(each).to(_as_leaf(each)) for each in like]
+    second = [draw(each).to(_as_leaf(each)) for each in like]
 
     def gradient(values: Sequence[Tensor]) -> Tensor:
         leaves = [each.clone().requires_grad_() for each in values]
@@ -144,11 +153,12 @@ def _couplings(loss: Loss, outputs: Any, targets: Any, draw: Callable[[Tensor], 
 
     before = gradient(first)
     for bit in range((rows - 1).bit_length()):
-        half = torch.arange(rows) >> bit & 1 == 1
+        half = (torch.arange(rows) >> bit) & 1 == 1
         for kept in (half, ~half):
             masks = (kept.to(each.device).reshape(-1, *[1] * (each.ndim - 1)) for each in first)
             after = gradient([a.where(mask, b) for a, b, mask in zip(first, second, masks, strict=True)])
-            old, new = before[kept].ravel(), after[kept].ravel()
+            old = before[kept].ravel()
+            new = after[kept].ravel()
             if old.any() and old.isfinite().all() and new.isfinite().all():
                 yield _coupling(old, new)
 
@@ -162,7 +172,8 @@ def _coupling(old: Tensor, new: Tensor) -> Coupling:
 
 
 def _concatenated(pairs: Sequence[Pair]) -> Any:
-    """A single number, such as a penalty, becomes the mean over the rows. Raises ValueError if shapes differ."""
+    """Join pairs into one batch. A single number, such as a penalty, becomes the mean over the rows. Raises ValueError
+    if shapes differ."""
     columns = list(zip(*map(tensors_in, pairs), strict=True))
     if any(each.shape[1:] != column[0].shape[1:] for column in columns for each in column):
         raise ValueError("the loss compares examples, and their outputs cannot be joined: remove micro_batch_size")
@@ -177,7 +188,7 @@ def _concatenated(pairs: Sequence[Pair]) -> Any:
 
 
 def _with_tensors(like: Any, tensors: Iterator[Tensor]) -> Any:
-    """Other tensors in containers of the same types, because a loss may read `outputs.logits`."""
+    """Put other tensors into containers of the same types as in `like`, because a loss may read `outputs.logits`."""
     if isinstance(like, Tensor):
         return next(tensors)
     if isinstance(like, Mapping):
@@ -186,12 +197,13 @@ def _with_tensors(like: Any, tensors: Iterator[Tensor]) -> Any:
             result[name] = _with_tensors(value, tensors)
         return result
     if isinstance(like, tuple | list):
-        return getattr(like, "_make", type(like))([_with_tensors(value, tensors) for value in like])
+        create = getattr(like, "_make", type(like))  # A named tuple has `_make`.
+        return create([_with_tensors(value, tensors) for value in like])
     return like
 
 
 def _as_leaf(value: Tensor) -> Tensor:
-    """In at least float32, because no loss scale protects its gradient."""
+    """Detach a floating-point tensor, in at least float32, because no loss scale protects its gradient."""
     return value.detach().to(torch.promote_types(value.dtype, torch.float32)) if value.is_floating_point() else value
 
 

@@ -35,7 +35,7 @@ def add_clipped(sums: Sequence[Tensor], gradients: Sequence[Tensor], clip_norm: 
 
 
 def _norms(rows: Sequence[Tensor]) -> Tensor:
-    """Of each example over all parameters, in float64 on the CPU."""
+    """Return the norm of each example's gradient over all parameters, in float64 on the CPU."""
     blocks = []
     for each in rows:
         whole = each.shape[1] // _BLOCK * _BLOCK
@@ -47,7 +47,8 @@ def _norms(rows: Sequence[Tensor]) -> Tensor:
 
 
 def _rescaled(rows: Sequence[Tensor]) -> tuple[list[Tensor], Tensor]:
-    """Each example divided by its largest magnitude, and these divisors. Examples that are not finite become zero."""
+    """Return each example divided by its largest magnitude, and these divisors. Examples that are not finite become
+    zero."""
     peaks = _on_cpu([each.abs().amax(dim=1, keepdim=True) for each in rows if each.numel()]).amax(dim=1)
     finite = peaks.isfinite()
     scales = peaks.where(finite, 1.0).clamp(min=torch.finfo(torch.float32).tiny)
@@ -55,7 +56,7 @@ def _rescaled(rows: Sequence[Tensor]) -> tuple[list[Tensor], Tensor]:
 
 
 def _on_cpu(columns: Sequence[Tensor]) -> Tensor:
-    """Side by side, in float64, which not every device has."""
+    """Join columns side by side on the CPU, in float64, which not every device has."""
     return torch.cat([each.to(columns[0].device) for each in columns], dim=1).cpu().double()
 
 

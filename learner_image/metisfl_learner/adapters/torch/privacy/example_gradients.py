@@ -24,10 +24,10 @@ Gradients: TypeAlias = list[Tensor]
 """For each parameter, a tensor of shape (examples, *its shape)."""
 
 Loss: TypeAlias = Callable[[Any, Any], Tensor]
-"""From outputs and targets to their mean loss."""
+"""A function from outputs and targets to their mean loss."""
 
 Losses: TypeAlias = Callable[[Loss, Any, Any], Tensor]
-"""From a loss, and the outputs and targets of a batch, to the loss of each example."""
+"""A function from a loss, and the outputs and targets of a batch, to the loss of each example."""
 
 _TOLERANCE = 1e-3
 _TOLERANCE_16_BITS = 0.05
@@ -38,7 +38,8 @@ def _vectorised(loss: Loss, outputs: Any, targets: Any) -> Tensor:
 
 
 def _next_tokens(loss: Loss, outputs: Any, targets: Any) -> Tensor:
-    """For causal language models, whose own loss is a mean over the tokens of the whole batch."""
+    """Return each example's loss for a causal language model, whose own loss is a mean over the tokens of the whole
+    batch."""
     return _in_turn(loss, scores_of(outputs)[:, :-1], targets[:, 1:])
 
 
@@ -52,7 +53,8 @@ def _in_turn(loss: Loss, outputs: Any, targets: Any) -> Tensor:
 
 @dataclass(frozen=True)
 class ExampleGradients:
-    """`forward`: from a batch to the outputs and the targets. `autocast`: the context for it and for `loss`."""
+    """Computes the gradients of single examples. `forward` maps a batch to the outputs and the targets. `autocast`
+    gives the context for it and for `loss`."""
 
     model: nn.Module
     parameters: Sequence[nn.Parameter]
@@ -60,26 +62,33 @@ class ExampleGradients:
     loss: Loss
     autocast: Callable[[], AbstractContextManager[Any]]
     _observers: list[Any] = field(default_factory=list, init=False)
-    """That of Opacus, within `hooks`."""
+    """The observer of Opacus while `hooks` is active."""
 
     def of_one(self, batch: Any) -> Gradients:
-        """For a batch of one example."""
+        """Return the gradients for a batch of one example."""
         with self._unobserved():
             with self.autocast():
                 loss = self.loss(*self.forward(batch))
             self._backward(loss)
-        return [(torch.zeros_like(p) if p.grad is None else p.grad.to_dense())[None] for p in self.parameters]
+        gradients = []
+        for parameter in self.parameters:
+            gradient = torch.zeros_like(parameter) if parameter.grad is None else parameter.grad.to_dense()
+            gradients.append(gradient[None])
+        return gradients
 
     def of_batch(self, batch: Any, examples: int, losses: Losses) -> Gradients:
-        """Only within `hooks`."""
+        """Return the gradients of all examples of a batch at once. Call this only within `hooks`."""
         for parameter in self.parameters:
             parameter.grad_sample = None
         with self.autocast():
             each = losses(self.loss, *self.forward(batch))
         self._backward(each.sum())
-        gradients = [
-            p.new_zeros(examples, *p.shape) if p.grad_sample is None else p.grad_sample for p in self.parameters
-        ]
+        gradients = []
+        for parameter in self.parameters:
+            if parameter.grad_sample is None:
+                gradients.append(parameter.new_zeros(examples, *parameter.shape))
+            else:
+                gradients.append(parameter.grad_sample)
         if any(len(gradient) != examples for gradient in gradients):
             raise ValueError("the first axis of a layer's input is not that of the examples")
         return gradients
@@ -122,7 +131,7 @@ class ExampleGradients:
                 observer.enable_hooks()
 
     def needs_several(self, batch: Any, singles: Sequence[Any]) -> bool:
-        """Whether the examples have a gradient together, and none alone. Arguments as for `batched_losses`."""
+        """Return whether the examples have a gradient together, and none alone. Arguments as for `batched_losses`."""
 
         def has_gradient(examples: Any) -> bool:
             gradients = self.of_one(examples)
@@ -132,8 +141,8 @@ class ExampleGradients:
             return not any(map(has_gradient, singles)) and has_gradient(batch)
 
     def batched_losses(self, batch: Any, singles: Sequence[Any]) -> Losses | None:
-        """The argument of `of_batch` with which it is right; None if there is none. `singles`: the examples of `batch`,
-        each as a batch. The model must be in the mode for training, and stays as it is."""
+        """Return the argument of `of_batch` with which it is right; None if there is none. `singles`: the examples of
+        `batch`, each as a batch. The model must be in the mode for training, and stays as it is."""
         with _perturbed(self.parameters):
             with _without_dropout(self.model):
                 expected = [torch.cat(parts) for parts in zip(*map(self.of_one, singles), strict=True)]
@@ -149,7 +158,7 @@ class ExampleGradients:
         return None
 
     def _keeps_apart(self, batch: Any, examples: int, losses: Losses) -> bool:
-        """Whether the first example's gradient is independent of the others in the mode for training, too."""
+        """Return whether the first example's gradient is independent of the others in the mode for training, too."""
         copies = mapped(lambda value: value[[0] * examples] if isinstance(value, Tensor) else value, batch)
         firsts = []
         for each in (batch, copies):
@@ -177,7 +186,8 @@ class ExampleGradients:
 
 @contextmanager
 def _perturbed(parameters: Iterable[nn.Parameter]) -> Iterator[None]:
-    """Layers that begin at zero, as LoRA's do, would hide the gradients of the layers before them."""
+    """Add noise to the parameters temporarily. Layers that begin at zero, as LoRA's do, would hide the gradients of the
+    layers before them."""
     before = [(parameter, parameter.data) for parameter in parameters]
     try:
         for parameter, value in before:
@@ -185,12 +195,14 @@ def _perturbed(parameters: Iterable[nn.Parameter]) -> Iterator[None]:
         yield
     finally:
         for parameter, value in before:
-            parameter.data, parameter.grad = value, None
+            parameter.data = value
+            parameter.grad = None
 
 
 @contextmanager
 def _without_dropout(model: nn.Module) -> Iterator[None]:
-    """The mode for evaluation, except in layers with trainable parameters: Opacus ignores those in that mode."""
+    """Switch to evaluation mode temporarily, except in layers with trainable parameters: Opacus ignores those in that
+    mode."""
     before = [(module, module.training) for module in model.modules()]
     try:
         for module, training in before:

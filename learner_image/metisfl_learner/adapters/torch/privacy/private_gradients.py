@@ -27,11 +27,12 @@ _GRADIENT_BYTES = 256 << 20
 
 _TRIED_EXAMPLES = 4
 _SEARCHED_EXAMPLES = 64
-"""Among so many, the trial looks for examples of the same shape."""
+"""The number of examples among which the trial looks for some of the same shape."""
 
 
 class PrivateGradients:
-    """The model must be in the mode for training. Raises ValueError if it cannot be trained privately."""
+    """Computes the clipped and noisy gradients of a model, which must be in training mode. Raises ValueError if it
+    cannot be trained privately."""
 
     def __init__(
         self, gradients: ExampleGradients, examples: SingleExamples, part_size: int | None, warn: Warn
@@ -65,12 +66,14 @@ class PrivateGradients:
 
     @contextmanager
     def training(self) -> Iterator[None]:
-        """The context for `noisy_mean`. Raises ValueError at its end if a buffer has changed."""
-        with _constant_buffers(self._gradients.model), self._gradients.hooks() if self.is_batched else nullcontext():
+        """Provide the context for `noisy_mean`. Raises ValueError at its end if a buffer has changed."""
+        hooks = self._gradients.hooks() if self.is_batched else nullcontext()
+        with _constant_buffers(self._gradients.model), hooks:
             yield
 
     def clipped_sums(self, indices: Sequence[int], privacy: PrivateTraining) -> list[Tensor]:
-        """For each parameter: flat, in at least float32, and in multiples of the clipping norm."""
+        """Return the sum of the clipped gradients for each parameter: flat, in at least float32, and in multiples of
+        the clipping norm."""
         sums = [each[0] for each in self._zeros(1)]
         parts: Iterator[Gradients]
         if privacy.persons is None:
@@ -82,8 +85,10 @@ class PrivateGradients:
         return sums
 
     def noisy_mean(self, indices: Sequence[int], privacy: PrivateTraining) -> list[Tensor]:
-        """The gradient of each parameter for one step on these examples."""
-        parameters, unit, sums = self._gradients.parameters, privacy.clip_norm, self.clipped_sums(indices, privacy)
+        """Return the gradient of each parameter for one step on these examples."""
+        parameters = self._gradients.parameters
+        unit = privacy.clip_norm
+        sums = self.clipped_sums(indices, privacy)
         noise = _noise(privacy, sum(self._sizes), sums[0].device).split(self._sizes)
         for total, part in zip(sums, noise, strict=True):
             # Once the noise has been added, rounding and underflow reveal nothing.
@@ -91,12 +96,14 @@ class PrivateGradients:
         return [total.to(p.dtype).view(p.shape) for total, p in zip(sums, parameters, strict=True)]
 
     def _of_persons(self, indices: Sequence[int], sizes: Sequence[int]) -> Iterator[Gradients]:
-        """The mean gradient of each person. `sizes`: how many of `indices` each has."""
+        """Yield the mean gradient of each person. `sizes` says how many of `indices` each person has."""
         end = 0
         for first in range(0, len(sizes), self._part_size):
             counts = torch.tensor(sizes[first : first + self._part_size])
-            start, end = end, end + int(counts.sum())
-            owners, totals = torch.arange(len(counts)).repeat_interleave(counts), self._zeros(len(counts))
+            start = end
+            end = start + int(counts.sum())
+            owners = torch.arange(len(counts)).repeat_interleave(counts)
+            totals = self._zeros(len(counts))
             for positions, gradients in self._parts(indices[start:end]):
                 # Not a product with a matrix of weights, in which one person's NaN would reach the others.
                 for total, each in zip(totals, gradients, strict=True):
@@ -105,12 +112,12 @@ class PrivateGradients:
             yield [total.div_(counts.to(total.device)[:, None]) for total in totals]
 
     def _zeros(self, count: int) -> Gradients:
-        """Flat, and in at least float32."""
+        """Return `count` flat rows of zeros for each parameter, in at least float32."""
         parameters = self._gradients.parameters
         return [p.new_zeros(count, p.numel(), dtype=torch.promote_types(p.dtype, torch.float32)) for p in parameters]
 
     def _parts(self, indices: Sequence[int]) -> Iterator[tuple[Sequence[int], Gradients]]:
-        """The gradients of some examples at a time, with their positions in `indices`."""
+        """Yield the gradients of some examples at a time, with their positions in `indices`."""
         for batch, rows, positions in self._examples.parts(indices, self._part_size if self.is_batched else 1):
             if self._losses is None or rows is None:
                 yield positions, self._gradients.of_one(batch)
@@ -119,7 +126,7 @@ class PrivateGradients:
 
 
 def _noise(privacy: PrivateTraining, count: int, device: torch.device) -> Tensor:
-    """In float64 and in multiples of the clipping norm. It is computed on `device` if that has float64."""
+    """Return noise in float64 and in multiples of the clipping norm. It is computed on `device` if that has float64."""
     if device.type == "cpu" or not _has_float64(device):
         return torch.from_numpy(privacy.noise(count) / privacy.clip_norm)
     noise = torch.empty(count, dtype=torch.float64, device=device)
@@ -147,7 +154,8 @@ def _require_private_layers(model: nn.Module) -> None:
 
 
 def _lacks_statistics(module: nn.Module) -> bool:
-    """Such a layer normalises with its batch even if it is frozen."""
+    """Return whether this is a BatchNorm layer without running statistics, which normalises with its batch even if it
+    is frozen."""
     return isinstance(module, nn.modules.batchnorm._BatchNorm) and module.running_mean is None
 
 

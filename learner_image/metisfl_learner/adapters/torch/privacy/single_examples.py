@@ -44,18 +44,19 @@ class SingleExamples:
         return len(self._dataset)
 
     def alone(self, index: int) -> Any:
-        """One example as a batch. Random transformations of the data set happen here."""
+        """Return one example as a batch. Random transformations of the data set happen here."""
         if isinstance(self._dataset, Columns):
             return self._dataset[torch.tensor([index])]
         return self._collate([self._dataset[index]])
 
     def spread(self, count: int) -> Iterator[Any]:
-        """Up to `count` examples from all over the data set, which may be sorted, each as a batch. For trials."""
+        """Return up to `count` examples from all over the data set, which may be sorted, each as a batch. For
+        trials."""
         indices = np.random.default_rng(0).choice(len(self), min(count, len(self)), replace=False)
         return map(self.alone, indices.tolist())
 
     def parts(self, indices: Sequence[int], size: int) -> Iterator[Part]:
-        """These examples in any order, at most `size` at a time."""
+        """Yield these examples in any order, at most `size` at a time."""
         if isinstance(self._dataset, Columns):
             for start in range(0, len(indices), size):
                 rows = indices[start : start + size]
@@ -66,8 +67,8 @@ class SingleExamples:
 
 
 def groups(singles: Iterable[Any], size: int) -> Iterator[tuple[list[int], list[Any]]]:
-    """Batches of one example, in groups of at most `size` that can be joined, each with their positions in `singles`.
-    Smaller groups come last."""
+    """Yield batches of one example in groups of at most `size` that can be joined, each with their positions in
+    `singles`. Smaller groups come last."""
     waiting: dict[Hashable, tuple[list[int], list[Any]]] = {}
     for position, single in enumerate(singles):
         if (form := _form(single)) is None:
@@ -82,30 +83,36 @@ def groups(singles: Iterable[Any], size: int) -> Iterator[tuple[list[int], list[
 
 
 def joined(batches: Sequence[Any]) -> Any:
-    """Batches of the same form as one."""
+    """Join batches of the same form into one."""
     first = batches[0]
     if len(batches) == 1:
         return first
     if isinstance(first, Tensor):
         return torch.cat(list(batches))
     if isinstance(first, Mapping):
-        return {name: joined([batch[name] for batch in batches]) for name in first}
+        columns = {}
+        for name in first:
+            columns[name] = joined([batch[name] for batch in batches])
+        return columns
     if _is_one_value(first):
         return [value for (value,) in batches]
     return tuple(joined(column) for column in zip(*batches, strict=True))
 
 
 def _form(single: Any) -> Hashable | None:
-    """Equal for batches that can be joined. None unless the example is one row of each tensor."""
+    """Return a value that is equal for batches that can be joined. It is None unless the example is one row of each
+    tensor."""
     if isinstance(single, Tensor):
         is_row = single.layout is torch.strided and single.shape[:1] == (1,)
         return (single.shape, single.dtype, single.device) if is_row else None
     if isinstance(single, Mapping):
-        names, values = tuple(single), list(single.values())
+        names = tuple(single)
+        values = list(single.values())
     elif isinstance(single, tuple | list):
         if _is_one_value(single):
             return str
-        names, values = (), list(single)
+        names = ()
+        values = list(single)
     else:
         return None
     forms = tuple(map(_form, values))
@@ -113,7 +120,8 @@ def _form(single: Any) -> Hashable | None:
 
 
 def _is_one_value(column: Sequence[Any]) -> bool:
-    """Collate functions put texts into a list, with one for each example."""
+    """Return whether a column is one example's text. Collate functions put texts into a list, with one for each
+    example."""
     return len(column) == 1 and isinstance(column[0], str | bytes)
 
 

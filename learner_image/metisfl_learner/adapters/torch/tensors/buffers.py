@@ -10,21 +10,27 @@ from torch import Tensor, nn
 
 
 def is_expanded(tensor: Tensor) -> bool:
-    """Whether all elements along an axis are in the same memory."""
+    """Return whether all elements along an axis are in the same memory."""
     if tensor.layout is not torch.strided or nn.parameter.is_lazy(tensor):
         return False
     return any(size > 1 and not step for size, step in zip(tensor.shape, tensor.stride(), strict=True))
 
 
 def unexpanded(tensor: Tensor, like: Tensor | None = None) -> Tensor:
-    """A view of the first element along each axis that is expanded in `like`, by default in the tensor itself."""
+    """Return a view of the first element along each axis that is expanded in `like`, by default in the tensor
+    itself."""
     like = tensor if like is None else like
-    return tensor[tuple(slice(None if step else 1) for step in like.stride())] if is_expanded(like) else tensor
+    if not is_expanded(like):
+        return tensor
+    index = []
+    for stride in like.stride():
+        index.append(slice(None) if stride else slice(1))
+    return tensor[tuple(index)]
 
 
 @contextmanager
 def restored_buffers(module: nn.Module) -> Iterator[None]:
-    """Afterwards, the buffers have their present values again."""
+    """Restore the present values of the module's buffers afterwards."""
     before = [(buffer, buffer.clone()) for buffer in map(unexpanded, module.buffers())]
     yield
     for buffer, value in before:

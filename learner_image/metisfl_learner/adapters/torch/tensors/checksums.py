@@ -13,9 +13,10 @@ from metisfl_learner.adapters.torch.tensors.shards import local
 
 
 def checksums(tensors: Mapping[str, Tensor]) -> dict[str, int]:
-    """Of all their values, because training may change only a few, such as the embeddings of new tokens.
+    """Return a checksum of each tensor. It covers all values, because training may change only a few, such as the
+    embeddings of new tokens.
 
-    Of a sharded tensor, this rank's part counts. Quantised weights are left out: they cannot be trained, and
+    For a sharded tensor, only this rank's part counts. Quantised weights are left out: they cannot be trained, and
     their library may rearrange them.
     """
     parts = {name: local(tensor) for name, tensor in tensors.items()}

@@ -14,7 +14,8 @@ from metisfl_learner.adapters.torch.tensors.shards import is_sharded, local
 
 
 def parameters_in_state(module: nn.Module) -> dict[str, nn.Parameter]:
-    """By their names in the state. A tied parameter is included under each of its names."""
+    """Return the module's parameters by their names in the state. A tied parameter is included under each of its
+    names."""
     named = dict(module.named_parameters(remove_duplicate=False))
     known = {memory_of(parameter): parameter for parameter in named.values()}
     found = {}
@@ -27,13 +28,13 @@ def parameters_in_state(module: nn.Module) -> dict[str, nn.Parameter]:
 
 
 def parameters_outside_state(module: nn.Module) -> dict[str, nn.Parameter]:
-    """Those that `state_dict()` leaves out, by their names in `named_parameters()`."""
+    """Return the parameters that `state_dict()` leaves out, by their names in `named_parameters()`."""
     inside = set(map(id, parameters_in_state(module).values()))
     return {name: parameter for name, parameter in module.named_parameters() if id(parameter) not in inside}
 
 
 def tensors_outside(module: nn.Module, tensors: Iterable[Tensor]) -> list[Tensor]:
-    """Those of `tensors` that are neither parameters nor buffers of the module, each once."""
+    """Return those of `tensors` that are neither parameters nor buffers of the module, each once."""
     outside = {id(tensor): tensor for tensor in tensors}
     if outside:
         for own in (*module.parameters(), *module.buffers()):
@@ -42,7 +43,7 @@ def tensors_outside(module: nn.Module, tensors: Iterable[Tensor]) -> list[Tensor
 
 
 def memory_of(value: object) -> Hashable:
-    """Equal for a tensor and its detached form, and different for a copy."""
+    """Return a value that is equal for a tensor and its detached form, and different for a copy."""
     if is_sharded(value) and local(value).numel():
         value = local(value)
     if not isinstance(value, Tensor) or nn.parameter.is_lazy(value) or value.layout is not torch.strided:

@@ -13,7 +13,8 @@ from metisfl_learner.learner import LearnerContext, Weights
 
 
 class PersonalTensors:
-    """Saved after each training and loaded before each task, so a cancelled or diverged training has no effect."""
+    """A module's personal tensors. They are saved after each training and loaded before each task, so a cancelled or
+    diverged training has no effect."""
 
     def __init__(self, context: LearnerContext, module: nn.Module, names: Sequence[str]) -> None:
         self._module = module
@@ -31,7 +32,7 @@ class PersonalTensors:
         self._is_restored = True
 
     def current(self) -> Weights:
-        """The values with which the task in progress would evaluate."""
+        """Return the values with which the task in progress would evaluate."""
         if not self._is_restored:
             in_module = state.weights_of(self._module, self._names)
             if not all(map(np.array_equal, in_module.values(), self._like)):

@@ -22,20 +22,20 @@ def is_packed(parameter: object) -> bool:
 
 
 def is_quantized(model: nn.Module) -> bool:
-    """Also by other methods of Transformers."""
+    """Return whether a model is quantised, by bitsandbytes or by another method of Transformers."""
     return getattr(model, "hf_quantizer", None) is not None or any(map(is_packed, model.parameters()))
 
 
 def keep_format(model: nn.Module) -> None:
-    """On processors with AVX-512, a 4-bit layer repacks its weights when it is first evaluated. That rounds its scales,
-    and the next `state_dict()` does not restore their order."""
+    """Keep 4-bit layers from repacking their weights, as they do on processors with AVX-512 when they are first
+    evaluated. That rounds their scales, and the next `state_dict()` does not restore their order."""
     for layer in model.modules():
         if hasattr(layer, "support_avx512bf16_for_cpu"):
             layer.support_avx512bf16_for_cpu = False
 
 
 def scale_names(model: nn.Module, names: Iterable[str]) -> list[str]:
-    """Those of `names` that are scales, or other descriptions of a quantised weight."""
+    """Return those of `names` that are scales, or other descriptions of a quantised weight."""
     if "bitsandbytes" not in sys.modules:  # saves other models a pass over their parameters in each task
         return []
     parameters = parameters_in_state(model)
@@ -45,13 +45,14 @@ def scale_names(model: nn.Module, names: Iterable[str]) -> list[str]:
 
 
 def load_scales(model: nn.Module, scales: Mapping[str, Tensor]) -> None:
-    """Raises ValueError if the model does not have these values afterwards."""
+    """Load the scales of quantised weights. Raises ValueError if the model does not have these values afterwards."""
     by_weight: dict[str, dict[str, Tensor]] = defaultdict(dict)
     for name, tensor in scales.items():
         by_weight[weight_of(name)][name] = tensor
     for weight, tensors in by_weight.items():
         layer_name = weight.rpartition(".")[0]
-        layer, prefix = model.get_submodule(layer_name), f"{layer_name}." if layer_name else ""
+        layer = model.get_submodule(layer_name)
+        prefix = f"{layer_name}." if layer_name else ""
         _load_into(layer, {name.removeprefix(prefix): tensor for name, tensor in tensors.items()})
         state = layer.state_dict(prefix=prefix)
         for name, tensor in tensors.items():
@@ -72,6 +73,9 @@ def _load_into(layer: Any, tensors: Mapping[str, Tensor]) -> None:
 
 
 def weight_of(name: str) -> str:
-    """The weight that a scale belongs to: "layer.weight" for "layer.weight.absmax" and for "layer.SCB"."""
-    layer, found, _ = f".{name}".rpartition(".weight.")
-    return f"{layer if found else f'.{name}'.rpartition('.')[0]}.weight"[1:]
+    """Return the weight that a scale belongs to: "layer.weight" for "layer.weight.absmax" and for "layer.SCB"."""
+    # With a leading dot, a tensor of the root module needs no special case.
+    path = f".{name}"
+    separator = ".weight." if ".weight." in path else "."
+    layer = path.rpartition(separator)[0]
+    return f"{layer}.weight".removeprefix(".")

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass
-from fnmatch import fnmatchcase
 from typing import Literal, TypeAlias
 
 import torch
@@ -14,6 +13,7 @@ from metisfl_learner.adapters.torch.tensors.parameter_names import parameters_in
 from metisfl_learner.adapters.torch.tensors.quantized import scale_names, weight_of
 from metisfl_learner.adapters.torch.tensors.shards import is_sharded
 from metisfl_learner.adapters.torch.tensors.weights import accepts_own_names, not_trainable, tied_names
+from metisfl_learner.adapters.torch.tensors.wrappers import fits_pattern
 from metisfl_learner.checks.training_checks import has_large_integers
 
 Send: TypeAlias = Literal["all", "trainable"] | Collection[str]
@@ -26,25 +26,27 @@ class TensorRoles:
     """The names in a module's state, by what is done with them."""
 
     sent: tuple[str, ...]
-    """In each round."""
+    """The tensors that are sent in each round."""
 
     frozen: tuple[str, ...]
-    """They never change, and are sent once."""
+    """The tensors that never change, and are sent once."""
 
     personal: tuple[str, ...]
-    """They are trained, and stay with the learner."""
+    """The tensors that are trained, and stay with the learner."""
 
     ties: Mapping[str, str]
-    """Of those that are sent or frozen: from each second name of a tensor to its first."""
+    """A mapping from each second name of a sent or frozen tensor to its first name."""
 
     not_trainable: tuple[str, ...]
-    """Of those that are sent: buffers, and parameters that need no gradient."""
+    """The sent tensors that are buffers, or parameters that need no gradient."""
 
 
 def roles(module: nn.Module, send: Send, *, frozen_scales: bool = True, earlier_layout: bool = False) -> TensorRoles:
-    """The keywords are as in `LearnerContext`. Raises ValueError when `send` fits no tensor."""
+    """Decide which of a module's tensors are sent, frozen or personal. The keywords are as in `LearnerContext`. Raises
+    ValueError if `send` fits no tensor."""
     state = module.state_dict(keep_vars=True)
-    names, ties = list(state), tied_names(module)
+    names = list(state)
+    ties = tied_names(module)
     parameters = (
         dict(module.named_parameters(remove_duplicate=False)) if earlier_layout else parameters_in_state(module)
     )
@@ -69,16 +71,19 @@ def roles(module: nn.Module, send: Send, *, frozen_scales: bool = True, earlier_
 
 
 def trains_in_earlier_release(module: nn.Module) -> bool:
-    """Release 0.3 refused sharded tensors, sent large integers to be averaged, and did not load renamed tensors."""
+    """Return whether release 0.3 trains this module correctly. It refused sharded tensors, sent large integers to be
+    averaged, and did not load renamed tensors."""
     state = module.state_dict().values()
     return not any(is_sharded(value) or _is_rounded_by_mean(value) for value in state) and accepts_own_names(module)
 
 
 def constant_tensors(module: nn.Module, found: TensorRoles) -> dict[str, Tensor]:
-    """Those that training must not change: frozen ones, and parameters outside of the state that need no gradient."""
+    """Return the tensors that training must not change: frozen ones, and parameters outside of the state that need no
+    gradient."""
     if not found.frozen and all(parameter.requires_grad for parameter in module.parameters()):
         return {}
-    state, parameters = module.state_dict(keep_vars=True), parameters_in_state(module)
+    state = module.state_dict(keep_vars=True)
+    parameters = parameters_in_state(module)
     scales = set(scale_names(module, found.frozen))
     frozen = {name: parameters.get(name, state[name]) for name in found.frozen if name not in scales}
     outside = {name: p for name, p in parameters_outside_state(module).items() if not p.requires_grad}
@@ -86,7 +91,8 @@ def constant_tensors(module: nn.Module, found: TensorRoles) -> dict[str, Tensor]
 
 
 def warn_of_missing_parameters(module: nn.Module, warn: Callable[[str, str], object]) -> None:
-    if names := [name for name, parameter in parameters_outside_state(module).items() if parameter.requires_grad]:
+    names = [name for name, parameter in parameters_outside_state(module).items() if parameter.requires_grad]
+    if names:
         warn(
             "ParameterNotInState",
             f"parameter '{names[0]}' needs a gradient, but was not found in the model's state_dict(), so it is not "
@@ -95,7 +101,7 @@ def warn_of_missing_parameters(module: nn.Module, warn: Callable[[str, str], obj
 
 
 def warn_of_other_values(name: str, warn: Callable[[str, str], object]) -> None:
-    """For a name that `weights.load` has returned."""
+    """Warn of a tensor that the module has not loaded, whose name `weights.load` has returned."""
     warn(
         "GlobalModelIgnored",
         f"after load_state_dict(), '{name}' does not have the values of the global model, so training and metrics are "
@@ -125,10 +131,10 @@ def _chosen(names: list[str], constant: set[str], send: Send) -> list[str]:
     if not send:
         raise ValueError("send names no tensor")
     for wanted in send:
-        if not any(_fits(name, wanted) for name in names):
+        if not any(fits_pattern(name, wanted) for name in names):
             raise ValueError(f"send has '{wanted}', which fits no tensor of the model; the first is '{names[0]}'")
-    return [name for name in names if any(_fits(name, wanted) for wanted in send)]
+    return [name for name in names if _fits_any(name, send)]
 
 
-def _fits(name: str, wanted: str) -> bool:
-    return name == wanted or fnmatchcase(name, wanted)
+def _fits_any(name: str, patterns: Collection[str]) -> bool:
+    return any(fits_pattern(name, wanted) for wanted in patterns)

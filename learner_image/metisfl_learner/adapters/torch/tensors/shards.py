@@ -18,12 +18,12 @@ def is_sharded(tensor: object) -> bool:
 
 
 def local(tensor: Any) -> Any:
-    """This rank's part, in the tensor's own memory."""
+    """Return this rank's part, in the tensor's own memory."""
     return tensor.detach().to_local() if is_sharded(tensor) else tensor
 
 
 def whole(tensor: Any) -> Any:
-    """All ranks must call this for the same tensors in the same order."""
+    """Gather a sharded tensor. All ranks must call this for the same tensors in the same order."""
     # An offloaded shard is on the CPU, where the process group may not be able to gather it.
     return tensor.detach().to(tensor.device_mesh.device_type).full_tensor() if is_sharded(tensor) else tensor
 
@@ -36,15 +36,16 @@ def load_part(tensor: Any, values: Tensor) -> None:
 
 
 def reshard(model: nn.Module) -> None:
-    """After a forward pass without a backward pass, FSDP2 keeps whole copies in place of some parameters. The next pass
-    would use those instead of the shards."""
+    """Make FSDP2 use its shards again. After a forward pass without a backward pass, it keeps whole copies in place of
+    some parameters, which the next pass would use instead of the shards."""
     for module in _sharded_modules(model):
         module.reshard()
 
 
 def has_stale_shard(model: nn.Module) -> bool:
-    """Whether FSDP2 computes with other memory than that of a parameter's shard in this rank. It does so after it has
-    padded the uneven shard of a tied parameter twice, and then sees neither optimiser steps nor the global model."""
+    """Return whether FSDP2 computes with other memory than that of a parameter's shard in this rank. It does so after
+    it has padded the uneven shard of a tied parameter twice, and then sees neither optimiser steps nor the global
+    model."""
     states = [module._get_fsdp_state() for module in _sharded_modules(model)]
     groups = [group for each in states for group in getattr(each, "_fsdp_param_groups", None) or _only_group(each)]
     pairs = [(local(p.sharded_param), p._sharded_param_data) for group in groups for p in group.fsdp_params]
@@ -52,8 +53,9 @@ def has_stale_shard(model: nn.Module) -> bool:
 
 
 def _only_group(state: Any) -> list[Any]:
-    """Earlier releases of torch have at most one group of parameters for each module."""
-    return [group] if (group := getattr(state, "_fsdp_param_group", None)) else []
+    """Return a module's groups of parameters in earlier releases of torch, which have at most one."""
+    group = getattr(state, "_fsdp_param_group", None)
+    return [group] if group else []
 
 
 def _sharded_modules(model: nn.Module) -> list[Any]:

@@ -19,13 +19,13 @@ from metisfl_learner.learner import Array, Weights
 
 
 def weights_of(module: nn.Module, names: Iterable[str]) -> Weights:
-    """Copies of these tensors of the module's state. Raises TypeError for what is not a tensor, or of a type that NumPy
-    does not have."""
+    """Return copies of these tensors of the module's state. Raises TypeError for what is not a tensor, or of a type
+    that NumPy does not have."""
     return {name: array.copy() for name, array in views_of(module, names).items()}
 
 
 def views_of(module: nn.Module, names: Iterable[str]) -> Weights:
-    """The same in the module's own memory, unless that is on a GPU."""
+    """Return these tensors of the module's state as arrays in the module's own memory, unless that is on a GPU."""
     state = plain_state(module) or module.state_dict()
     return {name: array_of(name, state[name]) for name in names}
 
@@ -65,7 +65,8 @@ def _load_through_module(module: nn.Module, weights: Weights) -> list[str]:
     prepare = _writable if only_copies else np.copy
     tensors = {name: _tensor(prepare(np.asarray(array))) for name, array in weights.items()}
     load_scales(module, {name: tensors.pop(name) for name in scale_names(module, tensors)})
-    for name, own in (expanded := _expanded_buffers(module, tensors)).items():
+    expanded = _expanded_buffers(module, tensors)
+    for name, own in expanded.items():
         unexpanded(own).copy_(unexpanded(tensors[name], like=own))
     others = {name: tensor for name, tensor in tensors.items() if name not in expanded}
     unexpected = getattr(module.load_state_dict(others, strict=False), "unexpected_keys", ())
@@ -88,7 +89,8 @@ def _load_through_module(module: nn.Module, weights: Weights) -> list[str]:
 
 
 def accepts_own_names(module: nn.Module) -> bool:
-    """Whether `load_state_dict()` knows all names of `state_dict()`. To find out, the module loads its own state."""
+    """Return whether `load_state_dict()` knows all names of `state_dict()`. To find out, the module loads its own
+    state."""
     own = module.state_dict()
     apart = {*scale_names(module, own), *_expanded_buffers(module, own)}
     tensors = {name: value for name, value in own.items() if name not in apart}
@@ -96,12 +98,13 @@ def accepts_own_names(module: nn.Module) -> bool:
 
 
 def tensor_of(array: Any) -> Tensor:
-    """In the array's memory, for code that only reads it."""
+    """Return a tensor in the array's memory, for code that only reads it."""
     return _tensor(_writable(np.asarray(array)))
 
 
 def not_trainable(module: nn.Module, parameters: Mapping[str, nn.Parameter]) -> list[str]:
-    """Names of buffers, such as the running statistics of BatchNorm, and of parameters that need no gradient."""
+    """Return the names of buffers, such as the running statistics of BatchNorm, and of parameters that need no
+    gradient."""
     return [name for name in module.state_dict() if name not in parameters or not parameters[name].requires_grad]
 
 
@@ -121,13 +124,13 @@ def tied_names(module: nn.Module) -> dict[str, str]:
 
 
 def _expanded_buffers(module: nn.Module, names: Container[str]) -> dict[str, Tensor]:
-    """Those with one of these names. `load_state_dict()` refuses them."""
+    """Return the expanded buffers that have one of these names. `load_state_dict()` refuses them."""
     buffers = module.named_buffers(remove_duplicate=False)
     return {name: buffer for name, buffer in buffers if name in names and is_expanded(buffer)}
 
 
 def _differing(module: nn.Module, given: Mapping[str, Tensor]) -> list[str]:
-    """The names under which the module's state does not have these values."""
+    """Return the names under which the module's state does not have these values."""
     state = {name: value for name, value in module.state_dict().items() if name in given and isinstance(value, Tensor)}
     # A lossy codec can give the names of a tied tensor different values, of which it can only have one.
     arrived = {memory_of(value) for name, value in state.items() if _equal(value, given[name])}
@@ -135,8 +138,10 @@ def _differing(module: nn.Module, given: Mapping[str, Tensor]) -> list[str]:
 
 
 def _equal(own: Tensor, given: Tensor) -> bool:
-    """Except for rounding, because the state may have wider copies of bfloat16 or float16 parameters."""
-    own, given = own.cpu(), given.to(own.dtype).reshape(own.shape)
+    """Return whether two tensors are equal except for rounding: the state may have wider copies of bfloat16 or float16
+    parameters."""
+    given = given.to(own.dtype).reshape(own.shape)
+    own = own.cpu()
     if torch.equal(own, given):
         return True
     narrowed = (given.to(dtype).to(own.dtype) for dtype in (own.dtype, torch.float32, torch.bfloat16, torch.float16))
@@ -144,21 +149,22 @@ def _equal(own: Tensor, given: Tensor) -> bool:
 
 
 def _only_copies(module: nn.Module) -> bool:
-    """Whether it loads its state with PyTorch's own code. Other code might keep or change the tensors that it gets."""
+    """Return whether a module loads its state with PyTorch's own code. Other code might keep or change the tensors that
+    it gets."""
     methods = (getattr(module, name) for name in ("load_state_dict", "_load_from_state_dict", "set_extra_state"))
     hooks = getattr(module, "_load_state_dict_pre_hooks", True) or getattr(module, "_load_state_dict_post_hooks", True)
     return not hooks and all(getattr(method, "__module__", "").startswith("torch.nn.modules.") for method in methods)
 
 
 def _writable(array: Any) -> Any:
-    """The same memory, for code that only reads it. The arrays are read-only, which a tensor cannot be."""
+    """Return a writable array in the same memory, for code that only reads it. The received arrays are read-only, which
+    a tensor cannot be."""
     if not array.flags.c_contiguous or not array.size:
         return array.copy()
     content = array.reshape(-1).view(np.uint8)
     interface = {**content.__array_interface__, "data": (content.ctypes.data, False)}
-    return (
-        np.asarray(SimpleNamespace(__array_interface__=interface, owner=array)).view(array.dtype).reshape(array.shape)
-    )
+    writable = np.asarray(SimpleNamespace(__array_interface__=interface, owner=array))
+    return writable.view(array.dtype).reshape(array.shape)
 
 
 def _tensor(array: Any) -> Tensor:
@@ -168,7 +174,8 @@ def _tensor(array: Any) -> Tensor:
 
 
 def array_of(name: str, value: object) -> Any:
-    """A value of a module's state, in its own memory if that is on the CPU. Raises as `weights_of` does."""
+    """Return a value of a module's state as an array, in its own memory if that is on the CPU. Raises as `weights_of`
+    does."""
     if not isinstance(value, Tensor):
         raise TypeError(
             f"'{name}' in the module's state is of type {type(value).__name__}; only tensors can be averaged. It comes "

@@ -14,31 +14,32 @@ T = TypeVar("T")
 
 
 def unwrapped(model: nn.Module) -> nn.Module:
-    """The model inside of its wrappers."""
+    """Return the model inside of its wrappers."""
     attribute = _wrapped_attribute(model)
     return model if attribute is None else unwrapped(getattr(model, attribute))
 
 
 def plain_names(model: nn.Module) -> dict[str, str]:
-    """From the names in a model's state to those that it has without wrappers, where they differ."""
-    wrapped = {
-        (*filter(None, path.split(".")), attribute)
-        for path, module in model.named_modules(remove_duplicate=False)
-        if (attribute := _wrapped_attribute(module))
-    }
+    """Map the names in a model's state to those that it has without wrappers, where they differ."""
+    wrapped = set()
+    for path, module in model.named_modules(remove_duplicate=False):
+        if attribute := _wrapped_attribute(module):
+            wrapped.add((*filter(None, path.split(".")), attribute))
+    if not wrapped:
+        return {}
 
     def plain(name: str) -> str:
         parts = tuple(name.split("."))
         return ".".join(part for end, part in enumerate(parts, 1) if parts[:end] not in wrapped)
 
-    return {name: plain(name) for name in model.state_dict() if plain(name) != name} if wrapped else {}
+    return {name: plain(name) for name in model.state_dict() if plain(name) != name}
 
 
 class SentNames:
     """Translates between the names in a module's state and those in the federation."""
 
     def __init__(self, names: Mapping[str, str]) -> None:
-        """`names`: from the former to the latter, where they differ."""
+        """`names` maps the module's names to the federation's, where they differ."""
         self._sent = names
         self._own = {sent: own for own, sent in names.items()}
 
@@ -53,17 +54,26 @@ class SentNames:
 
 
 def own_patterns(patterns: Iterable[str], model: nn.Module) -> list[str]:
-    """Patterns for the names in a module's state, from patterns that may be written without its wrappers."""
-    plain, names = plain_names(model), list(model.state_dict())
+    """Translate patterns that may be written without a module's wrappers to patterns for the names in its state."""
+    plain = plain_names(model)
+    names = list(model.state_dict())
     if not plain:
         return list(patterns)
     result: list[str] = []
     for pattern in patterns:
         # A pattern that fits the names with wrappers keeps its meaning.
-        fits = any(fnmatchcase(own, pattern) for own in plain)
-        found = [own for own in names if pattern == (name := plain.get(own, own)) or fnmatchcase(name, pattern)]
-        result += [pattern] if fits or not found else found
+        fits_wrapped = any(fnmatchcase(own, pattern) for own in plain)
+        found = [own for own in names if fits_pattern(plain.get(own, own), pattern)]
+        if found and not fits_wrapped:
+            result += found
+        else:
+            result.append(pattern)
     return result
+
+
+def fits_pattern(name: str, pattern: str) -> bool:
+    """Return whether an entry of `send` names this tensor, literally or as a pattern."""
+    return name == pattern or fnmatchcase(name, pattern)
 
 
 def _wrapped_attribute(module: nn.Module) -> str | None:
