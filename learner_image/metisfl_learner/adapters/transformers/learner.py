@@ -27,7 +27,7 @@ from metisfl_learner.pooling import PooledMetrics
 
 
 def adam_w(parameters: Iterable[nn.Parameter], learning_rate: float) -> Any:
-    """What Transformers' own Trainer uses by default."""
+    """Return the optimiser that Transformers' own Trainer uses by default."""
     return torch.optim.AdamW(parameters, lr=learning_rate, weight_decay=0.0)
 
 
@@ -88,7 +88,9 @@ class TransformersLearner(TorchLearner):
 
     def _export_batch(self) -> Any:
         batch = (self._train if self.train_examples else self._test).first()
-        return {name: batch[name] for name in batch if name in self._columns} if isinstance(batch, Mapping) else None
+        if not isinstance(batch, Mapping):
+            return None
+        return {name: batch[name] for name in batch if name in self._columns}
 
     def outputs_and_targets(self, batch: Any) -> tuple[Any, Any]:
         # Models pass on what they do not know to functions that refuse it.
@@ -112,8 +114,8 @@ class TransformersLearner(TorchLearner):
                 super()._pool_classes(pooled, loss, scores, targets)
 
     def _predicts(self, loss: Loss, scores: Any, targets: Any) -> Literal["tokens", "labels"] | None:
-        """A class for each token, or several labels for each example. The loss that a model computes itself is not
-        observed, but the model's type tells."""
+        """Return whether the model predicts a class for each token, or several labels for each example. The loss that a
+        model computes itself is not observed, but the model's type tells."""
         if loss.call is None and isinstance(scores, Tensor) and isinstance(targets, Tensor):
             model = self._base_model
             if model.loss_type in ("ForTokenClassification", "ForMaskedLM") and scores.shape[:-1] == targets.shape:

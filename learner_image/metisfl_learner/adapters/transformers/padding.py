@@ -14,7 +14,7 @@ from metisfl_learner.adapters.torch.labels import IGNORED
 from metisfl_learner.checks.example_sets.description import TARGETS
 
 Collator: TypeAlias = Callable[[Sequence[Mapping[str, Any]]], Mapping[str, Any]]
-"""From examples to a batch, such as transformers.DataCollatorForLanguageModeling."""
+"""A function that merges examples into a batch, such as transformers.DataCollatorForLanguageModeling."""
 
 _COLLATOR_COLUMNS = ("attention_mask", "token_type_ids", "special_tokens_mask", "chinese_ref")
 """Columns that collators pad or use, also if the model does not take them."""
@@ -23,7 +23,7 @@ MASK = "attention_mask"
 
 
 def padded(examples: Sequence[Mapping[str, Any]], pad_token: int) -> dict[str, Any]:
-    """Examples as one batch: their columns as tensors, as long as the longest text, and the others, such as texts, as
+    """Merge examples into one batch: their numeric columns as tensors, as long as the longest text, and the others as
     lists. An attention mask is added if there is none and texts differ in length."""
     batch: dict[str, Any] = {}
     for name in examples[0]:
@@ -33,14 +33,21 @@ def padded(examples: Sequence[Mapping[str, Any]], pad_token: int) -> dict[str, A
         except (TypeError, ValueError, RuntimeError):
             batch[name] = values
             continue
-        fill = IGNORED if name in TARGETS else pad_token if name == "input_ids" else 0
         if tensors[0].ndim == 0:
             batch[name] = torch.stack(tensors)
-        else:
-            batch[name] = pad_sequence(tensors, batch_first=True, padding_value=fill)
-            if name == "input_ids" and MASK not in examples[0] and len({len(tensor) for tensor in tensors}) > 1:
-                batch[MASK] = _mask([len(tensor) for tensor in tensors])
+            continue
+        batch[name] = pad_sequence(tensors, batch_first=True, padding_value=_fill(name, pad_token))
+        if name == "input_ids" and MASK not in examples[0]:
+            lengths = [len(tensor) for tensor in tensors]
+            if len(set(lengths)) > 1:
+                batch[MASK] = _mask(lengths)
     return batch
+
+
+def _fill(column: str, pad_token: int) -> int:
+    if column in TARGETS:
+        return IGNORED
+    return pad_token if column == "input_ids" else 0
 
 
 def padded_alone(examples: Sequence[Mapping[str, Any]], pad_token: int, limit: int | None) -> dict[str, Any]:
@@ -58,34 +65,43 @@ def padded_alone(examples: Sequence[Mapping[str, Any]], pad_token: int, limit: i
         return batch
     sequences.setdefault(MASK, torch.ones_like(sequences["input_ids"]))
     for name in sequences.keys() & fills.keys():
-        length = sequences[name].shape[-1]
-        step = max(8, 1 << max(0, length.bit_length() - 2))  # 8, 16, 24, 32, 48, 64, 96, …
-        missing = min(-length % step, max(0, limit - length) if limit else step)
+        missing = _missing_tokens(sequences[name].shape[-1], limit)
         batch[name] = pad(sequences[name], (0, missing), value=fills[name])
     return batch
 
 
+def _missing_tokens(length: int, limit: int | None) -> int:
+    """Return how many tokens bring a text to the next of the lengths 8, 16, 24, 32, 48, 64, 96, …, or to `limit`."""
+    step = max(8, 1 << max(0, length.bit_length() - 2))
+    missing = -length % step
+    return min(missing, max(0, limit - length)) if limit else missing
+
+
 def without_unused_columns(collator: Collator, arguments: Collection[str]) -> Collator:
-    """The collators of Transformers make a tensor of each column, and fail on texts and lists that they do not pad.
-    Such columns are removed, except for the model's `arguments`. Other collators get all, as they may tokenise."""
+    """Return a collator that removes the columns on which those of Transformers fail: texts, and lists that they do not
+    pad. The model's `arguments` stay. Other collators get all columns, as they may tokenise."""
     if not getattr(type(collator).__call__, "__module__", "").startswith("transformers."):
         return collator
-    used = {
-        *arguments,
-        *_COLLATOR_COLUMNS,
-        *(["offset_mapping"] if getattr(collator, "whole_word_mask", False) else []),
-    }
+    used = {*arguments, *_COLLATOR_COLUMNS}
+    if getattr(collator, "whole_word_mask", False):
+        used.add("offset_mapping")
 
     def collate(examples: Sequence[Mapping[str, Any]]) -> Mapping[str, Any]:
-        if not isinstance(first := examples[0], Mapping):
+        first = examples[0]
+        if not isinstance(first, Mapping):
             return collator(examples)  # type: ignore[unreachable]  # those for language models also take bare token ids
-        names = [name for name in first if name in used or _is_rectangular([example[name] for example in examples])]
-        return collator([{name: example[name] for name in names} for example in examples])
+        names = [name for name in first if name in used or _is_rectangular(examples, name)]
+        return collator([_with_columns(example, names) for example in examples])
 
     return collate
 
 
-def _is_rectangular(column: Sequence[Any]) -> bool:
+def _with_columns(example: Mapping[str, Any], names: Sequence[str]) -> dict[str, Any]:
+    return {name: example[name] for name in names}
+
+
+def _is_rectangular(examples: Sequence[Mapping[str, Any]], name: str) -> bool:
+    column = [example[name] for example in examples]
     try:
         return len({torch.as_tensor(value).shape for value in column}) == 1
     except (TypeError, ValueError, RuntimeError):

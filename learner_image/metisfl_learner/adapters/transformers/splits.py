@@ -13,7 +13,7 @@ from metisfl_learner.checks.example_sets.description import TARGETS
 from metisfl_learner.warnings.pending_warnings import Warn
 
 HELD_OUT = 10
-"""Of a data set without a labelled test split, every tenth example is held out."""
+"""Every tenth example is held out from a data set without a labelled test split."""
 
 _TEST_SPLITS = ("test", "validation")
 _LABELS = (*TARGETS, "start_positions")
@@ -22,7 +22,8 @@ _WITHHELD = -1
 
 
 def train_and_test(dataset: Any, warn: Warn) -> tuple[Any, Any]:
-    """Raises ValueError for a dictionary without the necessary splits."""
+    """Return the training examples and the held-out examples. Raises ValueError for a dictionary without the necessary
+    splits."""
     if not isinstance(dataset, Mapping):
         return _hold_out(dataset)
     candidates = [name for name in _TEST_SPLITS if name in dataset]
@@ -50,14 +51,15 @@ def _hold_out(dataset: Any) -> tuple[Any, Any]:
 
 
 def _is_unlabelled(split: Any) -> bool:
-    """Whether a split has examples, and none has a label. Reads them up to the first label."""
+    """Return whether a split has examples, and none has a label. Reads them up to the first label."""
     if isinstance(split, DataLoader):
         split = split.dataset
     if isinstance(split, Mapping):
         return not _has_label(split)
     if isinstance(split, IterableDataset) or not hasattr(split, "__len__") or not len(split):
         return False
-    if not isinstance(first := split[0], Mapping):
+    first = split[0]
+    if not isinstance(first, Mapping):
         return False
     return first.keys().isdisjoint(_LABELS) or not any(_has_label(split[index]) for index in range(len(split)))
 
