@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from itertools import islice
@@ -32,15 +33,20 @@ def _do_nothing(stage: str | None = None) -> None:
 
 
 def overrides(source: Any, hook: str) -> bool:
-    """Whether a module or a data module has its own implementation of one of Lightning's hooks."""
+    """Return whether a module or a data module has its own implementation of one of Lightning's hooks."""
     defined_in = getattr(getattr(source, hook, None), "__module__", None)
     return defined_in is not None and not defined_in.startswith(("lightning.pytorch.core.", "pytorch_lightning.core."))
 
 
 def examples_of(given: Any, source: Any, hook: str) -> Any:
-    """The given data, or else those of a hook such as train_dataloader(). Raises TypeError for several DataLoaders."""
+    """Return the given data, or else those of a hook such as train_dataloader(). Raises TypeError for several
+    DataLoaders."""
     data = getattr(source, hook)() if given is None and overrides(source, hook) else given
-    parts = data.values() if isinstance(data, Mapping) else data if isinstance(data, list | tuple) else ()
+    parts: Iterable[Any] = ()
+    if isinstance(data, Mapping):
+        parts = data.values()
+    elif isinstance(data, list | tuple):
+        parts = data
     if hasattr(data, "flattened") or any(isinstance(part, DataLoader) for part in parts):
         raise TypeError(f"LightningLearner needs one DataLoader as its {hook}, not a {type(data).__name__} of them")
     return data
@@ -63,7 +69,7 @@ class Epochs:
 
 
 def without_last(batches: Iterable[Any], an_epoch: int, usage: Usage | None) -> Iterator[Any]:
-    """Without the last batch of each epoch of `an_epoch` batches."""
+    """Yield all batches but the last of each epoch, which has `an_epoch` batches."""
     for number, batch in enumerate(batches, start=1):
         if number % an_epoch:
             yield batch
@@ -72,7 +78,7 @@ def without_last(batches: Iterable[Any], an_epoch: int, usage: Usage | None) -> 
 
 
 def held_out(examples: Batches, batch_size: int) -> Iterable[Any] | None:
-    """The user's own DataLoader, or else batches of this size; None without examples."""
+    """Return the user's own DataLoader, or else batches of this size; None without examples."""
     if not examples.examples:
         return None
     if isinstance(examples, LoaderBatches):
@@ -88,7 +94,7 @@ class _Passes:
     batch_size: int
 
     def __len__(self) -> int:
-        return -(-self.examples.examples // self.batch_size)
+        return math.ceil(self.examples.examples / self.batch_size)
 
     def __iter__(self) -> Iterator[Any]:
         return iter(self.examples.for_evaluation(lambda: self.batch_size))

@@ -40,10 +40,10 @@ class Fitting:
         self._epochs_left = 1 if task.steps else task.epochs
         self._last_step = 0
         self.steps = 0
-        """Batches after which at least one optimiser took a step."""
+        """The number of batches after which at least one optimiser took a step."""
         self.means = Means()
         self.learning_rates: list[float] = []
-        """Those that configure_optimizers() has chosen."""
+        """The learning rates that configure_optimizers() has chosen."""
 
     def hooks(self) -> dict[str, Callable[..., None]]:
         return {
@@ -54,7 +54,8 @@ class Fitting:
         }
 
     def without_terms(self, module: nn.Module) -> set[str]:
-        """Parameters that never got the terms, as Lightning has seen no step of their optimisers."""
+        """Return the names of the parameters that never got the terms, as Lightning has seen no step of their
+        optimisers."""
         stepped = {id(parameter) for optimizer in self._with_terms for parameter in _parameters(optimizer)}
         missed = {id(parameter) for optimizer in self._terms for parameter in _parameters(optimizer)} - stepped
         return {name for name, each in parameters_in_state(module).items() if id(each) in missed or not stepped}
@@ -64,7 +65,8 @@ class Fitting:
         self._progress.restore(trainer)
         self._last_step = trainer.global_step
         for name, done in (("max_epochs", trainer.current_epoch), ("max_steps", trainer.global_step)):
-            if 0 <= (limit := getattr(trainer.fit_loop, name)) <= done:
+            limit = getattr(trainer.fit_loop, name)
+            if 0 <= limit <= done:
                 raise ValueError(
                     f"{name}={limit} was reached before round {self._task.round}; it must cover all rounds"
                 )
@@ -100,7 +102,8 @@ def _parameters(optimizer: Any) -> list[nn.Parameter]:
 
 
 def _gradient_scale(trainer: Any, optimizer: Any) -> float:
-    """The loss scale if the gradients still have it, as those of fused optimisers, which unscale them in their step."""
+    """Return the loss scale if the gradients still have it, and otherwise 1. Fused optimisers only unscale them in
+    their step."""
     scaler = getattr(trainer.precision_plugin, "scaler", None)
     if scaler is None or not scaler.is_enabled():
         return 1.0
@@ -109,7 +112,7 @@ def _gradient_scale(trainer: Any, optimizer: Any) -> float:
 
 
 def _needs_validation(trainer: Any) -> bool:
-    """Whether training depends on metrics of the local model. The federation only evaluates the global one."""
+    """Return whether training depends on metrics of the local model. The federation only evaluates the global one."""
     configs = trainer.lr_scheduler_configs
     on_plateau = any(config.reduce_on_plateau or isinstance(config.scheduler, ReduceLROnPlateau) for config in configs)
     return on_plateau or any(getattr(callback, "monitor", None) for callback in trainer.callbacks)

@@ -85,7 +85,8 @@ class LightningLearner(ModuleLearner):
         **trainer_options: Any,
     ) -> None:
         if hasattr(train, "train_dataloader"):  # Trainer.fit takes a data module in this position too
-            train, datamodule = None, train
+            datamodule = train
+            train = None
         self._pooled_metrics = PooledMetrics(pooled_metrics).names
         model = unwrapped(model)
         self._trainers = Trainers(model, datamodule, trainer_options)
@@ -141,7 +142,8 @@ class LightningLearner(ModuleLearner):
             trainer.optimizers = []  # a Trainer has reference cycles, so their state would be freed late
         warn_if_given(self.context, task, "learning_rate", "configure_optimizers() sets it", fitting.learning_rates)
         trained = self._weights()
-        check_steps(self, task, weights, trained, set(map(self._tensor_names.of, fitting.without_terms(self.model))))
+        without_terms = {self._tensor_names.of(name) for name in fitting.without_terms(self.model)}
+        check_steps(self, task, weights, trained, without_terms)
         return TrainingResult(
             trained,
             self.train_examples,
@@ -163,7 +165,8 @@ class LightningLearner(ModuleLearner):
         return Evaluation(self.test_examples, metrics, sums=pooled.sums)
 
     def _epochs(self, batches: Iterator[Any], task: TrainingTask) -> Epochs:
-        an_epoch, size = self._train.an_epoch(task), self._train.size(task)
+        an_epoch = self._train.an_epoch(task)
+        size = self._train.size(task)
         length = task.steps or an_epoch
         ends_with_one_example = isinstance(self._train, DatasetBatches) and self.train_examples % size == 1
         ends_with_one_example &= an_epoch * size > self.train_examples  # unless it is merged with the batch before
@@ -178,5 +181,8 @@ class LightningLearner(ModuleLearner):
 
 def _without_prefix(metrics: Mapping[str, float]) -> dict[str, float]:
     """Renames "val_loss" to "loss", as with the other adapters, unless that name is taken."""
-    short = {name: re.sub(r"^val_(?=[A-Za-z])", "", name) for name in metrics}
-    return {name if short[name] in metrics else short[name]: value for name, value in metrics.items()}
+    renamed = {}
+    for name, value in metrics.items():
+        short = re.sub(r"^val_(?=[A-Za-z])", "", name)
+        renamed[name if short in metrics else short] = value
+    return renamed

@@ -13,7 +13,7 @@ from metisfl_learner.pooling import PooledMetrics
 
 
 def pooling_hooks(pooled: PooledMetrics) -> dict[str, Callable[..., None]]:
-    """Hooks of a callback that add each batch to `pooled`. They raise ValueError."""
+    """Return the hooks of a callback that adds each batch to `pooled`. They raise ValueError."""
 
     def add(trainer: Any, module: Any, returned: Any, *batch: Any) -> None:
         if not (isinstance(returned, Mapping) and {"outputs", "targets"} <= returned.keys()):
@@ -24,6 +24,6 @@ def pooling_hooks(pooled: PooledMetrics) -> dict[str, Callable[..., None]]:
 
 
 def _array(values: Any) -> Array:
-    """NumPy has no bfloat16."""
+    """Convert values to an array, with floats as float64, because NumPy has no bfloat16."""
     tensor = torch.as_tensor(values).detach().cpu()
     return (tensor.double() if tensor.is_floating_point() else tensor).numpy()

@@ -24,7 +24,7 @@ _SCALER_SETTINGS = ("growth_factor", "backoff_factor", "growth_interval")
 
 
 class KeptProgress:
-    """In the learner's state directory, or in memory without one."""
+    """A Trainer's progress, kept in the learner's state directory, or in memory without one."""
 
     def __init__(self, context: LearnerContext, keep_optimizer: bool) -> None:
         self._store = Checkpoints(context, "trainer-state")
@@ -39,7 +39,8 @@ class KeptProgress:
     def restore_counters(self, trainer: Any) -> None:
         """Set `current_epoch`, `global_step` and the step of loggers, for which a Trainer has no setters."""
         epoch, step, logged_step = self._counters.load([_counters(trainer)])[0].tolist()
-        epochs, loop = trainer.fit_loop.epoch_progress.current, trainer.fit_loop.epoch_loop
+        epochs = trainer.fit_loop.epoch_progress.current
+        loop = trainer.fit_loop.epoch_loop
         epochs.ready = epochs.started = epochs.processed = epochs.completed = epoch
         loop.automatic_optimization.optim_progress.optimizer.step.total.completed = step
         loop.manual_optimization.optim_step_progress.total.completed = step
@@ -72,8 +73,9 @@ class KeptProgress:
     def _restore_optimizer(
         self, optimizer: Any, schedulers: list[Any], states: Mapping[int, Any], *, changed: bool
     ) -> None:
-        """`states`: by the id of their owner."""
-        own, stored = states[id(optimizer)], [states[id(scheduler)] for scheduler in schedulers]
+        """Restore one optimiser and its schedulers. `states` maps the id of each to its stored state."""
+        own = states[id(optimizer)]
+        stored = [states[id(scheduler)] for scheduler in schedulers]
         if not self._keep_optimizer:
             own["state"] = {}
         if not changed and not any(map(contradicts, schedulers, stored)):
@@ -97,7 +99,7 @@ class KeptProgress:
             self._counters.save([_counters(trainer)])
 
     def state_of(self, trainer: Any) -> dict[str, Any]:
-        """Raises TypeError for a state that cannot be stored."""
+        """Return the Trainer's state in the form that is stored. Raises TypeError for a state that cannot be stored."""
         states = [_plain(part.state_dict(), type(part).__name__) for part in _stateful(trainer)]
         if not self._keep_optimizer:
             for state in states[: len(trainer.optimizers)]:
@@ -119,24 +121,29 @@ def _schedulers(trainer: Any, optimizer: Any) -> list[Any]:
 
 
 def _settings(trainer: Any, optimizer: Any) -> str:
-    """Before the first step, the state of an optimiser and its schedulers has only their settings."""
+    """Describe the settings of an optimiser and its schedulers. Before the first step, their state has nothing else."""
     states = [_plain(each.state_dict(), type(each).__name__) for each in _schedulers(trainer, optimizer)]
     return repr([_plain(optimizer.state_dict()["param_groups"], type(optimizer).__name__), states])
 
 
 def _kinds(trainer: Any) -> list[Any]:
-    """What a stored state depends on."""
+    """Return what a stored state depends on."""
     groups = [group for optimizer in trainer.optimizers for group in optimizer.param_groups]
     return [
         [type(part).__name__ for part in _stateful(trainer)],
         [float(value) for each in trainer.optimizers for value in each.defaults.values() if isinstance(value, float)],
-        [[list(parameter.shape) for parameter in group["params"]] for group in groups],
+        [_shapes(group) for group in groups],
         trainer.precision,
     ]
 
 
+def _shapes(group: Mapping[str, Any]) -> list[list[int]]:
+    return [list(parameter.shape) for parameter in group["params"]]
+
+
 def _plain(value: Any, owner: str) -> Any:
-    """A state that torch.load reads without running code. Functions are left out: the new object has them already."""
+    """Return a state that torch.load reads without running code. Functions are left out: the new object has them
+    already."""
     if isinstance(value, np.generic | np.ndarray):
         return value.tolist()
     if isinstance(value, torch.Tensor | Counter | int | float | str | None):

@@ -15,8 +15,8 @@ _SETTINGS = ("base_lrs", "T_max", "T_0", "total_steps", "total_iters", "step_siz
 
 
 def contradicts(scheduler: Any, stored: Mapping[str, Any]) -> bool:
-    """Whether a new scheduler visibly has other settings than the one whose state this is. This is all that
-    can be known about a state of release 0.2, which lacks the settings that it began with."""
+    """Return whether a new scheduler visibly has other settings than the one whose state this is. This is all that can
+    be known about a state of release 0.2, which lacks the settings that it began with."""
     if isinstance(scheduler, LambdaLR) and "_last_lr" in stored:
         # Its functions are not in the state.
         factors = [function(stored["last_epoch"]) for function in scheduler.lr_lambdas]
@@ -32,7 +32,8 @@ def contradicts(scheduler: Any, stored: Mapping[str, Any]) -> bool:
 def advance(schedulers: Sequence[Any], stored: Sequence[Mapping[str, Any]]) -> list[Any]:
     """Step the new schedulers of one optimiser as often as the stored ones were stepped. Returns those for which that
     is not possible, because they depend on metrics or do not count their steps."""
-    steps, left = [], []
+    steps = []
+    left = []
     for scheduler, state in zip(schedulers, stored, strict=True):
         done = _position(state)
         if done is None or not isinstance(scheduler, LRScheduler) or isinstance(scheduler, ReduceLROnPlateau):
@@ -48,6 +49,8 @@ def advance(schedulers: Sequence[Any], stored: Sequence[Mapping[str, Any]]) -> l
 
 
 def _position(state: Mapping[str, Any]) -> int | None:
-    """A ChainedScheduler has no count of its own."""
-    position = state.get("last_epoch", (state.get("_schedulers") or [{}])[0].get("last_epoch"))
+    """Return how often a scheduler was stepped. A ChainedScheduler has no count of its own, so that of its first part
+    is used."""
+    first_part = (state.get("_schedulers") or [{}])[0]
+    position = state.get("last_epoch", first_part.get("last_epoch"))
     return position if isinstance(position, int) else None

@@ -48,20 +48,21 @@ _IRRELEVANT_WARNINGS = (
 
 
 class Trainers:
-    """Raises TypeError unless `module` is a LightningModule, and ValueError for options that a learner cannot use."""
+    """Creates the Trainers of one module. Raises TypeError unless `module` is a LightningModule, and ValueError for
+    options that a learner cannot use."""
 
     def __init__(self, module: Any, datamodule: Any, options: Mapping[str, Any]) -> None:
         for names, reason in _REFUSED_OPTIONS.items():
-            if name := next((name for name in names if name in options), None):
-                raise ValueError(f"LightningLearner does not take the Trainer's option {name}: {reason}")
+            for name in names:
+                if name in options:
+                    raise ValueError(f"LightningLearner does not take the Trainer's option {name}: {reason}")
         self._module = module
         self._datamodule = datamodule
         self._lightning = _package_of(module)
         base = self._lightning.Trainer
         self._class = type("Trainer", (base,), {name: _required_length(base, name) for name in _LENGTHS})
-        self._options: dict[str, Any] = _DEFAULTS | {
-            name: value for name, value in options.items() if value is not None
-        }
+        given = {name: value for name, value in options.items() if value is not None}
+        self._options: dict[str, Any] = _DEFAULTS | given
         self._callbacks = _as_list(self._options.pop("callbacks", []))
         plugins = _as_list(self._options.get("plugins", []))
         environments = importlib.import_module(f"{self._lightning.__name__}.plugins.environments")
@@ -71,7 +72,7 @@ class Trainers:
 
     @contextmanager
     def new(self, device: torch.device, **hooks: Callable[..., None]) -> Iterator[Any]:
-        """A Trainer with a callback that has these hooks."""
+        """Yield a new Trainer with a callback that has these hooks."""
         callback = self._lightning.callbacks.LambdaCallback(setup=self._set_up, **hooks)
         with _quiet(), _restored_on_error(self._module):
             trainer = self._class(
@@ -82,7 +83,8 @@ class Trainers:
             )
             self._module.trainer = trainer
             if self._datamodule is not None:
-                trainer.datamodule, self._datamodule.trainer = self._datamodule, trainer
+                trainer.datamodule = self._datamodule
+                self._datamodule.trainer = trainer
             try:
                 yield trainer
             except BaseException:
@@ -101,7 +103,7 @@ class Trainers:
 
 
 def unwrapped(module: Any) -> Any:
-    """For a result of torch.compile, its LightningModule with compiled steps, as in `Trainer.fit`."""
+    """Return the LightningModule in a result of torch.compile, with compiled steps, as `Trainer.fit` does."""
     original = getattr(module, "_orig_mod", None)
     if original is None:
         return module
@@ -113,7 +115,7 @@ def _as_list(value: Any) -> list[Any]:
 
 
 def _required_length(base: type, name: str) -> property:
-    """A Trainer's property that raises when users' code asks for the length of the training, and none was given.
+    """Return a Trainer's property that raises when users' code asks for the length of the training, and none was given.
 
     A learner does not know the number of rounds. Lightning would answer -1 or infinity, and a schedule that is computed
     from these is wrong without an error. Lightning's own code expects these answers.
@@ -141,7 +143,8 @@ def _check_callbacks(trainer: Any) -> None:
 
 
 def _package_of(module: Any) -> Any:
-    """lightning.pytorch or pytorch_lightning. The Trainer of each refuses the modules of the other."""
+    """Return the module's package, lightning.pytorch or pytorch_lightning. The Trainer of each refuses the modules of
+    the other."""
     for base in reversed(type(module).__mro__):
         if base.__name__ == "LightningModule":
             return importlib.import_module(base.__module__.partition(".core.")[0])
