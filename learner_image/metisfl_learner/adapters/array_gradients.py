@@ -14,7 +14,8 @@ from metisfl_learner.learner import Array, Weights
 from metisfl_learner.private_training import COMPARING_LOSS, PrivateTraining
 
 Gradient: TypeAlias = Callable[[Weights, Array], Mapping[str, Array]]
-"""From weights and the indices of rows to the gradient of their mean loss. A tensor that is left out has none."""
+"""A function from weights and the indices of rows to the gradient of their mean loss. A tensor that is left out has
+none."""
 
 _TRIED_EXAMPLES = 32
 _TOLERANCE = 1e-3
@@ -22,7 +23,8 @@ _TOLERANCE_16_BITS = 0.05
 
 
 class ArrayGradients:
-    """At the weights `model`. Every trainable floating-point tensor gets noise, whichever the rows have a gradient for.
+    """The private gradients at the weights `model`. Every trainable floating-point tensor gets noise, whichever the
+    rows have a gradient for.
 
     Methods raise ValueError if `gradient` changes the weights, or returns a gradient for another tensor.
     """
@@ -38,11 +40,11 @@ class ArrayGradients:
                 self._size += array.size
 
     def noisy_mean(self, batch: Array, privacy: PrivateTraining) -> dict[str, Array]:
-        """The gradient for one step on the latest of the task's batches."""
+        """Return the gradient for one step on the latest of the task's batches."""
         return self._named(privacy.noisy_mean_of_units(self._of_units(batch, privacy), self._size))
 
     def clipped_sums(self, batch: Array, privacy: PrivateTraining) -> dict[str, Array]:
-        """The argument of `privacy.submit` for the task's batch."""
+        """Return the argument of `privacy.submit` for the task's batch."""
         return self._named(privacy.clipped_sum_of_units(self._of_units(batch, privacy), self._size))
 
     def _of_units(self, batch: Array, privacy: PrivateTraining) -> Iterator[Array]:
@@ -53,7 +55,7 @@ class ArrayGradients:
         return {name: flat[part].reshape(self._model[name].shape) for name, part in self._slices.items()}
 
     def check(self, examples: int) -> None:
-        """Also raises ValueError if the gradient of some of the `examples` is not the mean of their own gradients."""
+        """Raise ValueError if the gradient of some of the `examples` is not the mean of their own gradients."""
         random = np.random.default_rng(0)
         # At weights of zero, different losses can have the same gradient.
         moved = {name: self._model[name] + random.normal(0, 0.02, self._model[name].shape) for name in self._slices}
@@ -62,15 +64,16 @@ class ArrayGradients:
         together = self._flat(model, rows)
         if not np.array_equal(together, self._flat(model, rows)):
             return  # Gradients with NaN, dropout or other random numbers cannot be compared.
-        total, magnitude = np.zeros(self._size), 0.0
+        total = np.zeros(self._size)
+        magnitude = 0.0
         for row in rows[:, None]:
             own = self._flat(model, row)
-            total, magnitude = total + own, magnitude + float(np.linalg.norm(own))
+            total += own
+            magnitude += float(np.linalg.norm(own))
         is_narrow = any(model[name].itemsize < 4 for name in self._slices)
-        if (
-            not np.linalg.norm(total - len(rows) * together)
-            <= (_TOLERANCE_16_BITS if is_narrow else _TOLERANCE) * magnitude
-        ):
+        tolerance = _TOLERANCE_16_BITS if is_narrow else _TOLERANCE
+        is_mean = np.linalg.norm(total - len(rows) * together) <= tolerance * magnitude
+        if not is_mean:
             raise ValueError(
                 f"gradient() of a batch is not the mean of its examples' gradients; it may be that {COMPARING_LOSS}"
             )
@@ -85,7 +88,7 @@ class ArrayGradients:
 
 
 def _read_only(model: Weights) -> Weights:
-    """What `gradient` wrote into the weights would have no noise."""
+    """Return read-only views of the weights. What `gradient` wrote into them would have no noise."""
     views = {name: array.view() for name, array in model.items()}
     for view in views.values():
         view.flags.writeable = False

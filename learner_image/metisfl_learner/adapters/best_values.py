@@ -58,5 +58,5 @@ def _has_value(metrics: _Metrics, name: str, value: float) -> bool:
 
 
 def _numbers(metrics: Mapping[str, Any]) -> _Metrics:
-    """Lightning logs tensors. Those with several values are left out."""
+    """Convert the tensors that Lightning logs to numbers. Those with several values are left out."""
     return {name: float(value) for name, value in metrics.items() if math.prod(getattr(value, "shape", ())) == 1}

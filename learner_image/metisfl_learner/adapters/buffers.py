@@ -14,7 +14,7 @@ _STATISTICS = re.compile(r"(^|[./])((running|moving)_(mean|var|variance)|num_bat
 
 
 def buffers(weights: Weights, given: Collection[str | int] = ()) -> list[str]:
-    """The names of the arrays that no optimiser trains: `given`, and the statistics of batch normalisation.
+    """Return the names of the arrays that no optimiser trains: `given`, and the statistics of batch normalisation.
 
     Raises ValueError if one of `given` is not in the model.
     """
@@ -23,7 +23,8 @@ def buffers(weights: Weights, given: Collection[str | int] = ()) -> list[str]:
         raise ValueError(f"not_trainable has '{min(unknown)}', which is not the name or index of an array of the model")
     found.update(filter(_STATISTICS.search, weights))
     if all(name.isdecimal() for name in weights):
-        names, arrays = list(weights), list(weights.values())
+        names = list(weights)
+        arrays = list(weights.values())
         for start in range(len(arrays)):
             if _is_pytorch_statistics(arrays[start : start + 3]):
                 found.update(names[start : start + 3])
@@ -33,12 +34,13 @@ def buffers(weights: Weights, given: Collection[str | int] = ()) -> list[str]:
 
 
 def _is_pytorch_statistics(arrays: Sequence[Any]) -> bool:
-    """Mean, variance and the number of batches."""
+    """Return whether these are the mean, the variance and the number of batches of PyTorch's BatchNorm."""
     return len(arrays) == 3 and _are_vectors(arrays[:2]) and (arrays[2].shape, arrays[2].dtype) == ((), np.int64)
 
 
 def _is_new_keras_layer(arrays: Sequence[Any]) -> bool:
-    """Scale, offset, mean and variance with their initial values."""
+    """Return whether these are the scale, offset, mean and variance of Keras's BatchNormalization, with their initial
+    values."""
     if len(arrays) != 4 or not _are_vectors(arrays):
         return False
     return all((array == value).all() for array, value in zip(arrays, (1, 0, 0, 1), strict=True))

@@ -9,7 +9,7 @@ from metisfl.wire.input_names import COLUMNS, NameList
 
 
 def columns_of(x: Any) -> list[str]:
-    """The names of a table's columns; empty for other inputs. As in scikit-learn, only strings are names."""
+    """Return the names of a table's columns; empty for other inputs. As in scikit-learn, only strings are names."""
     columns = list(getattr(x, "columns", ()))
     return columns if all(isinstance(name, str) for name in columns) else []
 
@@ -22,11 +22,13 @@ def check_same_columns(train: list[str], test: list[str]) -> None:
 
 
 def column_names(train: Any, test: Any) -> dict[str, list[str]]:
-    """The input names of examples that are a tuple, list or dictionary of tables and arrays. Raises ValueError if the
-    held-out tables have other columns."""
-    trained, held_out = _of_all_tables(train), _of_all_tables(test)
+    """Return the input names of examples that are a tuple, list or dictionary of tables and arrays. Raises ValueError
+    if the held-out tables have other columns."""
+    trained = _of_all_tables(train)
+    held_out = _of_all_tables(test)
     check_same_columns(trained, held_out)
-    return {COLUMNS: trained or held_out} if trained or held_out else {}
+    names = trained or held_out
+    return {COLUMNS: names} if names else {}
 
 
 def _of_all_tables(examples: Any) -> list[str]:

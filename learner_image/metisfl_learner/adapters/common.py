@@ -20,13 +20,15 @@ _SPELLED = {"+": "plus", "-": "minus", "/": "slash", ".": "dot", " ": "space", "
 
 
 def batches_in_order(examples: int, size: int = EVALUATION_BATCH) -> Iterator[NDArray[np.int64]]:
-    """Indices into `examples` examples, batch by batch, each once. For training there is `TrainingTask.batches`."""
+    """Yield the indices of `examples` examples, batch by batch, each once. For training there is
+    `TrainingTask.batches`."""
     order = np.arange(examples)
     return (order[start : start + size] for start in range(0, examples, size))
 
 
 def class_labels(targets: Any) -> NDArray[Any] | None:
-    """Targets that are the class of each example, as an array; None for others, such as those of a regression."""
+    """Return targets that are the class of each example, as an array; None for others, such as those of a
+    regression."""
     try:
         labels = np.asarray(targets)
     except ValueError:  # lists of different lengths, for example
@@ -47,19 +49,19 @@ class ExampleMeans:
         self._counts: dict[str, int] = {}
 
     def add(self, values: Mapping[str, Any], examples: int) -> None:
-        """Each of `values` is a mean over these `examples`."""
+        """Add the values of a batch, each of which is a mean over this number of `examples`."""
         self.examples += examples
         for name, value in values.items():
             self._sums[name] = self._sums.get(name, 0.0) + value * examples
             self._counts[name] = self._counts.get(name, 0) + examples
 
     def result(self) -> dict[str, float]:
-        """The means by name."""
+        """Return the means by name."""
         return {name: float(total) / self._counts[name] for name, total in self._sums.items()}
 
 
 def metric_names(metrics: Mapping[str, Any], warn: Warn) -> dict[str, float]:
-    """Numbers under names that a federation allows: "top-5 accuracy" becomes "top_5_accuracy".
+    """Return the metrics as numbers under names that a federation allows: "top-5 accuracy" becomes "top_5_accuracy".
 
     Names that would become equal are spelled out: "ER+" and "ER-" become "ER_plus" and "ER_minus". Raises ValueError if
     they are still equal.
@@ -68,7 +70,8 @@ def metric_names(metrics: Mapping[str, Any], warn: Warn) -> dict[str, float]:
     uses = Counter(names.values())
     spelled = {name: _allowed(_spelled_out(name)) for name in metrics if uses[names[name]] > 1}
     if spelled:
-        given, names = ", ".join(f"'{name}'" for name in spelled), names | spelled
+        given = ", ".join(f"'{name}'" for name in spelled)
+        names |= spelled
         if len(set(names.values())) < len(names):
             raise ValueError(f"the metrics {given} cannot get different names of letters, digits and _; rename them")
         warn(
@@ -89,7 +92,7 @@ def _spelled_out(name: str) -> str:
 
 
 def warn_of_restarting_schedule(context: LearnerContext) -> None:
-    """For an optimiser that is not kept, and whose learning rate depends on its own count of steps."""
+    """Warn of an optimiser that is not kept, and whose learning rate depends on its own count of steps."""
     context.warn(
         "ScheduleRestarts",
         "the optimizer's schedule starts at step 0 in every round; pass keep_optimizer=True to continue it",

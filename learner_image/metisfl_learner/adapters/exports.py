@@ -6,13 +6,15 @@ import numpy as np
 
 from metisfl_learner.learner import Array
 
-_TOLERANCE, _COARSE_TOLERANCE = 0.01, 0.1
-"""Of the outputs' norm. The two models may compute on different devices, and in another order."""
+_TOLERANCE = 0.01
+_COARSE_TOLERANCE = 0.1
+"""The allowed differences, as fractions of the outputs' norm. The two models may compute on different devices, and in
+another order."""
 
 
 def require_same_outputs(loaded: Array | None, trained: Array, advice: str, *, coarse: bool = False) -> None:
-    """`loaded`: None if the loaded model has failed. `coarse`: a model computes with 16 bits or fewer. Raises
-    ValueError."""
+    """Raise ValueError unless the loaded model has the outputs of the trained one. `loaded` is None if that model has
+    failed. `coarse` says that a model computes with 16 bits or fewer."""
     if loaded is None or not _are_close(loaded, trained, _COARSE_TOLERANCE if coarse else _TOLERANCE):
         raise ValueError(f"after the export is loaded, its outputs differ from those of the trained model; {advice}")
 
@@ -22,6 +24,7 @@ def _are_close(loaded: Array, trained: Array, tolerance: float) -> bool:
         return False
     if trained.dtype.kind in "biuOSU":
         return bool(np.array_equal(loaded, trained))
-    loaded, trained = loaded.astype(np.float64), trained.astype(np.float64)
+    loaded = loaded.astype(np.float64)
+    trained = trained.astype(np.float64)
     finite = np.isfinite(trained)  # masked logits are −inf
     return bool(np.linalg.norm(loaded[finite] - trained[finite]) <= tolerance * np.linalg.norm(trained[finite]))

@@ -13,7 +13,7 @@ from metisfl_learner.state.checkpoints import Checkpoints
 
 
 class KeptArrays:
-    """In the learner's state directory, or in memory without one."""
+    """Arrays that are kept in the learner's state directory, or in memory without one."""
 
     def __init__(self, context: LearnerContext, what: str = "optimizer-state", *, essential: bool = False) -> None:
         """`what` and `essential`: see `Checkpoints`."""
@@ -23,7 +23,8 @@ class KeptArrays:
         self._stores: dict[str, ArrayStore] = {}
 
     def load(self, like: Sequence[Array]) -> Sequence[Array]:
-        """The arrays that the task in progress starts from, with the shapes and dtypes of `like`, or else `like`."""
+        """Return the arrays that the task in progress starts from, with the shapes and dtypes of `like`, or else
+        `like`."""
         saved = self._store(like).load(sum(array.nbytes for array in like))
         if saved is None:
             return like
@@ -37,7 +38,7 @@ class KeptArrays:
             self._store(arrays).save(*flat)
 
     def _store(self, arrays: Sequence[Array]) -> ArrayStore:
-        """Arrays of other kinds have another file."""
+        """Return the store for arrays of these dtypes and shapes. Arrays of other kinds have another file."""
         kind = " ".join(f"{array.dtype}{array.shape}" for array in arrays)
         if kind not in self._stores:
             self._stores[kind] = Checkpoints(self._context, self._what, kind=kind, essential=self._essential)
@@ -53,7 +54,8 @@ class KeptOptimizer:
         self._digest = KeptArrays(context, "optimizer-kind")
 
     def load(self, kind: str, new: Sequence[Array]) -> Sequence[Array]:
-        """The arrays that the task in progress starts from. `new`: those of an optimiser that has taken no step."""
+        """Return the arrays that the task in progress starts from. `new`: those of an optimiser that has taken no
+        step."""
         digest = _digest(kind, new)
         if np.array_equal(self._digest.load([digest])[0], digest):
             return self._arrays.load(new)

@@ -9,10 +9,11 @@ from metisfl_learner.pooling import PooledMetrics
 
 
 def add_outputs(pooled: PooledMetrics, outputs: Array, targets: Array) -> None:
-    """For outputs whose loss is not known: risks, values, boolean decisions, or logits as in `add_logits`. Raises
+    """Add outputs whose loss is not known: risks, values, boolean decisions, or logits as in `add_logits`. Raises
     ValueError."""
     are_decisions = outputs.dtype == np.bool_
-    outputs, targets = outputs.astype(np.float64), targets.astype(np.float64)
+    outputs = outputs.astype(np.float64)
+    targets = targets.astype(np.float64)
     if pooled.needs_survival:
         pooled.add_survival(targets, outputs)
     elif pooled.needs_values:
@@ -32,12 +33,13 @@ def add_outputs(pooled: PooledMetrics, outputs: Array, targets: Array) -> None:
 
 
 def add_logits(pooled: PooledMetrics, logits: Array, labels: Array) -> None:
-    """`logits`: with the classes on the last axis. `labels`: the numbers of the classes; negative ones are ignored.
-    Raises ValueError."""
+    """Add logits, which have the classes on the last axis. `labels` are the numbers of the classes, and negative ones
+    are ignored. Raises ValueError."""
     if labels.shape not in (logits.shape[:-1], (*logits.shape[:-1], 1)):
         raise ValueError(f"labels of shape {labels.shape} do not fit logits of shape {logits.shape}")
     counted = labels.reshape(logits.shape[:-1]) >= 0
-    logits, labels = logits[counted].astype(np.float64), labels[labels >= 0]
+    logits = logits[counted].astype(np.float64)
+    labels = labels[labels >= 0]
     pooled.add_classes(labels, logits.argmax(axis=-1), logits.shape[-1])
     pooled.add_class_logits(labels, logits)
     if "perplexity" in pooled.names:

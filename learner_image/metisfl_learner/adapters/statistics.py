@@ -20,7 +20,9 @@ class StatisticsLearner(Learner):
         if context.tables.analyses:
             options = FileOptions().overridden_by(context.parameters)
             context.tables.read_for_analyses(context.parameters["data"], options, context.logger, context.warn)
-        self.train_examples, self.test_examples = len(context.table(context.parameters["data"], held_out=0).train.x), 0
+        table = context.table(context.parameters["data"], held_out=0)
+        self.train_examples = len(table.train.x)
+        self.test_examples = 0
 
     def initial_weights(self) -> NoReturn:
         raise ParameterError("the table is valid, but StatisticsLearner has no model; it needs table.statistics: Only")

@@ -13,7 +13,7 @@ from metisfl.text import listed
 
 
 def trained_by(optimizer: Any) -> list[Any]:
-    """The tensors of an optimiser that need a gradient; empty for any other object."""
+    """Return the tensors of an optimiser that need a gradient; empty for any other object."""
     groups = getattr(optimizer, "param_groups", ())
     return [tensor for group in groups for tensor in group["params"] if tensor.requires_grad]
 

@@ -42,18 +42,20 @@ class AppSettings:
                 self._attributes[name] = attribute
 
     def instead_of_placeholders(self, task: TrainingTask) -> TrainingTask:
-        """The task with all of the app's values, for evaluations before the first training."""
+        """Return the task with all of the app's values, for evaluations before the first training."""
         names = self._attributes.keys() & self._values.keys()
         return replace(task, **{self._attributes[name]: self._values[name] for name in sorted(names)})
 
     def instead_of_defaults(self, task: TrainingTask) -> TrainingTask:
-        """The task with the app's values in place of the defaults of `spec.training`.
+        """Return the task with the app's values in place of the defaults of `spec.training`.
 
         The controller is told what is replaced, and warns if the Federation has asked for that value on purpose.
         """
-        changes, named = {}, []
+        changes = {}
+        named = []
         for name, attribute in self._attributes.items():
-            own, default = self._values.get(name), _DEFAULTS[attribute]
+            own = self._values.get(name)
+            default = _DEFAULTS[attribute]
             if not isinstance(own, int | float) or is_same(own, default) or name in self._context.parameters:
                 continue
             if is_same(getattr(task, attribute), default) and not (attribute == "epochs" and task.steps):
@@ -69,7 +71,7 @@ class AppSettings:
         return replace(task, **changes)
 
     def config(self, task: TrainingTask) -> dict[str, Any]:
-        """The app's settings, overridden by the task's."""
+        """Return the app's settings, overridden by the task's."""
         of_task = {name: getattr(task, attribute) for name, attribute in self._attributes.items()}
         return self._values | of_task
 
@@ -86,7 +88,7 @@ class AppSettings:
 
 
 def _project_files(learner_class: type, client: object) -> Iterator[Path]:
-    """The nearest pyproject.toml above the modules of both classes, and above those whose `app` is the client."""
+    """Yield the nearest pyproject.toml above the modules of both classes, and above those whose `app` is the client."""
     for name in (learner_class.__module__, type(client).__module__, *_modules_with_app(client)):
         source = getattr(sys.modules.get(name), "__file__", None)
         for folder in Path(source).parents if source else ():
@@ -104,7 +106,7 @@ def _modules_with_app(client: object) -> list[str]:
 
 
 def _flattened(table: Mapping[str, Any], prefix: str = "") -> Iterator[tuple[str, Any]]:
-    """Flower joins the names of nested tables with dots, and allows only single values."""
+    """Yield the single values of a table. As in Flower, the names of nested tables are joined with dots."""
     for name, value in table.items():
         if isinstance(value, Mapping):
             yield from _flattened(value, f"{prefix}{name}.")

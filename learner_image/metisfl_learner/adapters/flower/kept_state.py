@@ -12,7 +12,8 @@ from metisfl_learner.state.checkpoints import Checkpoints
 
 
 class KeptState:
-    """In the learner's state directory, or in memory without one. The format is that of Flower's own messages."""
+    """A client's state, kept in the learner's state directory, or in memory without one. The format is that of Flower's
+    own messages."""
 
     def __init__(self, context: LearnerContext) -> None:
         # It may contain trained tensors, such as a personal head.
@@ -20,13 +21,14 @@ class KeptState:
         self._loaded = b""
 
     def load(self) -> RecordDict:
-        """The state that the task in progress starts from."""
+        """Return the state that the task in progress starts from."""
         stored = self._store.load(None)
         self._loaded = b"" if stored is None else stored.tobytes()
         return recorddict_from_proto(RecordDictMessage.FromString(self._loaded))
 
     def save(self, state: RecordDict, *, trained: bool) -> None:
-        """Each training has a checkpoint, which replaces that of an earlier try. Evaluations rarely change anything."""
+        """Save the state after each training, where it replaces that of an earlier try, and after an evaluation that
+        has changed it."""
         content = recorddict_to_proto(state).SerializeToString(deterministic=True)
         if trained or content != self._loaded:
             self._store.save(np.frombuffer(content, np.uint8))

@@ -29,7 +29,7 @@ from metisfl_learner.state.seeds import seed_generators
 Config: TypeAlias = dict[str, bool | int | float | str]
 
 _NODE = 1
-"""Flower numbers servers, clients and runs. Here, a client has one of each."""
+"""The id of the server, the client and the run. Flower numbers these, and here a client has one of each."""
 
 _BATCH_WITHOUT_TASK = 8
 """The batch size of evaluations until a task of training has named one. It is small, so that it fits."""
@@ -169,7 +169,8 @@ class FlowerLearner(Learner):
         }
 
     def _begin(self, task: TrainingTask) -> None:
-        """Evaluations must see neither a discarded training, nor one that has only begun early."""
+        """Make this the task whose settings evaluations get. They must see neither a discarded training, nor one that
+        has only begun early."""
         timeline = self.context.timeline
         if timeline.now is not None and timeline.now.overlaps:
             self._before_early = {timeline.now.version: self._task}
@@ -177,19 +178,23 @@ class FlowerLearner(Learner):
         self._task = task
 
     def _last_task(self) -> TrainingTask:
-        """The task whose round and settings an evaluation gets."""
+        """Return the task whose round and settings an evaluation gets."""
         now = self.context.timeline.now
-        return self._before_early.get(now.version, self._task) if now is not None and now.overlaps else self._task
+        if now is not None and now.overlaps:
+            return self._before_early.get(now.version, self._task)
+        return self._task
 
     def _in_epochs(self, task: TrainingTask) -> TrainingTask:
-        """A task without steps. The first has one epoch, as the client has not said yet how many examples it has."""
+        """Return the task with its steps rounded to epochs. The first task has one epoch, as the client has not said
+        yet how many examples it has."""
         if task.steps is None:
             return task
         epochs = round(task.steps * task.batch_size / self._examples) if self._examples else 1
         return replace(task, steps=None, epochs=max(epochs, 1))
 
     def _evaluation(self, weights: Weights) -> Reply:
-        """A client that drops incomplete batches, and has fewer examples than one batch, gets batches of 1."""
+        """Let the client evaluate. One that drops incomplete batches, and has fewer examples than one batch, gets
+        batches of 1."""
         task = self._last_task()
         with suppress(ZeroDivisionError):
             reply = self._ask(MessageType.EVALUATE, weights, task)
@@ -199,14 +204,15 @@ class FlowerLearner(Learner):
 
     def _ask(self, kind: str, weights: Weights, task: TrainingTask) -> Reply:
         config = self.config(task)
-        self._context.run_config, self._context.state = config, self._kept.load()
+        self._context.state = self._kept.load()
+        self._context.run_config = config
         content = self._send(kind, self._records.request(kind, weights, config), task.round)
         if self._context.state.array_records:
             self.has_personal_weights = True
         return self._records.reply(kind, content, weights)
 
     def _own_weights(self) -> Sequence[Any]:
-        """Those of `get_parameters`; none if the client does not have it."""
+        """Return the arrays of the client's `get_parameters`; none if it does not have that method."""
         if not isinstance(self._records, ClientRecords):
             return []
         self._context.run_config = self.config(self._task)
@@ -241,7 +247,7 @@ def _as_client(client: NumPyClient | Client) -> Client:
 
 
 def _records_of(app: ClientApp) -> Records:
-    """How the app names what it gets. One without an evaluation gets one that has no examples."""
+    """Return how the app names what it gets. An app without an evaluation gets one that has no examples."""
 
     def evaluate(message: Message, context: Context) -> Message:
         del context
@@ -257,7 +263,7 @@ def _records_of(app: ClientApp) -> Records:
 
 
 def _value(text: str) -> bool | int | float | str:
-    """A parameter with the type that it would have in the app's pyproject.toml."""
+    """Return a parameter with the type that it would have in the app's pyproject.toml."""
     with suppress(ValueError):
         value = json.loads(text)
         if isinstance(value, bool | int | float):
@@ -266,6 +272,6 @@ def _value(text: str) -> bool | int | float | str:
 
 
 def _numbers(metrics: Mapping[str, Any], context: LearnerContext) -> dict[str, float]:
-    """Clients may return texts and lists, too."""
+    """Return the metrics that are numbers. Clients may return texts and lists, too."""
     numbers = {name: value for name, value in metrics.items() if isinstance(value, bool | int | float)}
     return metric_names(numbers, context.warn)

@@ -21,7 +21,7 @@ class Reply(NamedTuple):
     examples: int
     metrics: Mapping[str, Any]
     weights: Weights
-    """Of training only."""
+    """The trained weights; empty for an evaluation."""
 
 
 class Records(Protocol):
@@ -30,12 +30,12 @@ class Records(Protocol):
     def request(self, kind: str, weights: Weights, config: Mapping[str, Any]) -> RecordDict: ...
 
     def reply(self, kind: str, content: RecordDict, names: Weights) -> Reply:
-        """`names`: those of the model's arrays, in their order."""
+        """Read what the client has returned. `names` has the names of the model's arrays, in their order."""
         ...
 
 
 class FunctionRecords:
-    """Of apps with `@app.train()` and `@app.evaluate()`."""
+    """The records of apps with `@app.train()` and `@app.evaluate()`."""
 
     def request(self, kind: str, weights: Weights, config: Mapping[str, Any]) -> RecordDict:
         del kind
@@ -55,7 +55,7 @@ class FunctionRecords:
 
 
 class ClientRecords:
-    """Of apps with a `client_fn`, whose clients have `fit` and `evaluate`."""
+    """The records of apps with a `client_fn`, whose clients have `fit` and `evaluate`."""
 
     _NAMES = {MessageType.TRAIN: "fit", MessageType.EVALUATE: "evaluate"}
 
@@ -78,5 +78,5 @@ class ClientRecords:
 
 
 def arrays_of(weights: Weights) -> ArrayRecord:
-    """Arrays as Flower sends them."""
+    """Return the arrays in the form in which Flower sends them."""
     return ArrayRecord({name: Array(array) for name, array in weights.items()})

@@ -15,13 +15,18 @@ Model: TypeAlias = Mapping[str, Any] | Sequence[Any]
 
 
 def by_name(model: Model) -> Weights:
-    """Copies of the model's arrays."""
-    named = model if isinstance(model, Mapping) else {str(index): array for index, array in enumerate(model)}
-    return {name: np.array(array.numpy() if isinstance(array, Array) else array) for name, array in named.items()}
+    """Return copies of the model's arrays, by name."""
+    if not isinstance(model, Mapping):
+        model = {str(index): array for index, array in enumerate(model)}
+    copies = {}
+    for name, array in model.items():
+        copies[name] = np.array(array.numpy() if isinstance(array, Array) else array)
+    return copies
 
 
 def in_dtypes_of(model: Weights, trained: Weights) -> Weights:
-    """Flower allows a client to return other dtypes than it got, such as float32 for the float64 of `np.zeros`.
+    """Convert trained arrays to the model's dtypes. Flower allows a client to return other dtypes than it got, such as
+    float32 for the float64 of `np.zeros`.
 
     Raises ValueError if an array of integers has come back with other values.
     """

@@ -17,27 +17,28 @@ from metisfl_learner.learner import Array
 
 _EXAMPLES = 8
 _TRIALS = 32
-"""The Cox loss has no gradient for a batch without an event, so further batches are tried."""
+"""The number of batches that are tried. The Cox loss has no gradient for a batch without an event."""
 
 _VALUES = 1 << 12
-"""About so many values of each parameter are compared."""
+"""The approximate number of values of each parameter that are compared."""
 
 _TOLERANCE = 0.05
 
 
 def compares_examples(steps: Steps, start: TrainState, examples: Examples) -> bool:
-    """False also if the examples do not show it."""
-    random, total = np.random.default_rng(0), count("train", examples)
+    """Return whether the loss compares the examples of a batch; False also if the examples do not show it."""
+    random = np.random.default_rng(0)
+    total = count("train", examples)
 
     def perturbed(leaf: Any) -> Any:
-        """Layers that begin at zero would hide the gradients of the layers before them."""
+        """Add noise, because layers that begin at zero would hide the gradients of the layers before them."""
         return leaf + 0.02 * random.standard_normal(leaf.shape, np.float32).astype(leaf.dtype)
 
     @jax.jit
     def some_values(current: TrainState, batch: Examples, seed: Any) -> Any:
         current = current._replace(state=reseeded(current.state, seed))
-        leaves = jax.tree.leaves(steps.gradients(current, batch, jax.random.key(seed))[1])
-        return jax.numpy.concatenate([leaf.ravel()[:: leaf.size // _VALUES | 1] for leaf in leaves])
+        _, gradients = steps.gradients(current, batch, jax.random.key(seed))
+        return jax.numpy.concatenate([_evenly_spaced(leaf) for leaf in jax.tree.leaves(gradients)])
 
     current = start._replace(params=jax.tree.map(perturbed, start.params))
 
@@ -47,7 +48,8 @@ def compares_examples(steps: Steps, start: TrainState, examples: Examples) -> bo
 
     for _ in range(_TRIALS):
         rows = random.choice(total, min(_EXAMPLES, total), replace=False)
-        if not (whole := gradient(rows)).any():
+        whole = gradient(rows)
+        if not whole.any():
             continue
         singles = [gradient(row[None]) for row in rows]
         if not np.allclose(gradient(rows, seed=1), whole, rtol=1e-3):  # with dropout, only a missing gradient tells
@@ -56,6 +58,12 @@ def compares_examples(steps: Steps, start: TrainState, examples: Examples) -> bo
         basis = np.stack([*singles, gradient(np.full_like(rows, rows[0]))], axis=1)
         return not np.any(singles) or _differs(basis @ np.linalg.lstsq(basis, whole)[0], whole)
     return False
+
+
+def _evenly_spaced(leaf: Any) -> Any:
+    """Return about _VALUES values of an array. The stride is odd, so that it reaches all columns of most matrices."""
+    stride = (leaf.size // _VALUES) | 1
+    return leaf.ravel()[::stride]
 
 
 def _differs(found: Array, expected: Array) -> bool:

@@ -14,32 +14,38 @@ from metisfl_learner.learner import LearnerContext
 
 
 def placed(context: LearnerContext, model: Tree) -> Tree:
-    """The arrays of a model on the learner's device. If the user has placed or sharded some, all stay as they are."""
+    """Return the arrays of a model on the learner's device. If the user has placed or sharded some, all stay as they
+    are."""
     model = jax.tree.map(jax.numpy.asarray, model)
     leaves = jax.tree.leaves(model)
-    if used := {device for leaf in leaves if is_placed(leaf) for device in leaf.devices()}:
+    used = {device for leaf in leaves if is_placed(leaf) for device in leaf.devices()}
+    if used:
         record_devices(context, used)
         return model
     device = _chosen(context)
     record_devices(context, [device])
-    return model if all(leaf.devices() == {device} for leaf in leaves) else jax.device_put(model, device)
+    if all(leaf.devices() == {device} for leaf in leaves):
+        return model
+    return jax.device_put(model, device)
 
 
 def record_devices(context: LearnerContext, devices: Collection[Any]) -> None:
     """Report where a model is, and warn if that is the CPU beside a GPU."""
     ordered = sorted(devices, key=lambda device: device.id)
-    first, placement = ordered[0], context.placement
+    first = ordered[0]
+    placement = context.placement
     if first.platform == "cpu":
         cause = f"JAX {jax.__version__} does not use it. Install jax[cuda13], or jax[cuda12] for an older driver"
         warn_of_unused_gpu(context.parameters, context.warn, cause)
         return
-    placement.device, placement.name = ", ".join(map(str, ordered)), first.device_kind
+    placement.device = ", ".join(map(str, ordered))
+    placement.name = first.device_kind
     placement.peak_memory = partial(_peak_memory, first.platform, [device.id for device in ordered])
     context.logger.info("training on %s", placement.device)
 
 
 def _chosen(context: LearnerContext) -> Any:
-    """The device that parameter `device` names. By default, learners on one machine use its GPUs in turn."""
+    """Return the device that parameter `device` names. By default, learners on one machine use its GPUs in turn."""
     if name := context.parameters.get("device"):
         platform, _, index = name.partition(":")
         try:
@@ -54,6 +60,7 @@ def _chosen(context: LearnerContext) -> Any:
 
 
 def _peak_memory(platform: str, ids: Collection[int]) -> int | None:
-    """Of the device that has needed the most. It takes ids, because devices cannot be pickled with a context."""
+    """Return the peak memory of the device that has needed the most. It takes ids, because devices cannot be pickled
+    with a context."""
     statistics = (device.memory_stats() or {} for device in jax.local_devices(backend=platform) if device.id in ids)
     return max(int(each.get("peak_bytes_in_use", 0)) for each in statistics) or None

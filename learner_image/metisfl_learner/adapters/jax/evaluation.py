@@ -42,11 +42,11 @@ class HeldOut:
                 raise ValueError(f"metric '{name}' must be the mean over a batch, or a pair of a mean and its weight")
 
     def is_in_training_mode(self, params: Tree, state: Tree) -> bool:
-        """Whether the metric is a loss with dropout or batch statistics."""
+        """Return whether the metric is a loss with dropout or batch statistics."""
         return self._metrics is None and self._loss.is_in_training_mode(params, state, take(self._examples, slice(2)))
 
     def evaluate(self, params: Tree, state: Tree, training_size: int | None, warn: Warn) -> Evaluation:
-        """`training_size`: the batch size of the last training task."""
+        """Return the metrics of a model. `training_size` is the batch size of the last training task."""
         size = evaluation_size(self._bytes_per_example(params, state), training_size)
         terms: dict[str, list[tuple[Any, Any]]] = defaultdict(list)
         for rows in batches_in_order(self.count, size):
@@ -73,15 +73,15 @@ class HeldOut:
 
 
 def _mean(pairs: list[tuple[Any, Any]]) -> float:
-    """The weighted mean of means, in float64. A mean of no terms is NaN, and is left out."""
+    """Return the weighted mean of means, in float64. A mean of no terms is NaN, and is left out."""
     numbers = [(float(mean), float(weight)) for mean, weight in pairs if weight]
-    return (
-        sum(mean * weight for mean, weight in numbers) / sum(weight for _, weight in numbers) if numbers else math.nan
-    )
+    if not numbers:
+        return math.nan
+    return sum(mean * weight for mean, weight in numbers) / sum(weight for _, weight in numbers)
 
 
 def _result_sizes(program: Any) -> Iterator[int]:
-    """The bytes of each intermediate array of a jaxpr, and of the jaxprs in it."""
+    """Yield the bytes of each intermediate array of a jaxpr, and of the jaxprs in it."""
     for equation in getattr(getattr(program, "jaxpr", program), "eqns", ()):
         arrays = (variable.aval for variable in equation.outvars if hasattr(variable.aval, "dtype"))
         yield from (array.size * array.dtype.itemsize for array in arrays)

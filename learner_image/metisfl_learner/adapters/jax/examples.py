@@ -15,13 +15,13 @@ Examples: TypeAlias = tuple[Any, ...] | Mapping[str, Any]
 
 
 def as_arrays(examples: Any) -> Any:
-    """The examples with NumPy arrays as leaves. An inner list is one array, not a pytree."""
+    """Return the examples with NumPy arrays as leaves. An inner list is one array, not a pytree."""
     columns = tuple(examples) if isinstance(examples, list) else examples
     return jax.tree.map(np.asarray, columns, is_leaf=lambda column: isinstance(column, list))
 
 
 def count(name: str, examples: Examples) -> int:
-    """The number of examples. Raises ValueError if the arrays differ in length."""
+    """Return the number of examples. Raises ValueError if the arrays differ in length."""
     lengths = {len(column) for column in jax.tree.leaves(examples)} or {0}
     if len(lengths) != 1:
         raise ValueError(f"the {name} arrays must have one length; they have {', '.join(map(str, sorted(lengths)))}")
@@ -29,5 +29,5 @@ def count(name: str, examples: Examples) -> int:
 
 
 def take(examples: Examples, rows: Array | slice) -> Any:
-    """The batch with these rows."""
+    """Return the batch with these rows."""
     return jax.tree.map(lambda column: column[rows], examples)

@@ -102,7 +102,7 @@ class JaxLearner(Learner):
         declare(self, "input_names", column_names(train, test))
         self._train = as_arrays(train)
         self.__test = test = as_arrays(test)
-        context.person_ids.note_inputs(*(next(iter(jax.tree.leaves(each)), None) for each in (self._train, test)))
+        context.person_ids.note_inputs(_first_array(self._train), _first_array(test))
         pooling = Pooling(pooled_names(pooled_metrics, private=context.private_metrics), predict)
         self._held_out = HeldOut(test, Loss(loss), metrics, pooling)
         self.train_examples = count("train", self._train)
@@ -190,7 +190,7 @@ class JaxLearner(Learner):
         return start._replace(optimizer_state=jax.tree_util.tree_map_with_path(continued, start.optimizer_state))
 
     def _check_training(self) -> None:
-        """This computes only shapes."""
+        """Try a step, for which only shapes are computed, and warn of settings that will not work as intended."""
         start = self._steps.start(self._params, self._state, 0.0)
         jax.eval_shape(self._steps.step, start, take(self._train, slice(2)), 0, Settings(jax.random.key(0), 0.0))
         if self.context.private_training:
@@ -215,7 +215,12 @@ class JaxLearner(Learner):
             )
 
 
+def _first_array(examples: Examples) -> Any:
+    return next(iter(jax.tree.leaves(examples)), None)
+
+
 def _kind_and_arrays(optimizer_state: Tree) -> tuple[str, list[Array]]:
-    """The paths of the arrays, such as [0].mu["kernel"], tell optimisers apart."""
+    """Return a text that identifies the kind of optimiser, and its arrays. The text has their paths, such as
+    [0].mu["kernel"]."""
     leaves = jax.tree_util.tree_leaves_with_path(optimizer_state)
     return " ".join(jax.tree_util.keystr(path) for path, _ in leaves), [np.asarray(leaf) for _, leaf in leaves]

@@ -29,9 +29,12 @@ class Loss:
         return result[0], result[1]
 
     def is_in_training_mode(self, params: Tree, state: Tree, batch: Examples) -> bool:
-        """Whether it takes a random key or updates the state, as dropout and batch normalisation do in training."""
-        if self._takes_rng or state is None:
-            return self._takes_rng
+        """Return whether the loss takes a random key or updates the state, as dropout and batch normalisation do in
+        training."""
+        if self._takes_rng:
+            return True
+        if state is None:
+            return False
         updated: list[bool] = []
 
         def trace(params: Tree, state: Tree, batch: Examples) -> None:
@@ -44,6 +47,6 @@ class Loss:
 
 
 def arguments(params: Tree, state: Tree, batch: Examples) -> tuple[Any, ...]:
-    """The positional arguments of the user's `loss` and `metrics`."""
+    """Return the positional arguments of the user's `loss` and `metrics`."""
     model = (params,) if state is None else (params, state)
     return (*model, *batch) if isinstance(batch, tuple) else (*model, batch)

@@ -16,7 +16,7 @@ from metisfl_learner.pooling import PooledMetrics
 
 
 class Pooling:
-    """Raises ValueError for unknown names, and for names without `predict`."""
+    """Computes the sums of pooled metrics. Raises ValueError for unknown names, and for names without `predict`."""
 
     def __init__(self, names: Iterable[str], predict: Callable[..., Any] | None) -> None:
         self._names = PooledMetrics(names).names

@@ -20,7 +20,8 @@ from metisfl_learner.private_training import COMPARING_LOSS, PrivateTraining
 
 _GRADIENT_BYTES = 256 << 20
 _MAX_PART = 64
-"""Batches vary in size, so they are padded to whole parts of one size, which is compiled once."""
+"""The largest number of units in a part. Batches vary in size, so they are padded to whole parts of one size, which is
+compiled once."""
 
 _SMALLEST_DIVISOR = 1e-10
 """Squares that underflow in float32 make no difference to a norm of this size."""
@@ -29,7 +30,8 @@ _PLATFORMS_FOR_NOISE = ("gpu",)
 
 
 class PrivateSteps:
-    """The loss gets each example as a batch of one. The model's state stays as it was received."""
+    """Takes the steps of DP-SGD. The loss gets each example as a batch of one. The model's state stays as it was
+    received."""
 
     def __init__(self, steps: Steps, examples: Examples) -> None:
         self._steps = steps
@@ -54,14 +56,14 @@ class PrivateSteps:
                 )
 
     def step(self, current: TrainState, rows: Array, settings: Settings, privacy: PrivateTraining) -> TrainState:
-        """The state after one step on these examples."""
+        """Return the state after one step on these examples."""
         total = self.clipped_sum(current, rows, privacy)
         noise = _noise(privacy, total, _device_for_noise(current.params))
         return self._update(current, total, noise, privacy.clip_norm / privacy.expected_batch_size, settings)
 
     def clipped_sum(self, current: TrainState, rows: Array, privacy: PrivateTraining) -> Tree:
-        """In multiples of the clipping norm, so that neither it nor its noise underflows, and in at least float32.
-        Gradients that are not finite count as zero."""
+        """Return the sum of the clipped gradients. It is in multiples of the clipping norm, so that neither it nor its
+        noise underflows, and in at least float32. Gradients that are not finite count as zero."""
         total = jax.tree.map(lambda p: np.zeros(p.shape, jax.numpy.promote_types(p.dtype, np.float32)), current.params)
         nbytes = sum(leaf.nbytes for leaf in jax.tree.leaves(total))
         size = max(1, min(_MAX_PART, round(privacy.expected_batch_size), _GRADIENT_BYTES // nbytes))
@@ -73,7 +75,8 @@ class PrivateSteps:
     def _add_clipped(
         self, total: Tree, current: TrainState, batch: Examples, counts: Any, seed: Any, clip_norm: float
     ) -> Tree:
-        """`batch` has the shape (units, rows, …), and the first `counts` rows of each unit count."""
+        """Add the clipped gradient of each unit to `total`. `batch` has the shape (units, rows, …), and the first
+        `counts` rows of each unit count."""
 
         def gradient(rows: Examples, row: Any, own_seed: Any) -> Tree:
             alone = current._replace(state=reseeded(current.state, own_seed))
@@ -111,15 +114,17 @@ class PrivateSteps:
 
 
 def _device_for_noise(params: Tree) -> Any:
-    """The GPU that has the whole model; otherwise None. TPUs have no float64, and on the CPU, NumPy computes it."""
+    """Return the GPU that has the whole model, or else None. TPUs have no float64, and on the CPU, NumPy computes the
+    noise."""
     device, *others = {device for leaf in jax.tree.leaves(params) for device in leaf.devices()}
     return device if device.platform in _PLATFORMS_FOR_NOISE and not others else None
 
 
 def _noise(privacy: PrivateTraining, total: Tree, device: Any) -> Any:
-    """One vector for all leaves of `total`, in multiples of the clipping norm. It is computed in float64."""
+    """Return one vector for all leaves of `total`, in multiples of the clipping norm. It is computed in float64."""
     leaves = jax.tree.leaves(total)
-    count, dtype = sum(leaf.size for leaf in leaves), np.result_type(*(leaf.dtype for leaf in leaves))
+    count = sum(leaf.size for leaf in leaves)
+    dtype = np.result_type(*(leaf.dtype for leaf in leaves))
     if device is None:
         return (privacy.noise(count) / privacy.clip_norm).astype(dtype)
     with jax.enable_x64(True):
@@ -133,18 +138,25 @@ def _gaussian(words: Any, scale: float, dtype: Any) -> Any:
 
 
 def _parts(rows: Array, sizes: Array, units: int) -> Iterator[tuple[Array, Array]]:
-    """Indices of the shape (`units`, a power of two), and how many of them count for each unit. Each shape is compiled
-    once. `sizes`: how many of `rows` each unit has. Units of similar sizes are together, which needs less padding."""
-    starts, order = np.cumsum(sizes) - sizes, np.argsort(sizes)
+    """Yield indices of the shape (`units`, a power of two), and how many of them count for each unit. Each shape is
+    compiled once. `sizes` says how many of `rows` each unit has. Units of similar sizes are together, which needs less
+    padding."""
+    starts = np.cumsum(sizes) - sizes
+    order = np.argsort(sizes)
     for first in range(0, len(order), units):
         part = order[first : first + units]
-        padded, width = np.resize(part, units), 1 << int(sizes[part].max() - 1).bit_length()
+        padded = np.resize(part, units)
+        width = _next_power_of_two(int(sizes[part].max()))
         positions = starts[padded, None] + np.arange(width) % sizes[padded, None]
         yield rows[positions], np.where(np.arange(units) < len(part), sizes[padded], 0)
 
 
+def _next_power_of_two(number: int) -> int:
+    return 1 << (number - 1).bit_length()
+
+
 def _clipped(gradients: Tree, clip_norm: float, counted: Any) -> Tree:
-    """g / max(‖g‖, `clip_norm`), or zero. g is first scaled to about 1, where its squares have no underflow or
+    """Return g / max(‖g‖, `clip_norm`), or zero. g is first scaled to about 1, where its squares have no underflow or
     overflow."""
     leaves = jax.tree.leaves(gradients)
     usable = counted & jax.numpy.stack([jax.numpy.isfinite(leaf).all() for leaf in leaves]).all()

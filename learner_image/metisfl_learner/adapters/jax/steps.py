@@ -43,27 +43,25 @@ class Steps:
         self._dtypes = jax.tree.map(lambda leaf: leaf.dtype, like)
         self._loss = loss
         self._optimizer = optimizer if callable(optimizer) else lambda learning_rate: optimizer
-        self.is_plain_sgd = (
-            getattr(optimizer, "__module__", "").partition(".")[0],
-            getattr(optimizer, "__name__", ""),
-        ) == ("optax", "sgd")
+        package = getattr(optimizer, "__module__", "").partition(".")[0]
+        self.is_plain_sgd = package == "optax" and getattr(optimizer, "__name__", "") == "sgd"
 
     def start(self, params: Tree, state: Tree, learning_rate: float) -> TrainState:
-        """The state before the first step, with a new optimiser."""
+        """Return the state before the first step, with a new optimiser."""
         params = jax.tree.map(lambda leaf: leaf.astype(np.float32) if leaf.dtype == np.float16 else leaf, params)
         return TrainState(params, state, self._optimizer(learning_rate).init(params))
 
     def in_model_dtypes(self, params: Tree) -> Tree:
-        """The parameters of a TrainState as the model has them."""
+        """Return the parameters of a TrainState as the model has them."""
         return jax.tree.map(lambda leaf, dtype: leaf.astype(dtype), params, self._dtypes)
 
     def step(self, current: TrainState, batch: Examples, number: int, settings: Settings) -> tuple[TrainState, Any]:
-        """The state after step `number` of a task, and the batch's loss."""
+        """Return the state after step `number` of a task, and the batch's loss."""
         (loss, state), gradients = self.gradients(current, batch, jax.random.fold_in(settings.key, number))
         return self.update(current._replace(state=state), gradients, settings), loss
 
     def gradients(self, current: TrainState, batch: Examples, key: Any) -> tuple[tuple[Any, Tree], Tree]:
-        """The batch's loss with the model's next state, and the gradients of that loss."""
+        """Return the batch's loss with the model's next state, and the gradients of that loss."""
 
         def loss(params: Tree) -> tuple[Any, Tree]:
             return self._loss(self.in_model_dtypes(params), current.state, batch, key)
@@ -72,7 +70,8 @@ class Steps:
 
     def update(self, current: TrainState, gradients: Tree, settings: Settings) -> TrainState:
         """Apply the optimiser, with FedProx's term in its gradients and SCAFFOLD's correction of its updates."""
-        params, mu = current.params, settings.proximal_mu
+        params = current.params
+        mu = settings.proximal_mu
         if settings.anchor is not None:
             gradients = jax.tree.map(lambda g, p, a: g + mu * (p - a), gradients, params, settings.anchor)
         optimizer = self._optimizer(settings.learning_rate)
@@ -85,7 +84,7 @@ class Steps:
 
 
 def has_schedule(optimizer_state: Tree) -> bool:
-    """Whether an optimiser of Optax counts steps for a schedule."""
+    """Return whether an optimiser of Optax counts steps for a schedule."""
 
     def is_schedule(node: Any) -> bool:
         return type(node).__name__ in ("ScaleByScheduleState", "WrappedScheduleState")

@@ -27,8 +27,9 @@ def named_arrays(tree: Tree, prefix: str = "") -> dict[str, Array]:
 
 
 def weights_of(params: Tree, state: Tree) -> Weights:
-    """The tensors of a model. Raises ValueError if two have the same name."""
-    parameters, others = named_arrays(params), named_arrays(state, STATE)
+    """Return the tensors of a model. Raises ValueError if two have the same name."""
+    parameters = named_arrays(params)
+    others = named_arrays(state, STATE)
     if same := parameters.keys() & others.keys():
         raise ValueError(f"'{min(same)}' is the name of a parameter and of an array in `state`: rename one of them")
     return parameters | others
@@ -48,7 +49,8 @@ def load_params(like: Tree, weights: Weights, prefix: str = "") -> Tree:
     instead of `load_model` if you passed no `state` to `JaxLearner`. If `weights` does contain state, such as running
     statistics, the function warns that the state is not loaded."""
     unused = weights.keys() - _named_leaves(like, prefix).keys()
-    if not prefix and (state := [name for name in unused if name.partition(".")[0] == STATE]):
+    state = [name for name in unused if name.partition(".")[0] == STATE]
+    if state and not prefix:
         warnings.warn(
             f"load_params does not load the model's state, such as '{min(state)}'. Use "
             "`params, state = load_model(params, state, weights)`",
@@ -58,7 +60,8 @@ def load_params(like: Tree, weights: Weights, prefix: str = "") -> Tree:
 
 
 def load_tree(like: Tree, weights: Weights, prefix: str = "") -> Tree:
-    """The inverse of `named_arrays`. Random state is that of `like`."""
+    """Return a pytree like `like` with the values of `weights`: the inverse of `named_arrays`. Random state is that of
+    `like`."""
     shapes = {name: np.shape(leaf) for name, leaf in _named_leaves(like, prefix).items()}
     for name, shape in shapes.items():
         if name not in weights:
@@ -74,17 +77,17 @@ def load_tree(like: Tree, weights: Weights, prefix: str = "") -> Tree:
 
 
 def array_like(leaf: Any, values: Array) -> Any:
-    """A copy of `values` with the devices and the sharding that were chosen for `leaf`."""
+    """Return a copy of `values` with the devices and the sharding that were chosen for `leaf`."""
     return jax.device_put(np.array(values), leaf.sharding) if is_placed(leaf) else jax.numpy.array(values)
 
 
 def is_placed(leaf: Any) -> bool:
-    """Whether the devices of an array were chosen, as with `jax.device_put`. Other arrays follow such arrays."""
+    """Return whether the devices of an array were chosen, as with `jax.device_put`. Other arrays follow such arrays."""
     return isinstance(leaf, jax.Array) and not isinstance(leaf, jax.core.Tracer) and leaf.committed
 
 
 def reseeded(state: Tree, seed: int) -> Tree:
-    """The state with `seed` folded into each of its random keys."""
+    """Return the state with `seed` folded into each of its random keys."""
 
     def fold(leaf: Any) -> Any:
         if not _is_key(leaf):
@@ -97,7 +100,7 @@ def reseeded(state: Tree, seed: int) -> Tree:
 
 
 def _named_leaves(tree: Tree, prefix: str) -> dict[str, Any]:
-    """Without random state."""
+    """Return the leaves of a pytree by name, without random state."""
     leaves, _ = jax.tree_util.tree_flatten_with_path(tree)
     named = {_name(prefix, path): leaf for path, leaf in leaves}
     if len(named) < len(leaves):
@@ -109,7 +112,7 @@ def _named_leaves(tree: Tree, prefix: str) -> dict[str, Any]:
 
 
 def _is_key(leaf: Any) -> bool:
-    """Whether this is a result of `jax.random.key`, or of the older `jax.random.PRNGKey`."""
+    """Return whether this is a result of `jax.random.key`, or of the older `jax.random.PRNGKey`."""
     if not hasattr(leaf, "dtype"):
         return False
     return jax.dtypes.issubdtype(leaf.dtype, jax.dtypes.prng_key) or (leaf.dtype == np.uint32 and leaf.shape == (2,))

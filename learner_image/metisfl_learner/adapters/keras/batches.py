@@ -38,11 +38,11 @@ class TrainingData:
         return isinstance(self._examples, tuple | keras.utils.PyDataset) or is_tf_dataset(self._examples)
 
     def epoch_batches(self, task: TrainingTask) -> int:
-        """The number of batches in an epoch."""
+        """Return the number of batches in an epoch."""
         return self.size.batches or task.epoch_batches(self.size.examples)
 
     def order(self, task: TrainingTask) -> Iterator[Array]:
-        """For each step of the task, the rows of arrays or the number of a data set's batch."""
+        """Yield for each step of the task the rows of arrays, or the number of a data set's batch."""
         # Progress is reported by a callback, and steps are counted afterwards, as `fit` reads ahead.
         task = replace(task, progress=Progress(), usage=task.usage and Usage(task.usage.min_batch_size))
         if self.size.batches is None:
@@ -61,7 +61,8 @@ class TrainingData:
             task.usage.add_next(size, self.size.examples)
 
     def without_short_batches(self, least: int) -> TrainingData:
-        """Without the batches of fewer than `least` examples that a data set makes itself, unless it has no others.
+        """Return the data without the batches of fewer than `least` examples that a data set makes itself, unless it
+        has no others.
 
         This is for a site's policy, which must not rely on assumed sizes, so all batches are counted.
         """
@@ -85,7 +86,8 @@ class TrainingData:
         return TrainingData(loader, count_all=True)
 
     def for_fit(self, span: Span, order: Iterator[Array]) -> tuple[dict[str, Any], list[Any]]:
-        """The arguments of `fit` for a span, and callbacks that it needs. `order` is shared by a task's spans."""
+        """Return the arguments of `fit` for a span, and callbacks that it needs. `order` is shared by a task's
+        spans."""
         examples = self._examples
         if isinstance(examples, tuple):
             rows = _Rows(examples, order, span)
@@ -98,10 +100,15 @@ class TrainingData:
             part = examples.skip(span.start.batch).take(span.batches)
         else:
             # Skipped batches must be loaded, which a DataLoader that shuffles does not need.
-            first = 0 if "Random" in type(getattr(examples, "sampler", None)).__name__ else span.start.batch
-            batches = islice(examples, first, first + span.batches)
-            part = (tuple(batch) if isinstance(batch, list) else batch for batch in batches)
+            shuffles = "Random" in type(getattr(examples, "sampler", None)).__name__
+            first = 0 if shuffles else span.start.batch
+            part = _as_tuples(islice(examples, first, first + span.batches))
         return {"x": part, "shuffle": False}, []
+
+
+def _as_tuples(batches: Iterable[Any]) -> Iterator[Any]:
+    for batch in batches:
+        yield tuple(batch) if isinstance(batch, list) else batch
 
 
 class _Rows(keras.utils.PyDataset):
@@ -115,7 +122,7 @@ class _Rows(keras.utils.PyDataset):
         self._rows = list(islice(order, span.batches))
 
     def next_epoch(self, epoch: int, logs: Any) -> None:
-        """Not `on_epoch_end`, which `fit` also calls at other times."""
+        """Draw the rows of the next epoch. This is not `on_epoch_end`, which `fit` also calls at other times."""
         if epoch < self._last_epoch:
             self._rows = list(islice(self._order, len(self._rows)))
 
@@ -163,7 +170,7 @@ class _LongBatches:
 
 
 def _batch_of(array: Any, rows: Array) -> Any:
-    """With the dtype that `fit` gives to arrays."""
+    """Return these rows of an array, with the dtype that `fit` gives to arrays."""
     if array is None:
         return None
     batch = array[rows]

@@ -35,7 +35,7 @@ def record_placement(context: LearnerContext, model: keras.Model) -> None:
 
 
 def _record_tensorflow_device(context: LearnerContext, device: str) -> None:
-    """`device`: such as "GPU:0"."""
+    """Report a device of TensorFlow, such as "GPU:0", and warn if it is the CPU beside a GPU."""
     if device.startswith("GPU"):
         context.placement.device = device.lower()
         context.placement.peak_memory = partial(_tensorflow_peak_memory, device)

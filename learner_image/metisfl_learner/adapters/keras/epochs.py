@@ -18,17 +18,20 @@ class Span(NamedTuple):
     start: Position
     epochs: int
     batches: int
-    """In each of its epochs."""
+    """The number of batches in each of its epochs."""
 
 
 def spans(start: Position, epoch_batches: int, epochs: int, steps: int | None) -> list[Span]:
-    """The spans of a task with so many `steps`, or else `epochs`. A whole epoch has `epoch_batches` batches."""
+    """Return the spans of a task with this number of `steps`, or else of `epochs`. A whole epoch has `epoch_batches`
+    batches."""
     if start.batch and (not steps or start.batch >= epoch_batches):
         start = Position(start.epoch + 1)
     if not steps:
         return [Span(start, epochs, epoch_batches)]
-    head = min(steps, -start.batch % epoch_batches)
+    # The steps finish the epoch that has begun, take whole epochs, and begin another one.
+    left_in_epoch = -start.batch % epoch_batches
+    head = min(steps, left_in_epoch)
     whole, tail = divmod(steps - head, epoch_batches)
-    epoch = start.epoch + bool(head)
+    epoch = start.epoch + 1 if head else start.epoch
     found = Span(start, 1, head), Span(Position(epoch), whole, epoch_batches), Span(Position(epoch + whole), 1, tail)
     return [span for span in found if span.epochs and span.batches]

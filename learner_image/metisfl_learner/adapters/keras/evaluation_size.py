@@ -13,7 +13,8 @@ _BYTES_PER_VALUE = 4
 
 
 def batch_size(model: keras.Model, training_size: int | None) -> int:
-    """`training_size`: the batch size of the last training task. It is used if the activations' sizes are unknown."""
+    """Return the batch size for an evaluation. `training_size` is that of the last training task, and is used if the
+    activations' sizes are unknown."""
     try:
         layers = model._flatten_layers(include_self=False)
         shapes = [tensor.shape[1:] for layer in layers for tensor in keras.tree.flatten(layer.output)]

@@ -32,15 +32,15 @@ class Size(NamedTuple):
 
 
 def arguments(examples: Examples, batch_size: int) -> Mapping[str, Any]:
-    """Of `evaluate`. `batch_size` is for arrays."""
+    """Return the arguments of `evaluate` for these examples. `batch_size` is for arrays."""
     if not isinstance(examples, tuple):
         return {"x": examples}
     return {**dict(zip(("x", "y", "sample_weight"), examples, strict=False)), "batch_size": batch_size}
 
 
 def size_of(name: str, examples: Examples, *, count_all: bool = False) -> Size:
-    """A data set is read completely only with `count_all`, or if a few batches do not show its size. Raises
-    ValueError."""
+    """Return the size of the examples. A data set is read completely only with `count_all`, or if a few batches do not
+    show its size. Raises ValueError."""
     if isinstance(examples, tuple):
         lengths = {len(array) for array in keras.tree.flatten(examples) if array is not None} or {0}
         if len(lengths) != 1:
@@ -58,7 +58,7 @@ def size_of(name: str, examples: Examples, *, count_all: bool = False) -> Size:
 
 
 def _inferred_sizes(examples: Any) -> list[int]:
-    """The sizes of all batches, if the data set has a length and a few batches confirm them; otherwise empty."""
+    """Return the sizes of all batches, if the data set has a length and a few batches confirm them; otherwise empty."""
     if isinstance(examples, keras.utils.PyDataset):
         return _sizes_of_py_dataset(examples)
     if is_tf_dataset(examples):
@@ -78,11 +78,14 @@ def _sizes_of_py_dataset(dataset: Any) -> list[int]:
     if dataset.num_batches <= _SAMPLED_BATCHES:
         return []
     *full, last = map(_batch_size, _sampled_batches(dataset))
-    return [full[0]] * (dataset.num_batches - 1) + [last] if len(set(full)) == 1 else []
+    if len(set(full)) != 1:
+        return []
+    return [full[0]] * (dataset.num_batches - 1) + [last]
 
 
 def _sizes_of_tf_dataset(dataset: Any) -> list[int]:
-    """The number of examples is the length of the data set to which `batch` was applied."""
+    """Infer the sizes of all batches. The number of examples is the length of the data set to which `batch` was
+    applied."""
     batches = int(dataset.cardinality())
     if batches <= _SAMPLED_BATCHES:  # An unknown length is negative.
         return []
@@ -92,11 +95,13 @@ def _sizes_of_tf_dataset(dataset: Any) -> list[int]:
         (source,) = source._inputs()
     rest = int(source.cardinality()) - size * (batches - 1)
     # With drop_remainder, the source has up to one batch more.
-    return [size] * (batches - 1) + [min(rest, size)] if 0 < rest < 2 * size else []
+    if not 0 < rest < 2 * size:
+        return []
+    return [size] * (batches - 1) + [min(rest, size)]
 
 
 def _sampled_batches(examples: Any) -> Iterator[Any]:
-    """A few batches. Those of a PyDataset are evenly spaced, and include the last one."""
+    """Return a few batches. Those of a PyDataset are evenly spaced, and include the last one."""
     if not isinstance(examples, keras.utils.PyDataset):
         return islice(examples, _SAMPLED_BATCHES)
     numbers = np.linspace(0, examples.num_batches - 1, min(examples.num_batches, _SAMPLED_BATCHES))
@@ -108,19 +113,19 @@ def _batch_size(batch: Any) -> int:
 
 
 def is_tf_dataset(examples: Examples) -> bool:
-    """Whether this is a tf.data.Dataset. TensorFlow may not be installed."""
+    """Return whether this is a tf.data.Dataset. TensorFlow may not be installed."""
     return hasattr(examples, "cardinality")
 
 
 def as_numpy(array: Any) -> Any:
-    """An array, a table or a tensor as a NumPy array, without a copy where possible. None stays None."""
+    """Return an array, a table or a tensor as a NumPy array, without a copy where possible. None stays None."""
     if array is None:
         return None
     return keras.ops.convert_to_numpy(array) if keras.ops.is_tensor(array) else np.asarray(array)
 
 
 def first_inputs(examples: Examples) -> Any:
-    """A few examples without their targets, which show a model the shapes."""
+    """Return a few examples without their targets, which show a model the shapes."""
     if isinstance(examples, tuple):
         return keras.tree.map_structure(lambda array: array[:1], examples[0])
     batch = next(iter(batches_of(examples)))
@@ -128,21 +133,23 @@ def first_inputs(examples: Examples) -> Any:
 
 
 def targets(examples: Examples) -> Iterator[Any]:
-    """The targets of arrays, or of a few batches of a data set. There are none for a model with several outputs."""
-    for batch in [examples] if isinstance(examples, tuple) else _sampled_batches(examples):
+    """Yield the targets of arrays, or of a few batches of a data set. There are none for a model with several
+    outputs."""
+    batches = [examples] if isinstance(examples, tuple) else _sampled_batches(examples)
+    for batch in batches:
         if isinstance(batch, tuple | list) and len(batch) > 1 and hasattr(batch[1], "shape"):
             yield as_numpy(batch[1])
 
 
 def batches_of(examples: Any) -> Iterator[Any]:
-    """Of a data set that has batches of its own."""
+    """Iterate over a data set that has batches of its own."""
     if isinstance(examples, keras.utils.PyDataset):
         return (examples[number] for number in range(examples.num_batches))
     return iter(examples)
 
 
 def in_batches(examples: Examples, size: int) -> Iterator[Any]:
-    """All examples in their order. `size` is for arrays."""
+    """Yield all examples in batches, in their order. `size` is for arrays."""
     if not isinstance(examples, tuple):
         yield from batches_of(examples)
         return

@@ -19,10 +19,12 @@ _ADVICE = "the get_config() of each layer must return all of its arguments, and 
 
 
 def export_keras(model: keras.Model, folder: Path, inputs: Any, warn: Warn) -> None:
-    """`inputs`: a few examples, on which outputs are compared. Raises ValueError."""
+    """Save a model in `folder`, and check that it loads again. `inputs` has a few examples, on which outputs are
+    compared. Raises ValueError."""
     file = folder / MODEL_FILE
     model.save(file)
-    trained, expected = [array_of(variable) for variable in model.weights], _outputs(model, inputs)
+    trained = [array_of(variable) for variable in model.weights]
+    expected = _outputs(model, inputs)
     is_random = not np.array_equal(expected, _outputs(model, inputs))
     layers = list(model._flatten_layers())
     # Keras saves layers with LoRA merged, so these have other weights afterwards.
@@ -52,5 +54,5 @@ def _outputs(model: keras.Model, inputs: Any) -> Array:
 
 
 def _contents(arrays: Iterable[Array]) -> list[int]:
-    """Without their order, which depends on the layers that are frozen."""
+    """Return the hashes of the arrays without their order, which depends on the layers that are frozen."""
     return sorted(hash(array.tobytes()) for array in arrays)

@@ -38,7 +38,7 @@ class Fitting:
         """If a policy counts rows and the last logs cover only part of an epoch: the least rows behind them."""
 
     def run(self, task: TrainingTask, learning_rate: float | None) -> tuple[int, Mapping[str, Any]]:
-        """The number of steps, and the logs of the last epoch. Raises TaskCancelled.
+        """Train for a task, and return the number of steps and the logs of the last epoch. Raises TaskCancelled.
 
         `learning_rate`: None to continue with the rate that callbacks have left.
         """
@@ -50,7 +50,8 @@ class Fitting:
         if task.usage is not None:
             self._data = self._data.without_short_batches(task.usage.min_batch_size)
         epoch_batches = self._data.epoch_batches(task)
-        counter, order = _Counter(task, epoch_batches), self._data.order(task)
+        counter = _Counter(task, epoch_batches)
+        order = self._data.order(task)
         for span in spans(position, epoch_batches, task.epochs, task.steps):
             data, callbacks = self._data.for_fit(span, order)
             counter.span = span
@@ -116,11 +117,11 @@ class _Counter(keras.callbacks.Callback):
 
 
 def has_schedule(model: keras.Model) -> bool:
-    """Whether the optimiser computes its learning rate, instead of having a variable for it."""
+    """Return whether the optimiser computes its learning rate, instead of having a variable for it."""
     optimizer = getattr(model.optimizer, "inner_optimizer", model.optimizer)
     return not isinstance(optimizer._learning_rate, keras.Variable)
 
 
 def _rate(model: keras.Model) -> float:
-    """The learning rate that callbacks can change; 0 if there is none."""
+    """Return the learning rate that callbacks can change; 0 if there is none."""
     return 0.0 if has_schedule(model) else float(array_of(model.optimizer.learning_rate))

@@ -86,7 +86,8 @@ class KerasLearner(Learner):
         if not model.compiled:
             raise ValueError("the model is not compiled: call model.compile(optimizer, loss, metrics) before")
         self.model = model
-        self._train, self._test = train, test
+        self._train = train
+        self._test = test
         self._callbacks = callbacks
         self._pooled_metrics = PooledMetrics(pooled_metrics).names
         self._keep_optimizer = keep_optimizer
@@ -157,10 +158,12 @@ class KerasLearner(Learner):
         steps, logs = self._fitting.run(task, task.learning_rate if of_task else None)
         self._optimizer_state.keep(logs.get("loss", 0.0))
         trained = weights_of(self.model)
-        check_steps(self, task, weights, trained, () if self._terms is None or self._terms.applied else trained)
-        metrics, logged = self._reported(logs, "train_"), self._fitting.logged_examples
-        behind = dict.fromkeys(metrics, logged) if logged else {}
-        return TrainingResult(trained, self.train_examples, steps, metrics, metric_examples=behind)
+        without_terms = () if self._terms is None or self._terms.applied else trained
+        check_steps(self, task, weights, trained, without_terms)
+        reported = self._reported(logs, "train_")
+        logged = self._fitting.logged_examples
+        metric_examples = dict.fromkeys(reported, logged) if logged else {}
+        return TrainingResult(trained, self.train_examples, steps, reported, metric_examples=metric_examples)
 
     def evaluate_before_training(self, weights: Weights, task: TrainingTask) -> Evaluation:
         self._batch_size = task.batch_size
@@ -212,7 +215,8 @@ def _is_plain_sgd(model: keras.Model) -> bool:
 
 
 def _underflows_in_float16(model: keras.Model) -> bool:
-    """Optimisers such as Adam keep their moments in the variable's dtype, and divide by `epsilon` where these are 0."""
+    """Return whether the optimiser's moments underflow. Optimisers such as Adam keep them in the variable's dtype, and
+    divide by `epsilon` where they are 0."""
     optimizer = getattr(model.optimizer, "inner_optimizer", model.optimizer)
     is_float16 = any(variable.dtype == "float16" for variable in model.trainable_variables)
     return is_float16 and getattr(optimizer, "epsilon", 1.0) < _FLOAT16_EPSILON

@@ -18,9 +18,12 @@ ACCURACY = ("accuracy", "acc")
 
 
 def numbers(logs: Mapping[str, Any], warn: Warn, prefix: str = "") -> dict[str, float]:
-    """A metric with several values, such as F1Score, gives NAME_mean and, if there is room, NAME_0, NAME_1, …"""
+    """Convert Keras's logs to numbers. A metric with several values, such as F1Score, gives NAME_mean and, if there is
+    room, NAME_0, NAME_1, …"""
     arrays = {prefix + name: as_numpy(value).astype(np.float64).ravel() for name, value in logs.items()}
-    found = {name if array.size == 1 else f"{name}_mean": array.mean() for name, array in arrays.items()}
+    found = {}
+    for name, array in arrays.items():
+        found[name if array.size == 1 else f"{name}_mean"] = array.mean()
     for name, array in arrays.items():
         if 1 < array.size <= MAX_METRICS - len(found):
             found |= {f"{name}_{index}": value for index, value in enumerate(array)}
@@ -28,11 +31,13 @@ def numbers(logs: Mapping[str, Any], warn: Warn, prefix: str = "") -> dict[str, 
 
 
 def accuracy_fault(model: keras.Model, examples: Examples) -> str | None:
-    """Why the metric "accuracy" is wrong for this model, and what to use instead; None if it is right or absent."""
+    """Return why the metric "accuracy" is wrong for this model, and what to use instead; None if it is right or
+    absent."""
     compiled = model._compile_metrics
     if compiled is None:
         return None
-    plain, weighted = _has_accuracy(compiled._user_metrics), _has_accuracy(compiled._user_weighted_metrics)
+    plain = _has_accuracy(compiled._user_metrics)
+    weighted = _has_accuracy(compiled._user_weighted_metrics)
     if (plain or weighted) and loss_name(model).startswith(("binary", "bce")):
         logits = returns_logits(model)
         remedy = f"use keras.metrics.BinaryAccuracy('accuracy', threshold={0.0 if logits else 0.5})"
@@ -48,19 +53,20 @@ def accuracy_fault(model: keras.Model, examples: Examples) -> str | None:
 
 
 def loss_name(model: keras.Model) -> str:
-    """In lower case, such as "binary_crossentropy" or "binarycrossentropy"."""
+    """Return the name of the model's loss in lower case, such as "binary_crossentropy" or "binarycrossentropy"."""
     loss = model.loss
     return str(loss if isinstance(loss, str) else getattr(loss, "__name__", type(loss).__name__)).lower()
 
 
 def ignored_class(model: keras.Model) -> int | None:
-    """The label that the loss leaves out."""
+    """Return the label that the loss leaves out."""
     ignored: int | None = getattr(model.loss, "_fn_kwargs", {}).get("ignore_class")
     return ignored
 
 
 def returns_logits(model: keras.Model) -> bool:
-    """After a sigmoid or softmax, Keras's losses use the logits before it, whatever `from_logits` says."""
+    """Return whether the model's outputs are logits. After a sigmoid or softmax, Keras's losses use the logits before
+    it, whatever `from_logits` says."""
     activation = getattr(model.layers[-1], "activation", None) if model.layers else None
     from_logits = getattr(model.loss, "_fn_kwargs", {}).get("from_logits")
     return bool(from_logits) and activation not in (keras.activations.sigmoid, keras.activations.softmax)
@@ -71,6 +77,7 @@ def _has_accuracy(metrics: Any) -> bool:
 
 
 def has_mask(model: keras.Model) -> bool:
-    """Metrics leave out masked positions, which usually are those with ignored labels."""
+    """Return whether a layer masks positions. Metrics leave these out, and they usually are those with ignored
+    labels."""
     layers = model._flatten_layers()
     return any(isinstance(layer, keras.layers.Masking) or getattr(layer, "mask_zero", False) for layer in layers)

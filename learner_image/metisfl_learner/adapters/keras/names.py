@@ -13,7 +13,8 @@ from metisfl_learner.learner import Weights
 
 
 def input_names(model: keras.Model, train: Any, test: Any) -> dict[str, list[Any]]:
-    """Lists that do not apply are left out. Raises ValueError if `test` has other columns than `train`."""
+    """Return the columns, classes and vocabulary, without lists that do not apply. Raises ValueError if `test` has
+    other columns than `train`."""
     # Data sets such as those of `image_dataset_from_directory` number the folders that a site happens to have.
     classes = next((list(each.class_names) for each in (train, test) if getattr(each, "class_names", None)), [])
     names = {**column_names(train, test), CLASSES: classes, **_vocabulary(model)}
@@ -27,6 +28,6 @@ def check_vocabulary(model: keras.Model, weights: Weights) -> None:
 
 
 def _vocabulary(model: keras.Model) -> dict[str, list[Any]]:
-    """Of TextVectorization and the lookup layers, whose vocabularies are not weights."""
+    """Return the vocabularies of TextVectorization and the lookup layers, which are not weights."""
     layers = [layer for layer in model._flatten_layers() if hasattr(layer, "get_vocabulary")]
     return {"vocabulary": [token for layer in layers for token in layer.get_vocabulary()]}

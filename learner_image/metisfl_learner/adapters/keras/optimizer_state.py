@@ -15,7 +15,8 @@ from metisfl_learner.learner import Array, LearnerContext
 
 
 class OptimizerState:
-    """Unless `keep` is set, each task starts with the values that the built optimiser of `model` has now.
+    """The state of a model's optimiser. Unless `keep` is set, each task starts with the values that the built optimiser
+    has now.
 
     The loss scale of mixed precision always continues. A new one skips steps until it fits, which can be all steps of a
     short round.
@@ -35,14 +36,15 @@ class OptimizerState:
             _assign(scale, self._loss_scale.load(_arrays(scale)))
 
     def keep(self, loss: Any) -> None:
-        """`loss`: of the training. While it is not finite, each step halves the loss scale, which would not recover."""
+        """Keep the state after a training with this `loss`. While the loss is not finite, each step halves the loss
+        scale, which would not recover."""
         if self._kept is not None:
             self._kept.save(self._kind(), _arrays(self._variables()))
         if np.isfinite(as_numpy(loss)).all():
             self._loss_scale.save(_arrays(self._scale_variables()))
 
     def _variables(self) -> Sequence[Any]:
-        """Those that the optimiser has itself, without those of `StepTerms`."""
+        """Return the optimiser's own variables, without those of `StepTerms`."""
         variables: Sequence[Any] = self._model.optimizer.variables[: len(self._new)]
         return variables
 
@@ -65,5 +67,5 @@ def _assign(variables: Sequence[Any], values: Sequence[Array]) -> None:
 
 
 def _compact(array: Array) -> Array:
-    """Most of an optimiser's variables begin as zeros, which need not be kept one by one."""
+    """Replace an array of zeros by a single zero. Most of an optimiser's variables begin as zeros."""
     return array if array.any() else np.zeros((), array.dtype)

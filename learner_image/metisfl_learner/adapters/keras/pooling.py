@@ -16,18 +16,24 @@ from metisfl_learner.pooling import PooledMetrics
 
 
 def pooled_sums(model: keras.Model, names: Sequence[str], examples: Examples, batch_size: int) -> Mapping[str, Any]:
-    """Targets with a sample weight of 0 are left out, and all others count once. Raises ValueError."""
+    """Return the sums of these pooled metrics. Targets with a sample weight of 0 are left out, and all others count
+    once. Raises ValueError."""
     pooled = PooledMetrics(names)
-    for batch in in_batches(examples, batch_size) if names else ():
+    if not names:
+        return pooled.sums
+    for batch in in_batches(examples, batch_size):
         x, y, weights = keras.utils.unpack_x_y_sample_weight(batch)
         outputs = model.predict_on_batch(x)
         if not (hasattr(outputs, "shape") and hasattr(y, "shape")):
             raise ValueError("pooled_metrics needs a model with one output, and targets for it")
-        outputs, targets = as_numpy(outputs).astype(np.float64), as_numpy(y).astype(np.float64)
+        outputs = as_numpy(outputs).astype(np.float64)
+        targets = as_numpy(y).astype(np.float64)
         if weights is not None:
             counted = as_numpy(weights) != 0
-            counted = counted[..., 0] if counted.ndim > 1 and counted.shape[-1] == 1 else counted
-            outputs, targets = outputs[counted], targets[counted]
+            if counted.ndim > 1 and counted.shape[-1] == 1:
+                counted = counted[..., 0]
+            outputs = outputs[counted]
+            targets = targets[counted]
         elif outputs.ndim > 2 and has_mask(model) and ignored_class(model) is None:
             raise ValueError("pooled_metrics cannot see the model's mask: give masked targets a sample_weight of 0")
         if pooled.needs_survival:
@@ -40,9 +46,12 @@ def pooled_sums(model: keras.Model, names: Sequence[str], examples: Examples, ba
 
 
 def _add_classes(pooled: PooledMetrics, model: keras.Model, outputs: Array, targets: Array) -> None:
-    loss, logits = loss_name(model), returns_logits(model)
+    loss = loss_name(model)
+    logits = returns_logits(model)
     if loss.startswith(("binary", "bce")):
-        decisions = (outputs > (0.0 if logits else 0.5)).reshape(-1, outputs.shape[-1] if outputs.ndim > 1 else 1)
+        threshold = 0.0 if logits else 0.5
+        labels = outputs.shape[-1] if outputs.ndim > 1 else 1
+        decisions = (outputs > threshold).reshape(-1, labels)
         pooled.add_decisions(targets.reshape(decisions.shape), decisions)
         add_scores = pooled.add_logits if logits else pooled.add_probabilities
         add_scores(targets.reshape(decisions.shape), outputs.reshape(decisions.shape))

@@ -16,11 +16,13 @@ from metisfl_learner.adapters.keras.metrics import has_mask, ignored_class
 
 
 def mean_over_tokens(model: keras.Model, examples: Examples, batch_size: int) -> float | None:
-    """The loss as if all examples were one batch; None if `evaluate` already gives that, or has several losses."""
+    """Return the loss as if all examples were one batch; None if `evaluate` already gives that, or has several
+    losses."""
     is_mean = getattr(model.loss, "reduction", "mean") in ("mean", "sum_over_batch_size")
     if not is_mean or (ignored_class(model) is None and not has_mask(model)):
         return None
-    losses, counts = [], []
+    losses = []
+    counts = []
     for batch in in_batches(examples, batch_size):
         x, y, weights = keras.utils.unpack_x_y_sample_weight(batch)
         count = _counted_targets(model, x, y)
@@ -34,7 +36,8 @@ def mean_over_tokens(model: keras.Model, examples: Examples, batch_size: int) ->
 
 
 def _counted_targets(model: keras.Model, x: Any, y: Any) -> int | None:
-    """None if the model has several outputs, or leaves out no target."""
+    """Return the number of targets that count in a batch's loss; None if the model has several outputs, or leaves out
+    no target."""
     if not hasattr(y, "shape"):
         return None
     ignored = ignored_class(model)

@@ -14,13 +14,13 @@ from metisfl_learner.learner import Array, Weights
 
 
 def array_of(variable: Any) -> Array:
-    """A copy of a variable's value."""
+    """Return a copy of a variable's value."""
     # Some backends give bfloat16 as float32.
     return np.array(keras.ops.convert_to_numpy(variable), numpy_dtype(variable.dtype))
 
 
 def weights_of(model: keras.Model) -> Weights:
-    """Copies of all weights by name."""
+    """Return copies of all weights by name."""
     return {name: array_of(variable) for name, variable in named_variables(model).items()}
 
 
@@ -56,7 +56,7 @@ def _statistics(layers: list[Any]) -> list[bytes]:
 
 
 def named_variables(model: keras.Model) -> dict[str, Any]:
-    """The model's weights by their paths, such as "dense_1/kernel".
+    """Return the model's weights by their paths, such as "dense_1/kernel".
 
     Keras numbers layers that have no name of their own, through all models of a process. These numbers begin anew here,
     so that the names do not depend on what was built before. Some kinds of models begin each path with their own name.
@@ -81,5 +81,5 @@ def named_variables(model: keras.Model) -> dict[str, Any]:
 
 
 def _is_numbered(layer: Any) -> bool:
-    """Whether a layer's name may be one that Keras made: "batch_normalization_3" of BatchNormalization."""
+    """Return whether a layer's name may be one that Keras made: "batch_normalization_3" of BatchNormalization."""
     return re.sub(r"_\d+$", "", layer.name).replace("_", "") == type(layer).__name__.lower()

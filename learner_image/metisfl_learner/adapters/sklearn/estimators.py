@@ -21,13 +21,13 @@ from metisfl_learner.adapters.sklearn import first_statistics, scalers
 from metisfl_learner.learner import Array, Weights
 
 _WEIGHTS = ("coef_", "coefs_", "class_count_", "_counts")
-"""Every estimator that can be averaged has one of these."""
+"""The attributes that hold weights. Every estimator that can be averaged has one of them."""
 
 _MEANS = {"theta_": "class_count_", "var_": "class_count_", "cluster_centers_": "_counts"}
 """Arrays of estimators that count, whose rows are means over examples, and the attribute with their numbers."""
 
 _DERIVED = frozenset({"class_prior_", "class_log_prior_", "feature_log_prob_", "feature_all_"})
-"""Computed from counts."""
+"""The attributes that are computed from counts."""
 
 _SCALARS = frozenset({"intercept_", "t_"})
 """Numbers that training continues from. Others, such as the last loss, are only for people."""
@@ -36,18 +36,19 @@ _TINY = float(np.finfo(np.float64).tiny)
 
 
 def counts(estimator: Any) -> bool:
-    """Whether an estimator consists of statistics of the examples that it has seen."""
+    """Return whether an estimator consists of statistics of the examples that it has seen."""
     clusters = hasattr(estimator, "partial_fit") and hasattr(estimator, "n_clusters")
     return clusters or hasattr(estimator, "predict_joint_log_proba")
 
 
 def steps_per_example(estimator: Any) -> bool:
-    """Whether `partial_fit` is known to take a step for each example, as in scikit-learn's linear models."""
+    """Return whether `partial_fit` is known to take a step for each example, as in scikit-learn's linear models."""
     return any(kind.__module__.startswith("sklearn.linear_model.") for kind in type(estimator).__mro__)
 
 
 def step_on_batch(estimator: Any, x: Any, y: Any) -> None:
-    """One step for such an estimator: the mean of those that it takes for each example from the same weights."""
+    """Take one step with an estimator that steps for each example: the mean of those steps, all from the same
+    weights."""
     before = read(estimator)
     total = {name: np.zeros(values.shape) for name, values in before.items()}
     for row in range(len(y)):
@@ -60,14 +61,14 @@ def step_on_batch(estimator: Any, x: Any, y: Any) -> None:
 
 
 def split(model: Any) -> tuple[Any, Any]:
-    """The transformers of a pipeline, or None, and the estimator at its end."""
+    """Return the transformers of a pipeline, or None, and the estimator at its end."""
     if not isinstance(model, Pipeline):
         return None, model
     return (model[:-1] if len(model) > 1 else None), model[-1]
 
 
 def prepare(model: Any, x: Any, y: Any, classes: Array | None) -> Any:
-    """A copy of an estimator or a pipeline with all its fitted attributes, before it has learnt anything.
+    """Return a copy of an estimator or a pipeline with all its fitted attributes, before it has learnt anything.
 
     Scalers in a pipeline are fitted to `x` if they are not fitted yet, and k-means gets its first centres from it.
     Others only need the number and the type of the columns. Raises ValueError for what cannot be trained in a
@@ -85,7 +86,7 @@ def prepare(model: Any, x: Any, y: Any, classes: Array | None) -> Any:
 
 
 def starts_from_data(model: Any) -> bool:
-    """Whether `prepare` puts statistics of the examples into the arrays of this estimator or pipeline."""
+    """Return whether `prepare` puts statistics of the examples into the arrays of this estimator or pipeline."""
     *transformers, estimator = (step for _, step in _steps(model))
     draws_centres = (
         counts(estimator) and hasattr(estimator, "init") and not first_statistics.has_given_centres(estimator)
@@ -94,7 +95,7 @@ def starts_from_data(model: Any) -> bool:
 
 
 def read(model: Any) -> dict[str, Array]:
-    """Copies of the arrays of a prepared model, by the names of its steps and their attributes."""
+    """Return copies of the arrays of a prepared model, by the names of its steps and their attributes."""
     found: dict[str, Array] = {}
     for prefix, step in _steps(model):
         found |= {f"{prefix}{name}": np.array(holder[key]) for name, holder, key in _places(step)}
@@ -120,9 +121,8 @@ def write(model: Any, weights: Weights) -> None:
             examples = np.maximum(weights[f"{prefix}{count}"], _TINY)[:, None]
             means = weights[f"{prefix}{name}"] / examples
             if name == "var_":
-                means = np.maximum(
-                    means - (weights[f"{prefix}theta_"] / examples) ** 2, _least_variance(step, weights, prefix)
-                )
+                variances = means - (weights[f"{prefix}theta_"] / examples) ** 2
+                means = np.maximum(variances, _least_variance(step, weights, prefix))
             getattr(step, name)[...] = means
         if hasattr(step, "class_count_"):
             # Computes what follows from the counts. The example's weight is too small to change them.
@@ -130,33 +130,37 @@ def write(model: Any, weights: Weights) -> None:
 
 
 def trainable(model: Any) -> set[str]:
-    """Names of the arrays that steps of an optimiser change, of all that `read` returns."""
+    """Return the names of the arrays that steps of an optimiser change, among all that `read` returns."""
     prefix, estimator = _steps(model)[-1]
-    names = set() if counts(estimator) else {name for name, _, _ in _places(estimator)} - {"t_"}
+    if counts(estimator):
+        return set()
+    names = {name for name, _, _ in _places(estimator)} - {"t_"}
     return {f"{prefix}{name}" for name in names}
 
 
 def scaling(model: Any) -> list[str]:
-    """Names of the arrays of a pipeline's scalers, of all that `read` returns."""
+    """Return the names of the arrays of a pipeline's scalers, among all that `read` returns."""
     return [f"{prefix}{name}" for prefix, step in _steps(model)[:-1] for name, _, _ in _places(step)]
 
 
 def outputs(weights: Weights) -> int | None:
-    """The number of targets of a regressor with these arrays; None if its targets are a vector."""
+    """Return the number of targets of a regressor with these arrays; None if its targets are a vector."""
     layers = {int(name.rpartition(".")[2]): array for name, array in weights.items() if "intercepts_." in name}
     if layers:
-        return size if (size := len(layers[max(layers)])) > 1 else None
+        size = len(layers[max(layers)])
+        return size if size > 1 else None
     return next((len(array) for name, array in weights.items() if name.endswith("coef_") and array.ndim == 2), None)
 
 
 def as_rows(x: Any) -> Any:
-    """Examples in a form that can be indexed by row: tables become arrays, sparse matrices stay."""
+    """Return examples in a form that can be indexed by row: tables become arrays, sparse matrices stay."""
     return x.tocsr() if hasattr(x, "tocsr") else np.asarray(x)
 
 
 def _untrained(estimator: Any, x: Any, y: Any, classes: Array | None) -> Any:
     model = clone(estimator)
-    name, parameters = type(model).__name__, model.get_params()
+    name = type(model).__name__
+    parameters = model.get_params()
     if parameters.get("average"):
         raise ValueError(f"{name}: set average=False; the federation averages models itself")
     labels = {} if classes is None else {"classes": classes}
@@ -207,7 +211,7 @@ def _allocate(model: Any, x: Any, y: Any, labels: dict[str, Array]) -> None:
 
 
 def _is_fitted(transformer: Any) -> bool:
-    """Also true for those that have nothing to learn."""
+    """Return whether a transformer is fitted, or has nothing to learn."""
     try:
         check_is_fitted(transformer)
     except NotFittedError:
@@ -227,7 +231,7 @@ def _fitted(name: str, transformer: Any, x: Any) -> Any:
 
 
 def _steps(model: Any) -> list[tuple[str, Any]]:
-    """The steps whose arrays travel, each with the beginning of their names."""
+    """Return the steps whose arrays travel, each with the beginning of their names."""
     if not isinstance(model, Pipeline):
         return [("", model)]
     travelling = [(f"{name}.", step) for name, step in model.steps[:-1] if isinstance(step, scalers.SCALERS)]
@@ -235,7 +239,7 @@ def _steps(model: Any) -> list[tuple[str, Any]]:
 
 
 def _places(step: Any) -> Iterator[tuple[str, Any, Any]]:
-    """The name of each fitted array, and where it is: a dictionary or a list, and the key."""
+    """Yield the name of each fitted array, and where it is: a dictionary or a list, and the key."""
     values = vars(step)
     for name in sorted(values):
         public = name.endswith("_") and not name.startswith("_")
@@ -253,14 +257,15 @@ def _means(step: Any) -> list[tuple[str, str]]:
 
 
 def _least_variance(step: Any, weights: Weights, prefix: str) -> float:
-    """GaussianNB's `epsilon_` for the examples of all learners. Rounding can leave a variance below it."""
+    """Return gaussianNB's `epsilon_` for the examples of all learners. Rounding can leave a variance below it."""
     examples = max(float(weights[f"{prefix}class_count_"].sum()), _TINY)
     mean, square = (weights[f"{prefix}{name}"].sum(axis=0) / examples for name in ("theta_", "var_"))
     return max(float(step.var_smoothing * (square - mean**2).max()), _TINY)
 
 
 def _matching(weights: Weights, name: str, own: Any) -> Array:
-    """Assignment would broadcast an array of another shape."""
+    """Return the array with this name, if it has the shape of `own`. An assignment would broadcast one of another
+    shape."""
     if name not in weights:
         raise ValueError(f"the model has no array '{name}': use the estimator or pipeline that was trained")
     if _is_array(own) and weights[name].shape != own.shape:

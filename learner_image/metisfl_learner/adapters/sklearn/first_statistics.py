@@ -39,7 +39,8 @@ def coarsen_centres(model: Any, x: Any) -> None:
     if has_given_centres(model):
         model.cluster_centers_[...] = model.init
         return
-    labels, random = model.predict(x), check_random_state(model.random_state)
+    labels = model.predict(x)
+    random = check_random_state(model.random_state)
     large = np.flatnonzero(np.bincount(labels) >= MIN_ROWS).tolist()
     moments = {cluster: StandardScaler(with_mean=False).fit(x[labels == cluster]) for cluster in large}
     sources = list(moments.values()) or [StandardScaler(with_mean=False).fit(x)]

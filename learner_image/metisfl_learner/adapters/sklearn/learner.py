@@ -45,7 +45,7 @@ _MULTI_LABEL = "multi_label"
 """Marks a classifier of independent labels, whose other arrays look like those of a classifier of exclusive classes."""
 
 _CALL = 10_000
-"""Examples in a call of `partial_fit`, about."""
+"""The approximate number of examples in a call of `partial_fit`."""
 
 
 class _Transformed(NamedTuple):
@@ -119,7 +119,8 @@ class SklearnLearner(Learner):
         pooled_metrics: Iterable[str] = (),
     ) -> None:
         super().__init__(context)
-        self._estimator, self._pooled_metrics = estimator, pooled_names(pooled_metrics, private=context.private_metrics)
+        self._pooled_metrics = pooled_names(pooled_metrics, private=context.private_metrics)
+        self._estimator = estimator
         if context.private_training:
             private_steps.require_private(estimator, shared_noise=context.shared_noise)
         self._data = {"train": _examples("train", train, estimator), "test": _examples("test", test, estimator)}
@@ -173,9 +174,11 @@ class SklearnLearner(Learner):
     def export_model(self, weights: Weights, folder: Path, *, merge: bool = False) -> None:
         if merge:
             raise ValueError("estimators have no adapters that can be merged; omit --merge")
-        inputs, file = self._data["train"][0], folder / "model.joblib"
+        inputs, _ = self._data["train"]
+        file = folder / "model.joblib"
         joblib.dump(load_model(self._estimator, weights, inputs, self._classes), file)
-        loaded, (trained, x, _) = joblib.load(file), self._load(weights, "train")
+        loaded = joblib.load(file)
+        trained, x, _ = self._load(weights, "train")
         _, estimator = estimators.split(trained)
         for method in ("predict", "decision_function", "predict_proba"):
             if hasattr(estimator, method):
@@ -234,6 +237,10 @@ class SklearnLearner(Learner):
             # One look at all examples tells naive Bayes everything.
             estimator.partial_fit(x, y, sample_weight=None if weight == 1 else np.full(len(y), weight))
             return 1
+        return self._fit_in_batches(estimator, x, y, task, weight if counts else 1)
+
+    def _fit_in_batches(self, estimator: Any, x: Any, y: Any, task: TrainingTask, weight: float) -> int:
+        """Call `partial_fit` for the task's batches, with this weight for each example. Returns the number of steps."""
         batches = task.batches(len(y))
         own_batches = "batch_size" in estimator.get_params()
         if not own_batches and task.usage is not None and task.usage.min_batch_size > 1:
@@ -253,10 +260,11 @@ class SklearnLearner(Learner):
                 f"{name} may take several steps within partial_fit, so the policy's minBatchSize only applies to the "
                 "examples of each call",
             )
-        for batch in batches if own_batches else _joined(batches, len(y)):
+        calls = batches if own_batches else _joined(batches, len(y))
+        for batch in calls:
             if own_batches:
                 estimator.batch_size = len(batch)
-            weights = {"sample_weight": np.full(len(batch), weight)} if counts and weight != 1 else {}
+            weights = {} if weight == 1 else {"sample_weight": np.full(len(batch), weight)}
             estimator.partial_fit(x[batch], y[batch], **weights)
         return task.batch_count(len(y))
 
@@ -264,10 +272,13 @@ class SklearnLearner(Learner):
         weights = estimators.read(model)
         if self._multi_label:
             weights[_MULTI_LABEL] = np.array(True)
-        return {**weights, _MASS: np.array(float(mass))} if estimators.counts(estimators.split(model)[1]) else weights
+        _, estimator = estimators.split(model)
+        if estimators.counts(estimator):
+            weights[_MASS] = np.array(float(mass))
+        return weights
 
     def _load(self, weights: Weights, part: str) -> tuple[Any, Any, Any]:
-        """A copy of the model with these weights, and the inputs and targets of its last step."""
+        """Return a copy of the model with these weights, and the inputs and targets of its last step."""
         model = copy.deepcopy(self._model)
         estimators.write(model, weights)
         x, y = self._data[part]
@@ -277,7 +288,8 @@ class SklearnLearner(Learner):
         return model, estimators.as_rows(x), y
 
     def _transform(self, transformers: Any, scaled_by: list[bytes], part: str) -> Any:
-        """Nothing is transformed again while the scalers stay the same."""
+        """Return the transformed inputs of "train" or "test". Nothing is transformed again while the scalers stay the
+        same."""
         if part not in self._transformed or self._transformed[part].scaled_by != scaled_by:
             x = self._data[part][0]
             checked = scaled_by and (part == "train" or self.context.evaluator)
@@ -307,14 +319,15 @@ def load_model(estimator: Any, weights: Weights, examples: Any, classes: Iterabl
     check_input_names(weights, InputNames.of(names.input_names(model, examples, known)))
     estimators.write(model, weights)
     transformers, last = estimators.split(model)
-    if columns := columns_of(examples if transformers is None else transformers.transform(examples)):
+    inputs = examples if transformers is None else transformers.transform(examples)
+    if columns := columns_of(inputs):
         # The estimator was trained on arrays. With this, it checks the tables that it is given later.
         last.feature_names_in_ = np.array(columns, object)
     return model
 
 
 def _any_targets(weights: Weights, count: int, classes: Array | None) -> Array:
-    """Targets of the shape that these weights were trained with."""
+    """Return targets of the shape that these weights were trained with."""
     if classes is not None:
         rows = np.arange(count) % len(classes)
         return np.eye(len(classes))[rows] if _MULTI_LABEL in weights else classes[rows]
@@ -323,7 +336,7 @@ def _any_targets(weights: Weights, count: int, classes: Array | None) -> Array:
 
 
 def _joined(batches: Iterable[Array], examples: int) -> Iterator[Array]:
-    """Batches of one epoch joined to longer ones, for estimators that take a step for each example anyway: a call of
+    """Join the batches of one epoch to longer ones, for estimators that take a step for each example anyway: a call of
     their `partial_fit` costs milliseconds."""
     waiting: list[Array] = []
     seen = 0
@@ -342,17 +355,19 @@ def _examples(name: str, examples: Examples, estimator: Any) -> tuple[Any, Array
     targets = np.zeros(_length(inputs)) if targets is None else np.asarray(targets)
     if _length(inputs) != len(targets):
         raise ValueError(f"{name} has {_length(inputs)} inputs and {len(targets)} targets")
-    # Predicted classes are a vector, and comparing them with a column would broadcast.
-    return inputs, targets[:, 0] if is_classifier(estimator) and targets.shape[1:] == (1,) else targets
+    if is_classifier(estimator) and targets.shape[1:] == (1,):
+        # Predicted classes are a vector, and comparing them with a column would broadcast.
+        targets = targets[:, 0]
+    return inputs, targets
 
 
 def _length(inputs: Any) -> int:
-    """Sparse matrices have no len()."""
+    """Return the number of rows. Sparse matrices have no len()."""
     return int(inputs.shape[0]) if hasattr(inputs, "shape") else len(inputs)
 
 
 def _known_classes(estimator: Any, classes: Iterable[Any] | None, targets: Iterable[Array]) -> Array | None:
-    """The classes in the order in which scikit-learn has them. Raises ValueError if they are not all there."""
+    """Return the classes in the order in which scikit-learn has them. Raises ValueError if they are not all there."""
     if not is_classifier(estimator):
         return None
     if classes is None:
@@ -372,7 +387,8 @@ def _known_classes(estimator: Any, classes: Iterable[Any] | None, targets: Itera
 
 
 def _add_regression(pooled: PooledMetrics, y: Array, predicted: Array) -> None:
-    """For c_index, the first output is the predicted time. Without a column of events, no time is censored."""
+    """Add a regressor's predictions. For c_index, the first output is the predicted time. Without a column of events,
+    no time is censored."""
     pooled.add_values(y, predicted)
     if pooled.needs_survival:
         targets = np.column_stack([y, np.ones(len(y))]) if np.size(y) == len(y) else y

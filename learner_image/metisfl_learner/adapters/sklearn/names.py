@@ -15,8 +15,9 @@ from metisfl_learner.learner import Array
 
 
 def input_names(model: Any, x: Any, classes: Array | None) -> dict[str, list[Any]]:
-    """For a prepared model and its inputs. Lists that do not apply are left out."""
-    steps = [step for _, step in model.steps[:-1]] if isinstance(model, Pipeline) else []
+    """Return the input names of a prepared model and its inputs. Lists that do not apply are left out."""
+    named_steps = model.steps[:-1] if isinstance(model, Pipeline) else []
+    steps = [step for _, step in named_steps]
     fitted = [part for step in steps for part in _parts(step)]
     names: dict[str, list[Any]] = {
         COLUMNS: _columns_by_position(steps, x),
@@ -29,8 +30,10 @@ def input_names(model: Any, x: Any, classes: Array | None) -> dict[str, list[Any
 
 
 def in_order_of(train: Any, test: Any) -> Any:
-    """A held-out table with its columns in the order of the training table. Raises ValueError if they are others."""
-    expected, found = columns_of(train), columns_of(test)
+    """Return a held-out table with its columns in the order of the training table. Raises ValueError if they are
+    others."""
+    expected = columns_of(train)
+    found = columns_of(test)
     if found != expected and sorted(found) == sorted(expected):
         return test[expected]
     check_same_columns(expected, found)
@@ -38,18 +41,22 @@ def in_order_of(train: Any, test: Any) -> Any:
 
 
 def _columns_by_position(steps: list[Any], x: Any) -> list[str]:
-    """The columns whose order matters. Leading steps may select them by name from tables that differ between sites."""
+    """Return the columns whose order matters. Leading steps may select them by name from tables that differ between
+    sites."""
     for step in steps:
         if isinstance(step, ColumnTransformer):
             return []
-        if not isinstance(step, FunctionTransformer) or not columns_of(selected := step.transform(x)):
+        if not isinstance(step, FunctionTransformer):
+            break
+        selected = step.transform(x)
+        if not columns_of(selected):
             break
         x = selected
     return columns_of(x)
 
 
 def _parts(step: Any) -> Iterator[Any]:
-    """A transformer and all that it contains."""
+    """Yield a transformer and all that it contains."""
     yield step
     if isinstance(step, ColumnTransformer):
         inner = step.transformers_
@@ -62,7 +69,7 @@ def _parts(step: Any) -> Iterator[Any]:
 
 
 def _selected(step: Any) -> list[str]:
-    """The columns that a ColumnTransformer uses, in the order of its output."""
+    """Return the columns that a ColumnTransformer uses, in the order of its output."""
     if not isinstance(step, ColumnTransformer) or not hasattr(step, "feature_names_in_"):
         return []
     indices = step._transformer_to_input_indices

@@ -35,8 +35,8 @@ _DERIVATIVES: Mapping[str, Callable[[Array, Array, float], Array]] = {
     "poisson": lambda scores, y, _: np.exp(scores) - y,
     "gamma": lambda scores, y, _: 1 - y * np.exp(-scores),
 }
-"""Of each loss by the scores, from the scores, the targets and the estimator's `epsilon`. The targets of a classifier
-are 1 for the class of a score, and -1 for the others."""
+"""The derivative of each loss by the scores, as a function of the scores, the targets and the estimator's `epsilon`.
+The targets of a classifier are 1 for the class of a score, and -1 for the others."""
 
 _LOSSES: Mapping[type, str | None] = {
     linear.LogisticRegression: "log_loss",
@@ -48,10 +48,10 @@ _LOSSES: Mapping[type, str | None] = {
     linear.PoissonRegressor: "poisson",
     linear.GammaRegressor: "gamma",
 }
-"""None: that of its parameter `loss`. Subclasses may have other losses."""
+"""The loss of each supported estimator; None stands for its parameter `loss`. Subclasses may have other losses."""
 
 _UNDERFLOW = 1e-150
-"""Added to norms, because the squares of smaller values are lost."""
+"""A number that is added to norms, because the squares of smaller values are lost."""
 
 
 def require_private(model: Any, *, shared_noise: bool = False) -> None:
@@ -70,7 +70,8 @@ def require_private(model: Any, *, shared_noise: bool = False) -> None:
         raise ValueError(
             f"{name}: with shared noise, no step can set coefficients to zero: use neither L1 nor positive"
         )
-    for step, transformer in model.steps[:-1] if isinstance(model, Pipeline) else ():
+    transformers = model.steps[:-1] if isinstance(model, Pipeline) else ()
+    for step, transformer in transformers:
         if not _learns_nothing(transformer):
             raise ValueError(
                 f"step '{step}' of the pipeline, {type(transformer).__name__}, is fitted to examples without noise, "
@@ -91,12 +92,12 @@ def descend(estimator: Any, x: Any, y: Array, task: TrainingTask, privacy: Priva
     """Take the task's steps in float64, and write the result into `coef_` and `intercept_`. `x`: an array or a CSR
     matrix, of the shape (rows, columns)."""
     weights = _weights(estimator, x.shape[1])
-    coefficients, rate = weights[:, : x.shape[1]], task.learning_rate
+    coefficients = weights[:, : x.shape[1]]
+    rate = task.learning_rate
     l1, l2 = _penalties(estimator, privacy.examples)
     for batch in task.batches(len(y)):
-        weights -= rate * privacy.with_noise(
-            privacy.clip_norm * _batch_sum(estimator, weights, x[batch], y[batch], privacy)
-        )
+        total = privacy.clip_norm * _batch_sum(estimator, weights, x[batch], y[batch], privacy)
+        weights -= rate * privacy.with_noise(total)
         # A proximal step, which is stable for every learning rate.
         coefficients[...] = _shrunk(coefficients, rate * l1) / (1 + rate * l2)
         if getattr(estimator, "positive", False):
@@ -105,16 +106,18 @@ def descend(estimator: Any, x: Any, y: Array, task: TrainingTask, privacy: Priva
 
 
 def trained(model: Any) -> dict[str, str]:
-    """The names of the arrays that have a gradient, each with its attribute of the estimator."""
+    """Return the names of the arrays that have a gradient, each with its attribute of the estimator."""
     attributes = ("coef_", "intercept_") if estimators.split(model)[1].fit_intercept else ("coef_",)
-    return {name: own for name in estimators.trainable(model) if (own := name.rpartition(".")[2]) in attributes}
+    found = {name: name.rpartition(".")[2] for name in estimators.trainable(model)}
+    return {name: attribute for name, attribute in found.items() if attribute in attributes}
 
 
 def submit(model: Any, x: Any, y: Array, task: TrainingTask, privacy: PrivateTraining) -> None:
-    """For shared noise: the clipped sum of the task's batch, and the gradient of the penalty."""
+    """Submit the clipped sum of the task's batch and the gradient of the penalty, for a step with shared noise."""
     estimator = estimators.split(model)[1]
     _, l2 = _penalties(estimator, privacy.examples)
-    weights, columns = _weights(estimator, x.shape[1]), x.shape[1]
+    columns = x.shape[1]
+    weights = _weights(estimator, columns)
     (batch,) = task.batches(len(y))
     total = _batch_sum(estimator, weights, x[batch], y[batch], privacy)
     # As much as the proximal step of `descend` shrinks the coefficients, which is stable for every learning rate.
@@ -128,7 +131,7 @@ def submit(model: Any, x: Any, y: Array, task: TrainingTask, privacy: PrivateTra
 
 
 def _weights(estimator: Any, columns: int) -> Array:
-    """A row for each output, in float64. The intercept is the last column, if there is one."""
+    """Return the weights with a row for each output, in float64. The intercept is the last column, if there is one."""
     weights = np.reshape(estimator.coef_, (-1, columns)).astype(np.float64)
     return np.column_stack([weights, np.ravel(estimator.intercept_)]) if estimator.fit_intercept else weights
 
@@ -140,14 +143,14 @@ def _named(estimator: Any, weights: Array, columns: int) -> dict[str, Array]:
 
 
 def _batch_sum(estimator: Any, weights: Array, x: Any, y: Array, privacy: PrivateTraining) -> Array:
-    """The sum of a batch's clipped gradients, in multiples of the clipping norm."""
+    """Return the sum of a batch's clipped gradients, in multiples of the clipping norm."""
     rows = _rows(x, intercept=estimator.fit_intercept)
     with np.errstate(all="ignore"):  # Gradients that are not finite count as zero.
         return _clipped_sum(_errors(estimator, rows @ weights.T, y), rows, privacy)
 
 
 def _rows(x: Any, *, intercept: bool) -> Any:
-    """In float64, and with a column of ones for the intercept."""
+    """Return the rows in float64, with a column of ones for the intercept."""
     ones = np.ones((x.shape[0], int(intercept)))
     if not sparse.issparse(x):
         return np.hstack([x.astype(np.float64), ones])
@@ -157,11 +160,13 @@ def _rows(x: Any, *, intercept: bool) -> Any:
 
 
 def _errors(estimator: Any, scores: Array, y: Array) -> Array:
-    """The derivative of each row's loss by its scores. Both have the shape (rows, outputs)."""
-    loss, epsilon = _LOSSES[type(estimator)] or estimator.loss, getattr(estimator, "epsilon", 0.0)
+    """Return the derivative of each row's loss by its scores. Both have the shape (rows, outputs)."""
+    loss = _LOSSES[type(estimator)] or estimator.loss
+    epsilon = getattr(estimator, "epsilon", 0.0)
     if not hasattr(estimator, "classes_"):
         return _DERIVATIVES[loss](scores, y.reshape(scores.shape).astype(np.float64), epsilon)
-    classes, outputs = estimator.classes_, scores.shape[1]
+    classes = estimator.classes_
+    outputs = scores.shape[1]
     is_class = y[:, None] == classes
     if type(estimator) is linear.LogisticRegression and outputs > 1:
         loss = "multinomial"
@@ -194,13 +199,16 @@ def _norms(rows: Any) -> Array:
 
 
 def _penalties(estimator: Any, units: int) -> tuple[float, float]:
-    """The factors of ‖w‖₁ and of ‖w‖² / 2 beside the mean loss."""
+    """Return the factors of ‖w‖₁ and of ‖w‖² / 2 beside the mean loss."""
     strength = 1 / (estimator.C * units) if type(estimator) is linear.LogisticRegression else estimator.alpha
-    penalty, l1_ratio = getattr(estimator, "penalty", "elasticnet"), getattr(estimator, "l1_ratio", None) or 0.0
+    penalty = getattr(estimator, "penalty", "elasticnet")
+    if penalty is None:
+        return 0.0, 0.0
+    l1_ratio = getattr(estimator, "l1_ratio", None) or 0.0
     share = {"l1": 1.0, "l2": 0.0}.get(penalty, l1_ratio)
-    return (0.0, 0.0) if penalty is None else (strength * share, strength * (1 - share))
+    return strength * share, strength * (1 - share)
 
 
 def _shrunk(values: Array, amount: float) -> Array:
-    """Moved towards zero by at most `amount`."""
+    """Return the values moved towards zero by at most `amount`."""
     return values - np.clip(values, -amount, amount)

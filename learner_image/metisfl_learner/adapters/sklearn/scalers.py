@@ -23,12 +23,13 @@ _GRID = 8
 
 
 def copied(scaler: Any) -> Any:
-    """A copy that leaves its inputs unchanged: a learner transforms the same examples more than once."""
+    """Return a copy that leaves its inputs unchanged: a learner transforms the same examples more than once."""
     return copy.deepcopy(scaler).set_params(copy=True)
 
 
 def fitted(scaler: Any, x: Any) -> Any:
-    """A copy that is fitted to `x`. Minima and maxima are rounded outwards, as they are values of single rows."""
+    """Return a copy that is fitted to `x`. Minima and maxima are rounded outwards, as they are values of single
+    rows."""
     scaler = copied(scaler).fit(x)
     if isinstance(scaler, MinMaxScaler):
         bounds = _rounded(scaler.data_min_, scaler.data_max_)
@@ -42,7 +43,8 @@ def fitted(scaler: Any, x: Any) -> Any:
 
 
 def unfitting_columns(transformers: Any, x: Any) -> list[str]:
-    """The columns of `x` that a scaler of this pipeline maps far outside of the range that it was meant to produce."""
+    """Return the columns of `x` that a scaler of this pipeline maps far outside of the range that it was meant to
+    produce."""
     for _, step in transformers.steps:
         if step in (None, "passthrough"):
             continue
@@ -56,14 +58,15 @@ def unfitting_columns(transformers: Any, x: Any) -> list[str]:
 
 
 def _magnitudes(x: Any) -> Array:
-    """The root mean square of each column, for all kinds of inputs and without missing values."""
+    """Return the root mean square of each column, for all kinds of inputs and without missing values."""
     moments = StandardScaler(with_mean=False).fit(x)
     magnitudes: Array = np.sqrt(moments.var_ + moments.mean_**2)
     return magnitudes
 
 
 def _rounded(low: Array, high: Array) -> Array:
-    """Two rows that enclose these. Steps are powers of two, so that bounds such as 0 and 1 stay exact."""
+    """Return two rows that enclose `low` and `high`. Steps are powers of two, so that bounds such as 0 and 1 stay
+    exact."""
     varies = high > low
     step = 2 ** np.floor(np.log2(np.where(varies, high - low, 1) / _GRID))
     return np.where(varies, [np.floor(low / step) * step, np.ceil(high / step) * step], low).astype(low.dtype)

@@ -13,10 +13,10 @@ from sklearn.utils.class_weight import compute_class_weight
 from metisfl_learner.learner import Array, LearnerContext
 
 _OFFSET_SHARE = 0.1
-"""A site's mean residual is worth a warning if it causes this share of the squared error,"""
+"""The share of the squared error that a site's mean residual must cause for a warning."""
 
 _OFFSET_DEVIATIONS = 5
-"""and is this many standard errors away from zero."""
+"""The number of standard errors by which that mean must also differ from zero."""
 
 
 def iterate(context: LearnerContext, estimator: Any, x: Any, y: Array, iterations: int) -> None:
@@ -40,7 +40,8 @@ def iterate(context: LearnerContext, estimator: Any, x: Any, y: Array, iteration
 
 
 def _fit_with_missing_classes(context: LearnerContext, estimator: Any, x: Any, y: Array, missing: Array) -> None:
-    """`fit` takes the classes from the examples, so each missing class gets one example without weight."""
+    """Fit a classifier at a site that lacks some classes. `fit` takes the classes from the examples, so each missing
+    class gets one example without weight."""
     if getattr(estimator, "class_weight", None) == "balanced":
         # scikit-learn would give a class without examples an infinite weight.
         present = np.unique(y)
@@ -57,13 +58,14 @@ def _fit_with_missing_classes(context: LearnerContext, estimator: Any, x: Any, y
 
 
 def _descend_coordinates(context: LearnerContext, estimator: Any, x: Any, y: Array) -> None:
-    """This solver centres the examples, so it only sees how columns vary within the site."""
+    """Fit by coordinate descent. This solver centres the examples, so it only sees how columns vary within the site."""
     received = estimator.coef_.copy()
     if estimator.fit_intercept and (received.any() or np.any(estimator.intercept_)):
         _warn_of_offset(context, estimator, x, y)
     estimator.set_params(copy_X=True).fit(x, y)
     # The penalty sets the coefficient of a constant column to zero, which would shrink what other sites have learnt.
-    low, high = (np.ravel(bound.toarray() if hasattr(bound, "toarray") else bound) for bound in (x.min(0), x.max(0)))
+    low = _dense_row(x.min(0))
+    high = _dense_row(x.max(0))
     constant = (low == high) & (estimator.fit_intercept | (high == 0))
     restored = np.where(constant, received - estimator.coef_, 0)
     estimator.coef_ += restored
@@ -71,9 +73,14 @@ def _descend_coordinates(context: LearnerContext, estimator: Any, x: Any, y: Arr
         estimator.intercept_ -= (restored @ high).astype(received.dtype)
 
 
+def _dense_row(row: Any) -> Array:
+    return np.ravel(row.toarray() if hasattr(row, "toarray") else row)
+
+
 def _warn_of_offset(context: LearnerContext, estimator: Any, x: Any, y: Array) -> None:
     residuals = y.reshape(len(y), -1) - estimator.predict(x).reshape(len(y), -1)
-    offset, variance = residuals.mean(axis=0), residuals.var(axis=0)
+    offset = residuals.mean(axis=0)
+    variance = residuals.var(axis=0)
     matters = offset**2 > _OFFSET_SHARE * (offset**2 + variance)
     certain = offset**2 * (len(y) - 1) > _OFFSET_DEVIATIONS**2 * variance
     if np.any(matters & certain & ~np.isclose(offset, 0, atol=1e-5 * np.abs(y).max())):
