@@ -22,7 +22,7 @@ from metisfl_learner.user_code.checks import DivergedError, OutOfBudgetError
 T = TypeVar("T")
 
 POLLING = Backoff(0.01, 0.25, factor=1.2)
-"""The intervals are short at first, so that short rounds are not prolonged."""
+"""The intervals between requests. They are short at first, so that short rounds are not prolonged."""
 
 SILENT_SECONDS = 300.0
 """How long the group's controller may not respond before a task fails."""
@@ -40,17 +40,19 @@ class GroupError(DivergedError):
 
 @dataclass(frozen=True)
 class Group:
-    """All methods block, continue after a restart of the controller, and raise GroupError."""
+    """The group of learners below an aggregator. All methods block, continue after a restart of its controller, and
+    raise GroupError."""
 
     controller: ControllerClient[Response]
     context: LearnerContext
 
     def wait_until_ready(self) -> FederationDocument:
-        """The group's status once it has a model and knows the sizes of its learners' data, which a restarted
+        """Return the group's status once it has a model and knows the sizes of its learners' data, which a restarted
         controller learns only when they return. The parent's time limits for learners to become ready apply."""
         logged_at = empty_at = time.monotonic()
         while True:
-            status, now = self.call(self.controller.federation), time.monotonic()
+            status = self.call(self.controller.federation)
+            now = time.monotonic()
             if status.state is FederationState.FAILED and status.global_model is None:
                 raise GroupError(f"the group has failed before it had a model: {status.message}")
             if status.global_model is None or not any(learner.train_examples for learner in status.learners):
@@ -65,7 +67,7 @@ class Group:
             time.sleep(POLLING.longest / 2)
 
     def model(self, version: int | None = None, *, sent_only: bool = True) -> Weights:
-        """A version, by default the newest. `sent_only`: frozen tensors and additional names may be left out."""
+        """Return a version, by default the newest. `sent_only`: frozen tensors and additional names may be left out."""
         folder = self.context.state_dir
         return self.call(lambda: read_model(self.controller.open_model(version, sent_only=sent_only), folder))
 
@@ -93,7 +95,8 @@ class Group:
 
         polls = itertools.count()
         while True:
-            found, repeat_failed = self.call(poll, progress), False
+            found = self.call(poll, progress)
+            repeat_failed = False
             if found.ended:
                 forward_warnings(found.warnings, self.context.warnings)
             if until_evaluated and found.evaluation is not None:
@@ -109,7 +112,8 @@ class Group:
 
     def call(self, request: Callable[[], T], progress: Progress | None = None) -> T:
         """Repeat a request to the controller until it responds. Raises TaskCancelled if `progress` is cancelled."""
-        deadline, retries = time.monotonic() + SILENT_SECONDS, itertools.count()
+        deadline = time.monotonic() + SILENT_SECONDS
+        retries = itertools.count()
         while progress is None or not progress.cancelled:
             try:
                 return request()
@@ -124,5 +128,5 @@ class Group:
 
 
 def is_complete(status: FederationDocument) -> bool:
-    """Whether all expected learners have reported the sizes of their data."""
+    """Return whether all expected learners have reported the sizes of their data."""
     return sum(learner.train_examples > 0 for learner in status.learners) >= status.desired_learners

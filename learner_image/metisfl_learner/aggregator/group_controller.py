@@ -15,12 +15,14 @@ from metisfl.wire import tensor_files
 from metisfl_learner.learner import Weights
 
 TIMEOUT_SECONDS = 600.0
-"""For each part of a response. The controller may first have to write a large pretrained model to its disk."""
+"""The time limit for each part of a response. The controller may first have to write a large pretrained model to its
+disk."""
 
 
 def group_client(connections: httpx.Client, endpoints: Path, token: Path) -> ControllerClient[Response]:
-    """`endpoints` and `token`: files with the controller's addresses and its API token. They are read for each request,
-    because a restarted controller may have another port, and the token may be replaced."""
+    """Return a client for the group's controller. `endpoints` and `token` are files with its addresses and its API
+    token. They are read for each request, because a restarted controller may have another port, and the token may be
+    replaced."""
 
     def address() -> str:
         try:
@@ -32,12 +34,12 @@ def group_client(connections: httpx.Client, endpoints: Path, token: Path) -> Con
 
 
 def as_file(weights: Weights) -> Iterator[bytes]:
-    """The content of a safetensors file with these tensors."""
+    """Return the content of a safetensors file with these tensors."""
     return (piece.tobytes() for piece in tensor_files.content(weights, {}))
 
 
 def read_model(response: Response, folder: Path | None) -> Weights:
-    """The tensors in a response, read-only. They are mapped from a temporary file in `folder`."""
+    """Return the tensors in a response, read-only. They are mapped from a temporary file in `folder`."""
     if folder is not None:
         folder.mkdir(parents=True, exist_ok=True)
     with response, tempfile.TemporaryFile(dir=folder) as file:

@@ -34,7 +34,8 @@ from metisfl_learner.tables.contribution import StatisticsNeeded
 
 
 class Aggregator(Learner):
-    """See `metisfl.federation.groups`. The parent gets one model for each round, with the sum of the examples."""
+    """The learner that represents a group: see `metisfl.federation.groups`. The parent gets one model for each round,
+    with the sum of the examples."""
 
     framework = AGGREGATOR
     supports = (Capability.PROXIMAL_TERM, Capability.PRIVATE_TRAINING)
@@ -84,7 +85,8 @@ class Aggregator(Learner):
         return self._frozen(self._group.model(sent_only=False)) if self._tensors.frozen else {}
 
     def load_frozen_weights(self, weights: Weights) -> None:
-        """The group's learners fetch them from their controller with their next task."""
+        """Give the frozen tensors to the group's controller, from which its learners fetch them with their next
+        task."""
         if not self._tensors.declared:
             raise RuntimeError(
                 "the group's learners have other frozen tensors than the federation, and the group's controller is of "
@@ -114,7 +116,8 @@ class Aggregator(Learner):
     def evaluate_before_training(self, weights: Weights, task: TrainingTask) -> Evaluation:
         """Start the group's round. Its learners continue with their training after this has returned."""
         self._check_record(task)
-        self._begun, self._result = task.progress, None
+        self._begun = task.progress
+        self._result = None
         request = training_request(self.context.federation_uid, weights, task, time.monotonic(), evaluate=True)
         found = self._group.run(request, self._sent(weights), task.progress, until_evaluated=True)
         if found.evaluate or found.evaluation is not None:
@@ -127,7 +130,8 @@ class Aggregator(Learner):
         self._check_record(task)
         request = training_request(self.context.federation_uid, weights, task, time.monotonic(), evaluate=False)
         is_new = task.progress is not self._begun
-        kept, self._result = self._result, None
+        kept = self._result
+        self._result = None
         if kept is not None and not is_new:
             return kept
         result = self._group.run(request, self._sent(weights), task.progress, repeat_failed=is_new).result
@@ -136,6 +140,9 @@ class Aggregator(Learner):
         self.context.logger.info(
             "round %d: %d learners trained on %d examples", task.round, result.contributors, result.examples
         )
+        spent = None
+        if result.epsilon is not None:
+            spent = pb.PrivacySpent(epsilon=result.epsilon, divergences=result.divergences)
         return TrainingResult(
             self._weights(result.version),
             examples=result.examples,
@@ -144,25 +151,24 @@ class Aggregator(Learner):
             epochs=float(task.epochs),
             metric_examples=result.metric_examples,
             used_examples=result.used_examples,
-            privacy_spent=None
-            if result.epsilon is None
-            else pb.PrivacySpent(epsilon=result.epsilon, divergences=result.divergences),
+            privacy_spent=spent,
         )
 
     def _check_record(self, task: TrainingTask) -> None:
-        """Learners without a record begin with the parent's. That does not help those with an old copy of theirs, and
-        does not cover held-out rows."""
-        plan, is_checked, self._is_record_checked = task.privacy_plan, self._is_record_checked, True
-        if is_checked or plan is None or not (plan.reported_epsilon or plan.has_unreported):
+        """Warn once if the group has lost track of its privacy budget. Learners without a record begin with the
+        parent's. That does not help those with an old copy of theirs, and does not cover held-out rows."""
+        if self._is_record_checked:
+            return
+        self._is_record_checked = True
+        plan = task.privacy_plan
+        if plan is None or not (plan.reported_epsilon or plan.has_unreported):
             return
         privacy = self._group.call(self._controller.federation).privacy
-        if privacy and plan.has_unreported and not privacy.epsilon:
+        if not privacy:
+            return
+        if plan.has_unreported and not privacy.epsilon:
             self.context.warn("BudgetRecordLost", "the group has lost track of a training that it may have begun")
-        elif (
-            privacy
-            and is_behind(privacy.epsilon, plan.reported_epsilon)
-            and (privacy.epsilon or "metrics" in privacy.covers)
-        ):
+        elif is_behind(privacy.epsilon, plan.reported_epsilon) and (privacy.epsilon or "metrics" in privacy.covers):
             self.context.warn("BudgetRecordLost", "the group has counted less ε than this aggregator has reported")
 
     def federation_ended(self, reason: str) -> None:

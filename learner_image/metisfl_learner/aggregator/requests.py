@@ -19,15 +19,18 @@ PARENT_ATTEMPTS = 3
 """Number of deadlines for which a parent waits for a quorum."""
 
 MIN_OVERTIME_SECONDS = 1800.0
-"""For tasks that have no deadline, or arrive shortly before it."""
+"""The least time that a group's round may run past its deadline. It applies to tasks that have no deadline, or arrive
+shortly before it."""
 
 
 def training_request(
     federation_uid: str, weights: Weights, task: TrainingTask, now: float, *, evaluate: bool
 ) -> RoundRequest:
-    """The id is the same for the same training, also after a restart, so that the group does not repeat it. With
-    protocol Asynchronous, trainings from one version differ only in their seed."""
-    settings, plan = TrainingSettings.of(task), task.privacy_plan
+    """Return the request for a round of the group. Its id is the same for the same training, also after a restart, so
+    that the group does not repeat it. With protocol Asynchronous, trainings from one version differ only in their
+    seed."""
+    settings = TrainingSettings.of(task)
+    plan = task.privacy_plan
     left = 0.0 if task.deadline is None else task.deadline - now
     return RoundRequest(
         id=f"{federation_uid}/{task.round}/{_digest(weights, settings.message().SerializeToString())}",
@@ -47,7 +50,7 @@ def evaluation_request(weights: Weights, deadline: float | None, now: float) -> 
 
 
 def _group_seconds(deadline: float | None, now: float) -> float | None:
-    """The group's part of the time until the aggregator's deadline."""
+    """Return the group's part of the time until the aggregator's deadline."""
     if deadline is None:
         return None
     left = max(deadline - now, 1.0)

@@ -59,7 +59,7 @@ class _GroupSums:
         forward_warnings(self._call(self._group.controller.federation).warnings, self._group.context.warnings)
 
     def _call(self, request: Callable[[], T]) -> T:
-        """Raises ValueError, with which the parent learns why there is no answer."""
+        """Send a request to the group. Raises ValueError, with which the parent learns why there is no answer."""
         try:
             return self._group.call(request)
         except GroupError as error:
@@ -67,7 +67,7 @@ class _GroupSums:
 
 
 class GroupStatistics(_GroupSums):
-    """Implements `Contribution`."""
+    """An aggregator's `Contribution` to the statistics."""
 
     def __init__(self, group: Group, table: TableSpec) -> None:
         super().__init__(group, group.controller.sum)
@@ -79,8 +79,10 @@ class GroupStatistics(_GroupSums):
         return Moments().totals(self._table, self._sum(Moments())).rows
 
     def answer(self, question: str) -> Summands:
-        """The group keeps its sum of the moments. To the parent, the group is one site that has a column or not."""
-        match asked := read_question(question):
+        """Return the group's answer. The group keeps its sum of the moments. To the parent, the group is one site that
+        has a column or not."""
+        asked = read_question(question)
+        match asked:
             case Presence():
                 columns = Moments().totals(self._table, self._sum(Moments())).columns
                 return asked.of(column.count for column in columns.values())
@@ -97,7 +99,7 @@ class GroupStatistics(_GroupSums):
 
 
 class GroupAnalyses(_GroupSums):
-    """Implements `Contribution`."""
+    """An aggregator's `Contribution` to the analyses."""
 
     def __init__(self, group: Group) -> None:
         super().__init__(group, group.controller.sum_of_analysis)
@@ -109,7 +111,8 @@ class GroupAnalyses(_GroupSums):
         return Sizes.of(self._group_census()).rows
 
     def answer(self, question: str) -> Summands:
-        if isinstance(asked := read_asked(question), Census):
+        asked = read_asked(question)
+        if isinstance(asked, Census):
             return self._census.as_one_site(self._group_census())
         total = self._total(question, asked.shape)
         self._forward_warnings()

@@ -72,7 +72,7 @@ def main(refusal: str = "") -> int:
 
 
 def group_terms(response: pb.JoinResponse, own_parameters: Mapping[str, str]) -> GroupTerms:
-    """Raises FatalError if this release cannot run a group on these terms."""
+    """Return the terms of the aggregator's group. Raises FatalError if this release cannot run a group on them."""
     group, _, ordinal = response.learner_id.rpartition("-")
     try:
         partition = PartitionSpec(index=response.partition.index, count=response.partition.count)
@@ -104,7 +104,7 @@ def group_terms(response: pb.JoinResponse, own_parameters: Mapping[str, str]) ->
 
 
 def _check_budget(terms: GroupTerms, response: pb.JoinResponse) -> None:
-    """The group must have the budget that the aggregator accepts. Raises ValueError."""
+    """Raise ValueError unless the group has the budget that the aggregator accepts."""
     inherited = terms.settings.get(DIFFERENTIAL_PRIVACY)
     budget = None if inherited is None else differential_privacy_of(DifferentialPrivacySpec.model_validate(inherited))
     if (budget or pb.DifferentialPrivacy()) != response.differential_privacy:
@@ -112,13 +112,14 @@ def _check_budget(terms: GroupTerms, response: pb.JoinResponse) -> None:
 
 
 def _check_analyses(settings: Mapping[str, Any], response: pb.JoinResponse) -> None:
-    """The group must have the analyses and the table that the aggregator accepts. Raises ValueError."""
+    """Raise ValueError unless the group has the analyses and the table that the aggregator accepts."""
+    problem = "the analyses or their table differ between the aggregator's settings and its group's"
     inherited = read_analyses(json.dumps(settings["analyses"]) if "analyses" in settings else "")
-    if inherited != read_analyses(response.analyses) or (
-        (inherited or _expressions(settings) or _expressions(json.loads(response.table or "{}")))
-        and read_table(_declaration(settings)) != read_table(response.table)
-    ):
-        raise ValueError("the analyses or their table differ between the aggregator's settings and its group's")
+    if inherited != read_analyses(response.analyses):
+        raise ValueError(problem)
+    compares_tables = inherited or _expressions(settings) or _expressions(json.loads(response.table or "{}"))
+    if compares_tables and read_table(_declaration(settings)) != read_table(response.table):
+        raise ValueError(problem)
 
 
 def _expressions(fields: Mapping[str, Any]) -> dict[str, Any]:
@@ -126,12 +127,12 @@ def _expressions(fields: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def _declaration(settings: Mapping[str, Any]) -> str:
-    """The group's own copy of JoinResponse.table."""
+    """Return the group's own copy of JoinResponse.table."""
     return json.dumps({**settings["table"], **_expressions(settings)}) if settings.get("table") is not None else ""
 
 
 def _implied_settings(response: pb.JoinResponse) -> dict[str, Any]:
-    """What follows from the aggregator's own terms, for controllers that send no settings for groups."""
+    """Return what follows from the aggregator's own terms, for controllers that send no settings for groups."""
     if not response.HasField("secure_aggregation"):
         return {}
     masks = response.secure_aggregation
@@ -162,23 +163,30 @@ async def ask(settings: Settings) -> pb.JoinResponse:
                 await client.leave(terms.lease.id, reason=pb.LEAVE_REASON_PREPARING)
                 return terms
             except grpc.aio.AioRpcError as error:
-                words = error.details() or ""
-                if error.code() in REFUSALS:
-                    raise FatalError(ExitCode.REFUSED, f"the controller refused this aggregator: {words}") from error
-                if (reason := explain_tls_error(words)) is not None:
-                    if not client.has_enrolled:
-                        message = f"not connected to {client.address}: {reason} ({words})"
-                        raise FatalError(ExitCode.REFUSED, message) from error
-                    words = f"{OTHER_SERVER}: {words}"
-                if (delay := retries.delay()) is None:
-                    message = f"the controller could not be reached for {retries.silent_seconds:.0f} s: {words}"
-                    raise FatalError(ExitCode.UNREACHABLE, message) from error
-                print(f"not connected, next attempt in {delay:.1f} s: {words}", file=sys.stderr)
-                await asyncio.sleep(delay)
+                await _wait_for_next_attempt(error, client, retries)
+
+
+async def _wait_for_next_attempt(error: grpc.aio.AioRpcError, client: ControllerClient, retries: Retries) -> None:
+    """Wait after a failed call. Raises FatalError if another attempt would not help, or if it is time to give up."""
+    words = error.details() or ""
+    if error.code() in REFUSALS:
+        raise FatalError(ExitCode.REFUSED, f"the controller refused this aggregator: {words}") from error
+    if (reason := explain_tls_error(words)) is not None:
+        if not client.has_enrolled:
+            message = f"not connected to {client.address}: {reason} ({words})"
+            raise FatalError(ExitCode.REFUSED, message) from error
+        words = f"{OTHER_SERVER}: {words}"
+    delay = retries.delay()
+    if delay is None:
+        message = f"the controller could not be reached for {retries.silent_seconds:.0f} s: {words}"
+        raise FatalError(ExitCode.UNREACHABLE, message) from error
+    print(f"not connected, next attempt in {delay:.1f} s: {words}", file=sys.stderr)
+    await asyncio.sleep(delay)
 
 
 def _refusal(gate: Gate, entrypoint: str, response: pb.JoinResponse) -> FatalError | None:
-    """The group's learners import `entrypoint` and get their settings before the aggregator itself joins."""
+    """Return the error with which the site refuses the terms, if it does. They are checked now, because the group's
+    learners import `entrypoint` and get their settings before the aggregator itself joins."""
     try:
         settings = dict(json.loads(response.group_settings or "{}"))
         _check_analyses(settings, response)
