@@ -40,7 +40,7 @@ _ADVICE = {
     r"before Module.__init__\(\) call": "call super().__init__() in the first line of your module's constructor",
     r"^(IndentationError|TabError)": "indent all lines of a block by the same number of spaces, and use no tabs",
 }
-"""By the text of the frameworks' errors, which have no types or codes of their own."""
+"""The advice for each pattern in the text of the frameworks' errors, which have no types or codes of their own."""
 
 
 @contextmanager
@@ -62,7 +62,10 @@ def advise(error: BaseException, learner: Learner | None = None) -> None:
             train, _ = documented(learner).example_sets()
             if isinstance(train, tuple | Mapping):
                 error.add_note(f"the training examples: {_shapes(train)}")
-    if line := _raising_line(error) or (remedy and learner is not None and _constructor_line(learner)):
+    line = _raising_line(error)
+    if not line and remedy and learner is not None:
+        line = _constructor_line(learner)
+    if line:
         error.add_note(f"your code: {line}")
     if remedy:
         error.add_note(f"advice: {remedy}")
@@ -104,7 +107,7 @@ def _raising_line(error: BaseException) -> str:
 
 
 def _constructor_line(learner: Learner) -> str:
-    """The line that passes model and data to the base class, or else the first line of the constructor.
+    """Return the line that passes model and data to the base class, or else the first line of the constructor.
 
     If a model consists only of a framework's layers, no line of the user is in the traceback.
     """

@@ -20,22 +20,25 @@ _UNREACHABLE = re.compile("Network is unreachable|in name resolution|ConnectionR
 
 
 def with_advice(message: str, details: str = "") -> str:
-    """Unchanged, unless this process is confined and the message or its details are about a denied access."""
+    """Add advice to a message if this process is confined, and the message or its details are about a denied access."""
     if LearnerVariable.CONFINEMENT not in os.environ or _FILES in message or _NETWORK in message:
         return message
-    if _DENIED.search(text := message + details):
+    text = message + details
+    if _DENIED.search(text):
         return f"{message}. {_FILES}" if os.sep in message else f"{message}. {_NETWORK}. {_FILES}"
     return f"{message}. {_NETWORK}" if _UNREACHABLE.search(text) else message
 
 
 def about_scripts() -> str:
-    """For a script that has crashed, whose output the learner does not read. Empty if this process is not confined."""
+    """Return the advice for a script that has crashed, whose output the learner does not read. It is empty if this
+    process is not confined."""
     return f"if it was denied an access: {_NETWORK}. {_FILES}" if LearnerVariable.CONFINEMENT in os.environ else ""
 
 
 def add_advice(record: logging.LogRecord) -> bool:
-    """A filter for a handler of logs."""
+    """Add advice to a logged error. This is a filter for a handler of logs, and lets every record pass."""
     if record.levelno >= logging.ERROR and LearnerVariable.CONFINEMENT in os.environ:
         details = "".join(traceback.format_exception(*record.exc_info)) if record.exc_info else ""
-        record.msg, record.args = with_advice(record.getMessage(), details), None
+        record.msg = with_advice(record.getMessage(), details)
+        record.args = None
     return True

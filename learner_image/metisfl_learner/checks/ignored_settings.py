@@ -14,20 +14,22 @@ from difflib import get_close_matches
 from metisfl_learner.context.parameters import Parameters
 from metisfl_learner.learner import LearnerContext, TrainingTask
 
-DEFAULT_BATCH_SIZE, DEFAULT_LEARNING_RATE = 32, 0.05
-"""Of `spec.training`. Kubernetes fills in defaults, so a value counts as given only if it differs from them."""
+DEFAULT_BATCH_SIZE = 32
+DEFAULT_LEARNING_RATE = 0.05
+"""The defaults of `spec.training`. Kubernetes fills them in, so a value counts as given only if it differs from
+them."""
 
 _FIELDS = {"epochs": "epochs", "steps": "steps", "batch_size": "batchSize", "learning_rate": "learningRate"}
 """The fields of `spec.training`, by the attributes of a TrainingTask."""
 
 
 def is_same(one: float, other: float) -> bool:
-    """Whether two settings are equal, except for rounding to float32."""
+    """Return whether two settings are equal, except for rounding to float32."""
     return math.isclose(one, other, rel_tol=1e-6)
 
 
 def given_settings(task: TrainingTask) -> list[str]:
-    """The attributes of the task that the federation has set, and that only the learner's training can apply."""
+    """Return the attributes of the task that the federation has set, and that only the learner's training can apply."""
     return [name for name in _FIELDS if _is_given(task, name)]
 
 
@@ -47,7 +49,8 @@ def _is_given(task: TrainingTask, name: str) -> bool:
 def warn_if_given(
     context: LearnerContext, task: TrainingTask, name: str, cause: str, own: Iterable[float] = ()
 ) -> None:
-    """For a training that ignores the task's attribute `name`. `own`: the values that it uses, if they are known."""
+    """Warn that a training ignores the task's attribute `name`, if the federation has set it. `own` has the values that
+    the training uses, if they are known."""
     if not _is_given(task, name) or any(is_same(value, getattr(task, name)) for value in own):
         return
     context.ignored_settings[name] = f"training.{_FIELDS[name]} has no effect, because {cause}"

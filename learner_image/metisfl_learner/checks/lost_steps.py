@@ -25,7 +25,7 @@ _RATIO = 4
 
 
 def has_lost_steps(received: Weights, trained: Weights, trainable: Iterable[str]) -> bool:
-    """Whether training has changed small weights of the 16-bit tensors among `trainable`, but few large ones."""
+    """Return whether training has changed small weights of the 16-bit tensors among `trainable`, but few large ones."""
     small = large = 0
     for name in trainable:
         before = np.asarray(received[name])

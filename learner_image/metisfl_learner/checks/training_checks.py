@@ -17,14 +17,16 @@ _SAMPLE = 1024
 _EXACT_INTEGERS = 2**40
 """Means are computed in float64. Integers below this keep their value in a mean of 4,000 updates."""
 _TERMS = {"proximal_mu": "FedProx's proximal penalty", "correction": "SCAFFOLD's correction"}
-"""By the attribute of a TrainingTask."""
+"""The description of each term, by the attribute of a TrainingTask."""
 
 
 def check_steps(
     learner: Learner, task: TrainingTask, received: Weights, trained: Weights, without_terms: Collection[str] = ()
 ) -> None:
-    """For adapters, after training. `without_terms`: tensors to whose gradients the task's terms were never added."""
-    if large := next((name for name in trained if has_large_integers(trained[name])), None):
+    """Warn of a training that took no steps, lost them, or lacks a term. Adapters call this after training.
+    `without_terms` names the tensors to whose gradients the task's terms were never added."""
+    large = next((name for name in trained if has_large_integers(trained[name])), None)
+    if large:
         learner.context.warn(
             "IntegersRounded",
             f"'{large}' has integers of 2^40 or more, which a mean may change even if all learners send the same; "
@@ -34,8 +36,7 @@ def check_steps(
         return  # The controller takes the step.
     fixed = set(learner.not_trainable)
     trainable = [name for name in trained if name in received and name not in fixed]
-    changed = (name for name in trainable if _differ(received[name], trained[name]))
-    if trainable and next(changed, None) is None:
+    if trainable and not any(_differ(received[name], trained[name]) for name in trainable):
         learner.context.warn(
             "NoStepTaken",
             "training changed no weight. With float16, steps are skipped until the loss scale fits, which may take the "
@@ -57,7 +58,7 @@ def check_steps(
 
 
 def warn_of_unused_optimizer(context: LearnerContext) -> None:
-    """For a learner with shared noise whose own steps would differ from those of plain SGD."""
+    """Warn a learner with shared noise whose own steps would differ from those of plain SGD."""
     context.warn(
         "OptimizerNotUsed",
         "with differentialPrivacy.sharedNoise, a round is one step of plain SGD with training.learningRate on all "
@@ -67,17 +68,17 @@ def warn_of_unused_optimizer(context: LearnerContext) -> None:
 
 
 def has_large_integers(array: Array) -> bool:
-    """Whether a mean of equal copies of the array might differ from it."""
+    """Return whether a mean of equal copies of the array might differ from it."""
     if getattr(array, "dtype", None) != np.int64:
         return False
     return bool(np.max(array, initial=0) >= _EXACT_INTEGERS or np.min(array, initial=0) <= -_EXACT_INTEGERS)
 
 
 def warn_of_earlier_layout(context: LearnerContext) -> None:
-    """For a learner that declares its tensors as an earlier release did, see `LearnerContext.earlier_layout`."""
-    sites = (
-        "" if context.layouts.can_mix else ". If state_dict() renames tensors, its sites never load the global model"
-    )
+    """Warn a learner that declares its tensors as an earlier release did: see `LearnerContext.earlier_layout`."""
+    sites = ""
+    if not context.layouts.can_mix:
+        sites = ". If state_dict() renames tensors, its sites never load the global model"
     context.warn(
         "EarlierLayout",
         "this federation began with a release that confused some of this model's parameters, statistics and constants, "
@@ -88,11 +89,13 @@ def warn_of_earlier_layout(context: LearnerContext) -> None:
 
 @contextmanager
 def observed_task(context: LearnerContext, task: TrainingTask) -> Iterator[TrainingTask]:
-    """The task for a `train` method, which cannot have applied a term or a setting that it has not read.
+    """Yield the task for a `train` method, and warn afterwards of the terms and settings that it has not read, and so
+    cannot have applied.
 
     A subclass of an adapter inherits `supports`, also if it has a training loop of its own.
     """
-    asked, given = _asked_terms(task), given_settings(task)
+    asked = _asked_terms(task)
+    given = given_settings(task)
     if not asked and not given:
         yield task
         return
@@ -104,7 +107,8 @@ def observed_task(context: LearnerContext, task: TrainingTask) -> Iterator[Train
             return super().__getattribute__(name)
 
     yield ObservedTask(**{field.name: getattr(task, field.name) for field in fields(task)})
-    if unread := [name for name in asked if name not in read]:
+    unread = [name for name in asked if name not in read]
+    if unread:
         _warn_of_terms(context, unread, f"train() never read task.{unread[0]}; apply it in each step")
     if "epochs" in read:
         read.add("steps")  # A task with steps also has the number of epochs that they take.
@@ -114,16 +118,22 @@ def observed_task(context: LearnerContext, task: TrainingTask) -> Iterator[Train
 
 
 def _asked_terms(task: TrainingTask) -> list[str]:
-    return ["proximal_mu"] * bool(task.proximal_mu) + ["correction"] * (task.correction is not None)
+    terms = []
+    if task.proximal_mu:
+        terms.append("proximal_mu")
+    if task.correction is not None:
+        terms.append("correction")
+    return terms
 
 
 def _warn_of_terms(context: LearnerContext, terms: list[str], cause: str) -> None:
-    context.warn(
-        "TermNotApplied", f"the model was trained without {' and '.join(map(_TERMS.__getitem__, terms))}: {cause}"
-    )
+    names = " and ".join(_TERMS[term] for term in terms)
+    context.warn("TermNotApplied", f"the model was trained without {names}: {cause}")
 
 
 def _differ(one: Array, other: Array) -> bool:
-    """The first values nearly always decide, which saves a pass over a large tensor."""
-    one, other = np.asarray(one), np.asarray(other)
+    """Return whether two arrays differ. The first values nearly always decide, which saves a pass over a large
+    tensor."""
+    one = np.asarray(one)
+    other = np.asarray(other)
     return not (np.array_equal(one.flat[:_SAMPLE], other.flat[:_SAMPLE]) and np.array_equal(one, other))

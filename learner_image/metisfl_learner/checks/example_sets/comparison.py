@@ -78,19 +78,21 @@ def compare_classes(train: ExampleSet, other: ExampleSet, other_name: str, warn:
 
 
 def shared_examples(part: ExampleSet, whole: ExampleSet) -> int:
-    """How many examples of `part` are in `whole`; 0 if chance explains them.
+    """Return how many examples of `part` are in `whole`; 0 if chance explains them.
 
     Different patients can have equal rows, for example if all columns are categories. The share of a set's examples
     that have a duplicate within it estimates how often that happens (the Good-Turing estimate). The observed share must
     exceed it by three standard errors and the tolerance.
     """
-    own, theirs = part.fingerprints, whole.fingerprints
+    own = part.fingerprints
+    theirs = whole.fingerprints
     count = int(np.isin(own, theirs).sum())
     if not count:
         return 0
     if np.array_equal(own, theirs) and len(np.unique(own)) >= _MIN_DISTINCT:
         return count
-    observed, by_chance = count / len(own), max(_duplicated_share(own), _duplicated_share(theirs))
+    observed = count / len(own)
+    by_chance = max(_duplicated_share(own), _duplicated_share(theirs))
     middle = (observed + by_chance) / 2
     # Duplicates come in pairs, which doubles the variance of their share.
     error = math.sqrt(middle * (1 - middle) * (1 / len(own) + 2 / len(theirs)))
@@ -103,7 +105,8 @@ def _duplicated_share(fingerprints: Fingerprints) -> float:
 
 
 def _suspects(examples: LearnerExamples, earlier: LearnerExamples) -> int:
-    """The most examples that can have moved: evaluation must have gained them, and training must have lost them."""
+    """Return the most examples that can have moved: evaluation must have gained them, and training must have lost
+    them."""
     gained = _count_only_in(examples.test, earlier.test)
     lost = _count_only_in(earlier.train, examples.train)
     if examples.train.count and not examples.train.fingerprints.size and examples.test.fingerprints.size:
@@ -112,7 +115,8 @@ def _suspects(examples: LearnerExamples, earlier: LearnerExamples) -> int:
 
 
 def _is_another_split(examples: LearnerExamples, earlier: LearnerExamples) -> bool:
-    """Whether examples have changed sides. The best available evidence decides: fingerprints, numbers, or trends."""
+    """Return whether examples have changed sides. The best available evidence decides: fingerprints, numbers, or
+    trends."""
     gained = _only_in(examples.test.fingerprints, earlier.test.fingerprints)
     lost = _only_in(earlier.train.fingerprints, examples.train.fingerprints)
     moved = len(gained) - len(_only_in(gained, lost))
@@ -136,20 +140,21 @@ def _is_another_split(examples: LearnerExamples, earlier: LearnerExamples) -> bo
 
 
 def _count_only_in(one: ExampleSet, other: ExampleSet) -> int:
-    """How many examples of `one` are not in `other`, counting duplicates. Without fingerprints, a lower bound."""
+    """Return how many examples of `one` are not in `other`, counting duplicates. Without fingerprints, a lower
+    bound."""
     if not (one.fingerprints.size and other.fingerprints.size):
         return max(0, one.count - other.count)
     return len(_only_in(one.fingerprints, other.fingerprints))
 
 
 def _common_share(one: Fingerprints, other: Fingerprints) -> float:
-    """The share of the shorter list that the longer one also has; 0 if one is empty."""
+    """Return the share of the shorter list that the longer one also has; 0 if one is empty."""
     shorter, longer = sorted((one, other), key=len)
     return 1 - len(_only_in(shorter, longer)) / len(shorter) if len(shorter) else 0.0
 
 
 def _only_in(one: Fingerprints, other: Fingerprints) -> Fingerprints:
-    """The values of `one` that `other` lacks, counting duplicates."""
+    """Return the values of `one` that `other` lacks, counting duplicates."""
     values, kinds = np.unique(np.concatenate([one, other]), return_inverse=True)
     signs = np.repeat([1, -1], [len(one), len(other)])
     surplus = np.bincount(kinds, signs, len(values)).clip(min=0)

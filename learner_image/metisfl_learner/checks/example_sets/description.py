@@ -24,9 +24,9 @@ class ExampleSet:
 
     count: int = 0
     classes: tuple[str, ...] = ()
-    """Their names in the order of the labels; empty if they are not known."""
+    """The names of the classes in the order of the labels; empty if they are not known."""
     fingerprints: Fingerprints = field(default_factory=lambda: np.empty(0, np.uint64))
-    """One for each example; empty if the data allows none."""
+    """One fingerprint for each example; empty if the data allows none."""
     trends: Fingerprints = field(default_factory=lambda: np.empty(0, np.uint64))
     """See the module `trends`. Empty if there are no fingerprints, or if release 0.5.0 has stored them."""
 
@@ -70,11 +70,13 @@ class LearnerExamples:
 
     @classmethod
     def load(cls, path: Path) -> Self:
-        """Raises OSError, and ValueError or EOFError for a damaged file."""
+        """Read a file that `save` has written. Raises OSError, and ValueError or EOFError for a damaged file."""
         sets = []
         with path.open("rb") as file:
             for _ in ("train", "test"):
-                count, classes, fingerprints = np.load(file), np.load(file), np.load(file)
+                count = np.load(file)
+                classes = np.load(file)
+                fingerprints = np.load(file)
                 sets.append(ExampleSet(int(count), tuple(classes.tolist()), fingerprints))
             if file.peek(1):
                 sets = [replace(each, trends=np.load(file)) for each in sets]
@@ -82,16 +84,19 @@ class LearnerExamples:
 
 
 def class_names(dataset: Any) -> list[str]:
-    """The names of the classes in the order of their indices, where a data set of torchvision or Hugging Face has
-    them; otherwise empty."""
+    """Return the names of the classes in the order of their indices, where a data set of torchvision or Hugging Face
+    has them; otherwise empty."""
     if is_torch(dataset, "Subset") or is_torch(dataset, "DataLoader"):
         return class_names(dataset.dataset)
     if is_torch(dataset, "ConcatDataset"):
         first, *others = map(class_names, dataset.datasets)
-        return first if all(names == first for names in others) else []
-    if isinstance(indices := getattr(dataset, "class_to_idx", None), Mapping):
+        agree = all(names == first for names in others)
+        return first if agree else []
+    indices = getattr(dataset, "class_to_idx", None)
+    if isinstance(indices, Mapping):
         return [str(name) for name in sorted(indices, key=indices.__getitem__)]
-    if isinstance(features := getattr(dataset, "features", None), Mapping):
+    features = getattr(dataset, "features", None)
+    if isinstance(features, Mapping):
         label = next((features[name] for name in TARGETS if name in features), None)
         return list(getattr(getattr(label, "feature", label), "names", ()))  # labels of tokens are a list
     return []

@@ -41,13 +41,14 @@ class NoFingerprintsError(Exception):
 
 
 def is_torch(data: Any, kind: str) -> bool:
-    """Whether `data` is an instance of the class `kind` of torch.utils.data."""
+    """Return whether `data` is an instance of the class `kind` of torch.utils.data."""
     module = sys.modules.get("torch.utils.data")
     return module is not None and isinstance(data, getattr(module, kind))
 
 
 def chosen_indices(loader: Any) -> Any:
-    """The part of its data set to which a DataLoader's sampler is limited, as by SubsetRandomSampler, or else None."""
+    """Return the part of its data set to which a DataLoader's sampler is limited, as by SubsetRandomSampler, or else
+    None."""
     sampler = getattr(getattr(loader, "batch_sampler", None), "sampler", loader.sampler)
     # Lightning wraps the sampler if there are several ranks.
     sampler = getattr(getattr(sampler, "dataset", None), "_sampler", sampler)
@@ -55,7 +56,7 @@ def chosen_indices(loader: Any) -> Any:
 
 
 def count_examples(data: Any) -> int:
-    """The examples in a data set, a DataLoader, columns, or a dictionary of data sets. Raises TypeError."""
+    """Count the examples in a data set, a DataLoader, columns, or a dictionary of data sets. Raises TypeError."""
     if is_loader(data):
         indices = chosen_indices(data)
         return len(data.dataset if indices is None else indices)
@@ -66,7 +67,7 @@ def count_examples(data: Any) -> int:
 
 
 def fingerprints_of(data: Any) -> Fingerprints:
-    """One value for each example that `count_examples` counts.
+    """Return one value for each example that `count_examples` counts.
 
     Raises NoFingerprintsError, and whatever the data set raises.
     """
@@ -74,7 +75,8 @@ def fingerprints_of(data: Any) -> Fingerprints:
 
 
 def _fingerprints(data: Any, loader: Any, known: dict[int, Fingerprints]) -> Fingerprints:
-    """`loader`: the DataLoader that reads `data`. `known`: by the id of a data set, which several parts may share."""
+    """Return the fingerprints of `data`, which the DataLoader `loader` reads. `known` caches them by the id of a data
+    set, which several parts may share."""
     if id(data) not in known:
         known[id(data)] = _new_fingerprints(data, loader, known)
     return known[id(data)]
@@ -101,7 +103,7 @@ def _new_fingerprints(data: Any, loader: Any, known: dict[int, Fingerprints]) ->
 
 
 def _sampled_parts(data: Any) -> set[int]:
-    """The ids of the data sets within `data` that are identified by reading some of their examples."""
+    """Return the ids of the data sets within `data` that are identified by reading some of their examples."""
     if is_torch(data, "Subset"):
         return _sampled_parts(data.dataset)
     if is_torch(data, "ConcatDataset"):
@@ -230,5 +232,7 @@ def _hash_value(value: Any) -> int:
 def as_array(value: Any) -> NDArray[Any]:
     if hasattr(value, "detach"):
         value = value.detach().cpu()
-        return np.asarray((value.float() if "bfloat16" in str(value.dtype) else value).numpy())
+        if "bfloat16" in str(value.dtype):
+            value = value.float()
+        return np.asarray(value.numpy())
     return np.asarray(value.toarray() if hasattr(value, "toarray") else value)

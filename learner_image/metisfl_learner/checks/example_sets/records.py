@@ -31,7 +31,8 @@ class TrainedExamples:
                 compare_with_earlier(self._examples, LearnerExamples.load(file), self._context.warn)
 
     def save(self) -> None:
-        """Call this after each training. Until the first one, the examples may change without harm."""
+        """Store the description. Call this after each training: until the first one, the examples may change without
+        harm."""
         if not self._is_saved:
             self._is_saved = True
             with _failures_logged(self._context):

@@ -47,7 +47,7 @@ _MAX_STEPS = 6
 
 
 def trends_of(data: Any) -> Fingerprints:
-    """The trends at both ends of data that has fingerprints. Raises whatever the data set raises."""
+    """Return the trends at both ends of data that has fingerprints. Raises whatever the data set raises."""
     if has_data_sets(data):
         return trends_of(next(iter(data.values())))
     loader = data if is_loader(data) else None
@@ -60,7 +60,7 @@ def trends_of(data: Any) -> Fingerprints:
 
 
 def _source(data: Any) -> tuple[Any, Sequence[int]]:
-    """The data set that holds the examples of `data`, and their positions in it."""
+    """Return the data set that holds the examples of `data`, and their positions in it."""
     if not is_loader(data) and not is_torch(data, "Subset"):
         return data, range(count_examples(data))
     source, positions = _source(data.dataset)
@@ -94,7 +94,8 @@ def _trends(read: Callable[[int], Any], positions: Sequence[int], at_each_end: i
 
 
 def _directions(earlier: NDArray[np.float64], later: NDArray[np.float64]) -> bytes:
-    """Examples such as texts differ in length, so only their beginnings are compared."""
+    """Return which values rise and which fall. Examples such as texts differ in length, so only their beginnings are
+    compared."""
     length = min(len(earlier), len(later))
     rises = later[:length] > earlier[:length]
     falls = later[:length] < earlier[:length]
@@ -102,7 +103,7 @@ def _directions(earlier: NDArray[np.float64], later: NDArray[np.float64]) -> byt
 
 
 def _numbers(value: Any) -> NDArray[np.float64]:
-    """Some values of an example. A text counts as the bytes of its hash."""
+    """Return some values of an example. A text counts as the bytes of its hash."""
     if isinstance(value, int | float):
         return np.array([value], np.float64)
     if isinstance(value, PlainValue):
