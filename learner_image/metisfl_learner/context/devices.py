@@ -39,16 +39,18 @@ class Placement:
         return self.device == "cpu"
 
     def observed(self) -> Placement:
-        """The same, or PyTorch's GPU if a learner without an adapter for PyTorch has used that."""
+        """Return this placement, or PyTorch's GPU if a learner without an adapter for PyTorch has used that."""
         if not self.on_cpu or not gpu_allocations():
             return self
         torch = sys.modules["torch"]
-        device, name = f"cuda:{torch.cuda.current_device()}", torch.cuda.get_device_name()
+        device = f"cuda:{torch.cuda.current_device()}"
+        name = torch.cuda.get_device_name()
         return replace(self, device=device, name=name, peak_memory=torch.cuda.max_memory_allocated)
 
 
 def automatic_device(ordinal: int) -> str:
-    """A GPU that PyTorch can use, or else "cpu". `ordinal`: learners on the same machine use its GPUs in turn.
+    """Return a GPU that PyTorch can use, or else "cpu". Learners on the same machine use its GPUs in turn, by their
+    `ordinal`.
 
     Only returns a GPU if PyTorch has been imported. Apple's GPUs are not chosen, for example because they do not
     support float64.
@@ -62,7 +64,7 @@ def automatic_device(ordinal: int) -> str:
 
 
 def gpu_allocations() -> int:
-    """How often PyTorch has allocated memory on its current GPU in this process."""
+    """Return how often PyTorch has allocated memory on its current GPU in this process."""
     torch = sys.modules.get("torch")
     if torch is None or not torch.cuda.is_initialized():
         return 0
@@ -70,7 +72,7 @@ def gpu_allocations() -> int:
 
 
 def warn_of_unused_gpu(parameters: Mapping[str, str], warn: Warn, cause: str) -> None:
-    """For a learner that computes on the CPU. It warns unless that was asked for, or the machine has no GPU."""
+    """Warn a learner that computes on the CPU, unless that was asked for, or the machine has no GPU."""
     asked = parameters.get("device", "")
     if asked.partition(":")[0] != "cpu" and (asked or visible_gpus(os.environ)):
         reason = f"parameter device is '{asked}'" if asked else "there is a GPU"
@@ -79,13 +81,17 @@ def warn_of_unused_gpu(parameters: Mapping[str, str], warn: Warn, cause: str) ->
 
 def free_memory_of(error: BaseException) -> None:
     """Free what only the frames of a failed call refer to, such as activations. Tracebacks can still be printed."""
-    errors, seen = [error], set()
+    errors = [error]
+    seen = set()
     while errors:
-        if id(each := errors.pop()) not in seen:
-            seen.add(id(each))
-            traceback.clear_frames(each.__traceback__)
-            errors += [other for other in (each.__cause__, each.__context__) if other is not None]
-            errors += each.exceptions if isinstance(each, BaseExceptionGroup) else ()
+        each = errors.pop()
+        if id(each) in seen:
+            continue
+        seen.add(id(each))
+        traceback.clear_frames(each.__traceback__)
+        errors += [other for other in (each.__cause__, each.__context__) if other is not None]
+        if isinstance(each, BaseExceptionGroup):
+            errors += each.exceptions
     gc.collect()
     if (torch := sys.modules.get("torch")) is not None:
         # For other learners on this GPU. After an error in a kernel, all calls of CUDA raise.
@@ -94,12 +100,15 @@ def free_memory_of(error: BaseException) -> None:
 
 
 def step_deviation(start: Mapping[str, Any], expected: Mapping[str, Any], found: Mapping[str, Any]) -> float:
-    """The Euclidean distance between two trained models, relative to that from `start` to `expected`."""
+    """Return the Euclidean distance between two trained models, relative to that from `start` to `expected`."""
 
     def distance(other: Mapping[str, Any]) -> float:
         floats = (name for name, array in expected.items() if is_float(array.dtype))
         differences = (expected[name].astype(np.float64) - other[name].astype(np.float64) for name in floats)
         return math.hypot(*(float(np.linalg.norm(difference)) for difference in differences))
 
-    error, step = distance(found), distance(start)
-    return error / step if step else math.inf if error else 0.0
+    error = distance(found)
+    step = distance(start)
+    if step:
+        return error / step
+    return math.inf if error else 0.0

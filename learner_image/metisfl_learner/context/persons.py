@@ -46,8 +46,8 @@ class Persons:
         return len(self.of_rows)
 
     def sample(self, persons: NDArray[np.int64]) -> tuple[NDArray[np.int64], NDArray[np.int64]]:
-        """The rows of these persons, one person after the other, and how many each has. Of a person with more than
-        ROWS_PER_STEP, that many are drawn in secret."""
+        """Return the rows of these persons, one person after the other, and how many each has. Of a person with more
+        than ROWS_PER_STEP, that many are drawn in secret."""
         sizes = np.minimum(self._sizes[persons], ROWS_PER_STEP)
         firsts = np.cumsum(sizes) - sizes
         positions = np.arange(sizes.sum()) + np.repeat(self._starts[persons] - firsts, sizes)
@@ -60,13 +60,15 @@ class Persons:
         return bool(np.isin(self._ids.astype(str), other._ids.astype(str)).any())
 
     def digests(self) -> list[str]:
-        """One for each person, which depends only on the id."""
+        """Return a digest for each person, which depends only on the id."""
         return [hashlib.blake2b(each, digest_size=12).hexdigest() for each in map(_encoded, self._ids.tolist())]
 
 
 def _as_text(value: object) -> str:
-    """7, 7.0 and " 7" are one person, and so are "AB" and "ab", as in the column of a table."""
-    return str(int(value) if isinstance(value, float) and value.is_integer() else value).strip().casefold()
+    """Normalise an id. 7, 7.0 and " 7" are one person, and so are "AB" and "ab", as in the column of a table."""
+    if isinstance(value, float) and value.is_integer():
+        value = int(value)
+    return str(value).strip().casefold()
 
 
 def _encoded(value: object) -> bytes:
@@ -100,13 +102,14 @@ class PersonIds:
             self._of_tables |= {_digest(table.train.x): table.train_persons, _digest(table.test.x): table.test_persons}
 
     def note_inputs(self, train: Any, test: Any) -> None:
-        """For adapters. If these are the `x` of a table, row by row, its persons need not be declared."""
+        """Record the inputs that an adapter has got. If these are the `x` of a table, row by row, its persons need not
+        be declared."""
         if self._of_tables:
             self._inputs = train, test
 
     def resolve(self, train_rows: int, test_rows: int) -> SitePersons | None:
-        """None unless they are required. Raises ValueError if they are not known for all rows, or not held out as a
-        whole."""
+        """Return the site's persons; None unless they are required. Raises ValueError if they are not known for all
+        rows, or not held out as a whole."""
         if not self.required:
             return None
         train, test = self._declared or (self._of_tables.get(_digest(x)) for x in self._inputs)

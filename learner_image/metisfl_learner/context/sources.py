@@ -44,7 +44,8 @@ def parameters_naming(source: Any, parameters: Mapping[str, str]) -> list[str]:
     if isinstance(source, str | os.PathLike):
         path = _absolute(source)
         for place in (path, *path.parents):
-            if names := [name for name in paths if paths[name] == place]:
+            names = [name for name in paths if paths[name] == place]
+            if names:
                 return [DATA] if DATA in names else names
     if DATA in values:
         return [DATA]

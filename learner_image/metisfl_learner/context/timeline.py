@@ -18,32 +18,37 @@ class Moment:
     """Round and seed, if it trains. The pair increases with each training of a learner, also if protocol Asynchronous
     asks for several in one round. Unlike task ids, it is the same after a restart, and behind an aggregator."""
     overlaps: bool = False
-    """It is a training that has begun before its task arrived, or the evaluation that follows such a training."""
+    """Whether it is a training that has begun before its task arrived, or the evaluation that follows such a
+    training."""
 
 
 @dataclass
 class Timeline:
-    """Shared by all state of one learner."""
+    """The execution that a learner is in. All state of one learner shares this object."""
 
     earlier_uids: tuple[str, ...] = ()
     """The federations whose rounds this one continues, newest first."""
     now: Moment | None = None
-    """None outside of numbered rounds: in the constructor, and if the user calls `train` directly."""
+    """The current execution. It is None outside of numbered rounds: in the constructor, and if the user calls `train`
+    directly."""
     _task: pb.Task | None = field(default=None, init=False, repr=False)
     _undo: list[Callable[[], None]] = field(default_factory=list, init=False, repr=False)
 
     def enter(self, task: pb.Task, *, overlaps: bool = False) -> None:
-        """Call this before the learner's code runs. Calls with the same message object belong to one execution."""
+        """Begin a task, before the learner's code runs. Calls with the same message object belong to one execution."""
         if task is self._task:
             return
         self._task = task
         evaluates = task.kind == pb.TASK_KIND_EVALUATE
         while self._undo and not (overlaps and evaluates):
-            self._undo.pop()()
+            undo = self._undo.pop()
+            undo()
         if evaluates:
             self.now = Moment(task.model_version, None, overlaps)
+        elif task.round:
+            self.now = Moment(task.model_version, (task.round, task.training.seed), overlaps)
         else:
-            self.now = Moment(task.model_version, (task.round, task.training.seed), overlaps) if task.round else None
+            self.now = None
 
     def repeat(self) -> None:
         """Begin another execution of the current task, so that kept state returns to what it was before the task."""
@@ -51,7 +56,7 @@ class Timeline:
             self.now = replace(self.now)
 
     def unless_confirmed(self, undo: Callable[[], None]) -> None:
-        """During an early training: how to take back what it has saved, if another task comes instead of its own."""
+        """Register how to take back what an early training has saved, if another task comes instead of its own."""
         self._undo.append(undo)
 
     def confirm(self, task: pb.Task) -> None:

@@ -14,7 +14,7 @@ class Usage:
 
     def __init__(self, min_batch_size: int = 0) -> None:
         self.min_batch_size = min_batch_size
-        """Whoever makes the batches merges or skips shorter ones."""
+        """The smallest allowed batch. Whoever makes the batches merges or skips shorter ones."""
         self._uses: dict[int, NDArray[np.int32]] = {}
         """For each length of a data set, the number of steps that each of its rows was in."""
         self._sizes: Counter[int] = Counter()
@@ -22,19 +22,19 @@ class Usage:
         self._position = 0
 
     def add(self, rows: NDArray[np.int64], examples: int) -> None:
-        """A step on these different indices into `examples` rows. No indices stand for a step of unknown size."""
+        """Add a step on these different indices into `examples` rows. No indices stand for a step of unknown size."""
         if examples not in self._uses:
             self._uses[examples] = np.zeros(examples, np.int32)
         self._last = rows, examples
         self._count(1)
 
     def add_next(self, size: int, examples: int) -> None:
-        """A step of which only the size is known, or 0. Such steps are taken to go through the rows one by one."""
+        """Add a step of which only the size is known, or 0. Such steps are taken to go through the rows one by one."""
         self.add((self._position + np.arange(min(size, examples))) % examples, examples)
         self._position += size
 
     def retract(self) -> None:
-        """The step that was added last is not taken."""
+        """Remove the step that was added last, because it is not taken."""
         self._count(-1)
 
     @property
@@ -44,7 +44,7 @@ class Usage:
 
     @property
     def smallest_step(self) -> int:
-        return min(+self._sizes, default=0)
+        return min((size for size, steps in self._sizes.items() if steps > 0), default=0)
 
     @property
     def examples(self) -> int:
