@@ -16,7 +16,7 @@ from metisfl.host.files import renaming
 from metisfl_learner.warnings.pending_warnings import Warn
 
 Flat: TypeAlias = NDArray[Any]
-"""Shape (elements,)."""
+"""An array of shape (elements,)."""
 
 
 class ArrayStore(ABC):
@@ -24,19 +24,20 @@ class ArrayStore(ABC):
 
     @abstractmethod
     def load(self, elements: int | None) -> Flat | None:
-        """A copy of the array; None if there is none with this size. `elements`: None for any size."""
+        """Return a copy of the array; None if there is none of this size. With `elements` None, any size is
+        accepted."""
 
     @abstractmethod
     def save(self, *parts: Flat) -> None:
         """Replace the array with the concatenation of `parts`, which are contiguous."""
 
     def stage(self, array: Flat) -> Callable[[], None]:
-        """A function that saves the array later, as a result of the task that is in progress now."""
+        """Return a function that saves the array later, as a result of the task that is in progress now."""
         return partial(self.save, array)
 
 
 class MemoryStore(ArrayStore):
-    """For learners without a state directory. The array is lost when the process ends."""
+    """A store for learners without a state directory. The array is lost when the process ends."""
 
     def __init__(self) -> None:
         self._array: Flat | None = None

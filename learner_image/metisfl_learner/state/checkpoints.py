@@ -87,15 +87,16 @@ class Checkpoints(ArrayStore):
         return partial(self._save, self._context.timeline.now, array)
 
     def require(self) -> None:
-        """The learner needs this state, so warn if it is lost or at risk. Saving implies that, but loading does not:
-        plain SGD, for example, looks for state and never has any."""
+        """Declare that the learner needs this state, and warn if it is lost or at risk. Saving implies that, but
+        loading does not: plain SGD, for example, looks for state and never has any."""
         self._context.state_warnings.keeps(self._what, self._context.warn, found=self._found)
 
     def _current(self, now: Moment | None) -> _Label | None:
-        """The checkpoint that a task starts from, or has saved."""
+        """Return the checkpoint that a task starts from, or has saved."""
         if now is None or not self._stores:
             return max(self._stores, default=None)
-        if earlier := [label for label in self._stores if self._precedes(label, now)]:
+        earlier = [label for label in self._stores if self._precedes(label, now)]
+        if earlier:
             return max(earlier)
         oldest = min(self._stores)
         if not oldest.predecessors or now.version == 0:
@@ -135,7 +136,7 @@ class Checkpoints(ArrayStore):
                 self._context.timeline.unless_confirmed(partial(self._delete, label))
 
     def _delete(self, label: _Label) -> None:
-        """Both attempts at a task may have saved this checkpoint, so it may already be deleted."""
+        """Delete a checkpoint if it still exists. Both attempts at a task may have saved it."""
         if label in self._stores:
             self._stores.pop(label).delete()
 
@@ -184,8 +185,8 @@ class _Files:
         return self._by_learner(self._context.federation_uid).get(self._learner, {})
 
     def is_trained(self, label: _Label) -> bool:
-        """False for the initial values that a constructor has saved. A file of an earlier release has their label, but
-        another name."""
+        """Return whether a checkpoint comes from a training, and not from a constructor's initial values. A file of an
+        earlier release has the label of those, but another name."""
         return label.round > 0 or not self.create(label).exists
 
     def inherit(self) -> dict[_Label, FileStore]:
@@ -217,5 +218,5 @@ class _Files:
 
 
 def _digest(*names: str) -> str:
-    """The controller chooses the names, so they must not appear in paths."""
+    """Return a digest of the names. The controller chooses them, so they must not appear in paths."""
     return hashlib.sha256("/".join(names).encode()).hexdigest()[:32]

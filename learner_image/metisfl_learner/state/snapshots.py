@@ -20,13 +20,14 @@ from collections import OrderedDict, defaultdict, deque
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
 from enum import Enum
-from functools import cache, partial, reduce
+from functools import cache, partial
 from pathlib import PurePath
 from typing import Any, NamedTuple
 
 import numpy as np
 
-_HEAP_TYPE, _IMMUTABLE_TYPE = 1 << 9, 1 << 8
+_HEAP_TYPE = 1 << 9
+_IMMUTABLE_TYPE = 1 << 8
 _VALUES = (str, bytes, int, float, complex, range, types.NoneType, PurePath, Enum, re.Pattern, np.generic, np.dtype)
 _OF_PROCESS = (types.ModuleType, logging.Logger, np.ufunc, types.MethodDescriptorType)
 _CACHE = type(cache(len))
@@ -45,7 +46,7 @@ class Saved:
 
     restore: Callable[[], object] | None = None
     value: str | None = None
-    """Equal for objects with the same content."""
+    """A text that is equal for objects with the same content."""
 
 
 class GlobalGenerator(NamedTuple):
@@ -75,23 +76,26 @@ class Snapshot:
                 seen[id(each)] = each
                 for saved in _saved(each, path):
                     waiting.extend((path + step, part) for step, part in saved.parts)
-                    self._restorers += filter(None, [saved.restore])
+                    if saved.restore is not None:
+                        self._restorers.append(saved.restore)
                     if saved.value is not None:
                         self.values[path] = saved.value
 
     def restore(self) -> None:
-        """Raises SnapshotError, or an exception of a library, after a change that cannot be undone."""
+        """Return everything to the saved state. Raises SnapshotError, or an exception of a library, after a change that
+        cannot be undone."""
         for restore in self._restorers:
             restore()
 
 
 def digest(array: Any) -> str:
-    """The `Saved.value` of an array."""
+    """Return the `Saved.value` of an array."""
     return hashlib.sha256(np.ascontiguousarray(array).reshape(-1).view(np.uint8).data).hexdigest()
 
 
 def _is_value(value: Any) -> bool:
-    """Subclasses can have attributes, and a row of a structured array is a view."""
+    """Return whether an object is an immutable value. Subclasses can have attributes, and a row of a structured array
+    is a view."""
     has_state = isinstance(value, np.void) or (hasattr(value, "__dict__") and not isinstance(value, Enum | PurePath))
     return isinstance(value, _VALUES) and not has_state
 
@@ -99,10 +103,15 @@ def _is_value(value: Any) -> bool:
 def _belongs_to_process(value: Any) -> bool:
     if isinstance(value, _OF_PROCESS):
         return True
-    if not (callable(value) and isinstance(name := getattr(value, "__qualname__", None), str)):
+    if not callable(value):
         return False
-    module: Any = sys.modules.get(getattr(value, "__module__", ""))
-    return reduce(lambda owner, part: getattr(owner, part, None), name.split("."), module) is value
+    name = getattr(value, "__qualname__", None)
+    if not isinstance(name, str):
+        return False
+    importable: Any = sys.modules.get(getattr(value, "__module__", ""))
+    for part in name.split("."):
+        importable = getattr(importable, part, None)
+    return importable is value
 
 
 def _saved(value: Any, path: str) -> list[Saved]:
@@ -125,17 +134,17 @@ def _saved(value: Any, path: str) -> list[Saved]:
     def restore() -> None:
         if type(value) is not kind:
             object.__setattr__(value, "__class__", kind)
-        if (now := vars(value)) is not attributes:
-            object.__setattr__(value, "__dict__", now := attributes)
-        now.clear()
-        now.update(before)
+        if vars(value) is not attributes:
+            object.__setattr__(value, "__dict__", attributes)
+        attributes.clear()
+        attributes.update(before)
 
     return [saved, Saved([(f".{name}", part) for name, part in before.items()], restore)]
 
 
 @cache
 def _cached_method(kind: type) -> str | None:
-    """The name of a method or property with `functools.cache`, whose key is the instance."""
+    """Return the name of a method or property with `functools.cache`, whose key is the instance."""
     for name, member in (each for base in kind.__mro__ for each in vars(base).items()):
         function = member.fget if isinstance(member, property) else member
         if isinstance(function, types.FunctionType):
@@ -146,7 +155,7 @@ def _cached_method(kind: type) -> str | None:
 
 
 def _has_only_attributes(kind: type) -> bool:
-    """Whether a class is written in Python, and adds no state beside `__dict__`."""
+    """Return whether a class is written in Python, and adds no state beside `__dict__`."""
     members = vars(kind).values()
     is_native = kind.__flags__ & (_HEAP_TYPE | _IMMUTABLE_TYPE) != _HEAP_TYPE
     is_native |= isinstance(vars(kind).get("__new__"), types.BuiltinFunctionType)
@@ -158,8 +167,12 @@ def _items(values: Iterable[Any]) -> list[tuple[str, Any]]:
 
 
 def _entries(mapping: Mapping[Any, Any]) -> list[tuple[str, Any]]:
-    """Other keys than texts can differ between equal objects, as the numbers of PyTorch's hooks do."""
-    values = [(f"[{key if isinstance(key, str) else at!r}]", each) for at, (key, each) in enumerate(mapping.items())]
+    """Return the values and keys of a mapping as parts. Paths have positions in place of keys that are not texts, which
+    can differ between equal objects, as the numbers of PyTorch's hooks do."""
+    values = []
+    for position, (key, each) in enumerate(mapping.items()):
+        step = key if isinstance(key, str) else position
+        values.append((f"[{step!r}]", each))
     return values + _items(key for key in mapping if not _is_value(key))
 
 
@@ -244,11 +257,11 @@ SAVERS: dict[type, Callable[[Any], Saved | None]] = {
     np.random.RandomState: _by_its_state,
     random.Random: _by_its_state,
 }
-"""By type, also for its subclasses in Python. They return None for a value that they cannot restore. Adapters add the
-types of their frameworks."""
+"""The function that saves each type, and its subclasses in Python. It returns None for a value that it cannot restore.
+Adapters add the types of their frameworks."""
 
 GLOBAL_GENERATORS = [
     GlobalGenerator(random.seed, random.getstate, random.setstate),
     GlobalGenerator(np.random.seed, _numpy_state, lambda state: np.random.set_state(pickle.loads(state))),
 ]
-"""Adapters add those of their frameworks."""
+"""The global generators of random numbers. Adapters add those of their frameworks."""
