@@ -55,13 +55,15 @@ class Description:
     unsent: UnsentTensors = ALL_SENT
     input_names: InputNames = NO_NAMES
     persons: SitePersons | None = None
-    """With unit Person. It is not sent, and the numbers of examples are those of these persons."""
+    """The site's persons, with unit Person. They are not sent, and the numbers of examples are those of these
+    persons."""
 
 
 def describe(learner: Learner, weights: Weights, evaluator: bool = False, ids: PersonIds | None = None) -> Description:
-    """The layout and data sizes of a learner whose `initial_weights()` returned `weights`. An `evaluator` needs
+    """Return the layout and data sizes of a learner whose `initial_weights()` returned `weights`. An `evaluator` needs
     held-out data, and other learners need training data. Raises LearnerError."""
-    name, arrays = type(learner).__name__, _arrays("initial_weights()", weights)
+    name = type(learner).__name__
+    arrays = _arrays("initial_weights()", weights)
     try:
         layout = Layout.of(arrays, learner.not_trainable)
     except LayoutError as error:
@@ -84,19 +86,20 @@ def describe(learner: Learner, weights: Weights, evaluator: bool = False, ids: P
 
 
 def copy_of(source: str, weights: Weights) -> Weights:
-    """Arrays that share no memory with the learner's model. Raises LearnerError."""
+    """Return arrays that share no memory with the learner's model. Raises LearnerError."""
     return {name: array.copy() for name, array in _arrays(source, weights).items()}
 
 
 def frozen_arrays(learner: Learner) -> dict[str, np.ndarray[Any, Any]]:
-    """The tensors that never change. Tied tensors are only included once. Raises LearnerError."""
+    """Return the tensors that never change. Tied tensors are only included once. Raises LearnerError."""
     return frozen.without(documented(learner).ties, _arrays("frozen_weights()", documented(learner).frozen_weights()))
 
 
 def _unsent(learner: Learner, layout: Layout) -> UnsentTensors:
     try:
         unsent = UnsentTensors(frozen.describe(frozen_arrays(learner)), dict(documented(learner).ties))
-        unsent.whole(unsent.agreed(layout, without_ties=True)[0])
+        sent, _ = unsent.agreed(layout, without_ties=True)
+        unsent.whole(sent)  # This raises if the ties or the frozen tensors do not fit the layout.
     except LayoutError as error:
         raise LearnerError(f"{type(learner).__name__}: {error}") from error
     return unsent
@@ -115,7 +118,8 @@ def _input_names(learner: Learner) -> InputNames:
 
 
 def pack(layout: Layout, source: str, weights: Weights, into: Buffer | None = None) -> Buffer:
-    """Weights as a flat buffer with this layout. Raises LearnerError if they do not match it or are not finite."""
+    """Return weights as a flat buffer with this layout. Raises LearnerError if they do not match it or are not
+    finite."""
     arrays = _arrays(source, weights)
     try:
         buffer = layout.pack(arrays, into)
@@ -137,7 +141,7 @@ def _require_finite(source: str, arrays: Weights) -> None:
 
 
 def training_report(result: TrainingResult, task: TrainingTask, seconds: float) -> pb.TrainingReport:
-    """A training result without its weights. Raises LearnerError."""
+    """Return the report of a training result, which has no weights. Raises LearnerError."""
     examples = _count("train()", "examples", result.examples, minimum=1)
     batches = task.batch_count(examples) if result.batches is None else result.batches
     values, undefined = _weighted_metrics("train()", result)
@@ -153,7 +157,7 @@ def training_report(result: TrainingResult, task: TrainingTask, seconds: float) 
 
 
 def evaluation(result: Evaluation, task_id: str, version: int) -> pb.Evaluation:
-    """The message for an evaluation. Raises LearnerError."""
+    """Return the message for an evaluation. Raises LearnerError."""
     values, undefined = _weighted_metrics("evaluate()", result)
     sums = _sums(result)
     undefined += [each.name for each in sums if not np.isfinite(each.values).all()]
@@ -168,7 +172,7 @@ def evaluation(result: Evaluation, task_id: str, version: int) -> pb.Evaluation:
 
 
 def own_metrics(message: pb.Evaluation) -> dict[str, float]:
-    """The metrics in a message, including the pooled ones of this learner's examples alone."""
+    """Return the metrics in a message, including the pooled ones of this learner's examples alone."""
     pooled = values_of({each.name: sums_of(each.name, each.values) for each in message.sums})
     return {metric.name: metric.value for metric in message.metrics} | pooled
 
@@ -176,7 +180,8 @@ def own_metrics(message: pb.Evaluation) -> dict[str, float]:
 def _sums(result: Evaluation) -> list[pb.MetricSums]:
     if not isinstance(result.sums, Mapping):
         raise LearnerError(f"evaluate() returned sums of type {type(result.sums).__name__}; pass PooledMetrics.sums")
-    if twice := [name for name in result.sums if name in result.metrics]:
+    twice = [name for name in result.sums if name in result.metrics]
+    if twice:
         raise LearnerError(
             f"evaluate() returned '{twice[0]}' both as a metric and as sums; rename or remove the metric"
         )
@@ -197,8 +202,8 @@ def _sums(result: Evaluation) -> list[pb.MetricSums]:
 
 
 def metrics(source: str, values: Mapping[str, float]) -> tuple[list[model_pb2.Metric], list[str]]:
-    """Validated metrics, and the names of those that are not finite. Some metrics are not defined for some data, such
-    as the AUC if all examples have the same class. Raises LearnerError."""
+    """Return validated metrics, and the names of those that are not finite. Some metrics are not defined for some data,
+    such as the AUC if all examples have the same class. Raises LearnerError."""
     if not isinstance(values, Mapping):
         raise LearnerError(f"{source} returned metrics of type {type(values).__name__}; expected names to numbers")
     if len(values) > MAX_METRICS:
@@ -209,7 +214,7 @@ def metrics(source: str, values: Mapping[str, float]) -> tuple[list[model_pb2.Me
 
 
 def _weighted_metrics(source: str, result: Evaluation | TrainingResult) -> tuple[list[model_pb2.Metric], list[str]]:
-    """`metrics`, with the number of examples of those that have their own."""
+    """Return the result of `metrics`, with the number of examples of those metrics that have their own."""
     values, undefined = metrics(source, result.metrics)
     for metric in values:
         metric.examples = _metric_examples(source, result, metric.name)
@@ -217,7 +222,7 @@ def _weighted_metrics(source: str, result: Evaluation | TrainingResult) -> tuple
 
 
 def _metric_examples(source: str, result: Evaluation | TrainingResult, name: str) -> int:
-    """0 if the metric covers all examples."""
+    """Return the number of examples behind a metric; 0 if it covers all examples."""
     if name not in result.metric_examples:
         return 0
     field = f"metric_examples['{name}']"

@@ -24,16 +24,18 @@ _FILE = "frozen.safetensors"
 
 
 def without(ties: Mapping[str, str], weights: Mapping[str, NDArray[Any]]) -> dict[str, NDArray[Any]]:
-    """These weights without the additional names of tied tensors."""
+    """Return these weights without the additional names of tied tensors."""
     return {name: array for name, array in weights.items() if name not in ties}
 
 
 def describe(weights: Mapping[str, NDArray[Any]]) -> FrozenTensors | None:
-    """The description of the file with these tensors, without writing it; None if there are none. Raises
+    """Return the description of the file with these tensors, without writing it; None if there are none. Raises
     LayoutError."""
     if not weights:
         return None
-    layout, digest, nbytes = Layout.of(weights, frozen=weights), hashlib.sha256(), 0
+    layout = Layout.of(weights, frozen=weights)
+    digest = hashlib.sha256()
+    nbytes = 0
     for piece in content(weights, {}):
         digest.update(piece.data)
         nbytes += piece.size

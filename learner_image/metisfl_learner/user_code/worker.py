@@ -63,7 +63,7 @@ class Worker:
         return result
 
     def stack(self) -> traceback.StackSummary:
-        """The thread's current stack, outermost frame first."""
+        """Return the thread's current stack, outermost frame first."""
         frame = sys._current_frames().get(self._thread.ident or 0)
         return traceback.StackSummary() if frame is None else traceback.extract_stack(frame)
 
@@ -72,7 +72,8 @@ class Worker:
             call = self._calls.get()
             if not call.result.set_running_or_notify_cancel():
                 continue
-            self._busy, call.began_at = True, time.monotonic()
+            call.began_at = time.monotonic()
+            self._busy = True
             try:
                 result = call.function()
             except BaseException as error:  # noqa: BLE001 - it belongs to the caller
