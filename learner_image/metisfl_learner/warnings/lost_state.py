@@ -16,7 +16,7 @@ _DESCRIPTIONS = {
     "residual": "residual of TopK",
     "variate": "control variate",
 }
-"""For checkpoints whose names would mean nothing to a user."""
+"""The descriptions of the checkpoints whose names would mean nothing to a user."""
 
 _COUNTERS = {"loader-position", "loss-scale", "trainer-counters", "training-position"}
 """Adapters keep these few numbers for ordinary models. They alone are no reason to ask for a volume."""
@@ -24,7 +24,7 @@ _COUNTERS = {"loader-position", "loss-scale", "trainer-counters", "training-posi
 
 @dataclass
 class StateWarnings:
-    """Shared by all state of one learner, so that one warning names all of it."""
+    """The warnings about a learner's state. All its state shares this object, so that one warning names all of it."""
 
     has_contributed: bool = False
     """Whether an update of this learner was in the model when it joined. Only the controller still knows that after
@@ -34,7 +34,8 @@ class StateWarnings:
     _at_risk: set[str] = field(default_factory=set, init=False)
 
     def keeps(self, what: str, warn: Warn, *, found: bool) -> None:
-        """The learner has state of this name to keep. `found`: whether it began with that of an earlier training."""
+        """Record that the learner has state of this name to keep, and warn if it is lost or at risk. `found` says
+        whether the learner began with the state of an earlier training."""
         description = _DESCRIPTIONS.get(what, what.replace("-", " "))
         if self.has_contributed and not found and description not in self._lost:
             self._lost.add(description)
@@ -54,7 +55,7 @@ class StateWarnings:
 
 
 def ends_with_pod(state_dir: Path | None) -> bool:
-    """Whether the directory is an emptyDir volume of Kubernetes.
+    """Return whether the directory is an emptyDir volume of Kubernetes.
 
     The operator does not pass this in a variable, because a new variable would replace the pods of running learners.
     """
@@ -63,7 +64,8 @@ def ends_with_pod(state_dir: Path | None) -> bool:
 
 @cache
 def _empty_dirs(mounts: Path) -> frozenset[Path]:
-    """The fourth field of a mount is its source, and the fifth is its mount point; see proc_pid_mountinfo(5)."""
+    """Return the mount points of emptyDir volumes. The fourth field of a mount is its source, and the fifth is its
+    mount point; see proc_pid_mountinfo(5)."""
     try:
         rows = [line.split(" ") for line in mounts.read_text(encoding="utf-8", errors="replace").split("\n") if line]
     except OSError:

@@ -48,7 +48,8 @@ class PendingWarnings:
         """The round of the learner's latest training task."""
         self._latest: dict[tuple[str, str], PendingWarning] = {}
         self._withheld: dict[str, str] = {}
-        """Messages by reason. They are kept apart, so that they cannot cause TooManyWarnings either."""
+        """The messages that are not sent, by reason. They are kept apart, so that they cannot cause TooManyWarnings
+        either."""
 
     def add(
         self,
@@ -61,14 +62,15 @@ class PendingWarnings:
         withdrawn: bool = False,
         settings: tuple[str, ...] = (),
     ) -> bool:
-        """Returns whether the message is new. Raises ValueError if the reason is not in CamelCase.
+        """Add a warning, and return whether its message is new. Raises ValueError if the reason is not in CamelCase.
 
         A private study sends the warning only if it is `harmless`, or if its reason is in HARMLESS.
         """
         if not re.fullmatch(WARNING_REASON, reason):
             raise ValueError(f"the reason of a warning must be a name in CamelCase, such as RowsDropped: {reason!r}")
         if self._private_study and not harmless and reason not in HARMLESS:
-            is_new, self._withheld[reason] = self._withheld.get(reason) != message, message
+            is_new = self._withheld.get(reason) != message
+            self._withheld[reason] = message
             return is_new
         before = self._latest.get((reason, member))
         if before is None and not self._make_room(_MAX_WITH_MEMBERS if member else MAX_WARNINGS_PER_LEARNER - 1):
@@ -80,7 +82,7 @@ class PendingWarnings:
         return before is None or before.message != message
 
     def _make_room(self, limit: int) -> bool:
-        """Whether there are fewer entries than the limit, without the withdrawals of earlier rounds."""
+        """Remove the withdrawals of earlier rounds, and return whether there are now fewer entries than the limit."""
         for warning in self.latest:
             if warning.withdrawn and warning.round < self.round:
                 self._latest.pop((warning.reason, warning.member), None)
