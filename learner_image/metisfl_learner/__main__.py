@@ -72,7 +72,7 @@ def _run(settings: Settings, worker: Worker) -> ExitCode:
 
 
 def _finish_script() -> None:
-    """Raises FatalError."""
+    """Wait for the code after a script's loop. Raises FatalError if it has not run to its end."""
     try:
         ScriptLearner.finish()
     except ScriptError as error:
@@ -88,8 +88,8 @@ def _write_outcome(settings: Settings, outcome: JoinOutcome, message: str) -> No
 
 
 def _raised_by_user(error: FatalError) -> BaseException | None:
-    """The exception of the entrypoint's code, whose traceback is useful. For other errors, the message is sufficient,
-    or the traceback has already been logged."""
+    """Return the exception of the entrypoint's code, whose traceback is useful. For other errors, the message is
+    sufficient, or the traceback has already been logged."""
     cause = error.__cause__ if error.code is ExitCode.ENTRYPOINT else None
     while isinstance(cause, RaisedError):
         cause = cause.__cause__

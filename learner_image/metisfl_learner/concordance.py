@@ -9,7 +9,8 @@ from numpy.typing import NDArray
 def count_pairs(
     times: NDArray[np.float64], events: NDArray[np.int64], risks: NDArray[np.float64]
 ) -> tuple[float, float]:
-    """The concordant and the comparable pairs; NaN if a time or a risk is. All arrays have shape (examples,).
+    """Count the concordant and the comparable pairs. Both are NaN if a time or a risk is. All arrays have shape
+    (examples,).
 
     As in lifelines, an event is compared with all later times, and with the examples that were censored at its own
     time. A pair is concordant if the event has the higher risk, and counts half if the risks are equal.
@@ -17,20 +18,24 @@ def count_pairs(
     if np.isnan(times).any() or np.isnan(risks).any():
         return np.nan, np.nan
     # In this order, the examples that an event is compared with are a prefix of the list.
-    keys = -2 * np.unique(times, return_inverse=True)[1] + events
+    _, time_ranks = np.unique(times, return_inverse=True)
+    keys = -2 * time_ranks + events
     order = np.argsort(keys)
-    keys, ranks = keys[order], np.unique(risks, return_inverse=True)[1][order]
+    keys = keys[order]
+    _, risk_ranks = np.unique(risks, return_inverse=True)
+    ranks = risk_ranks[order]
     has_event = events[order] == 1
     lengths = np.searchsorted(keys, keys[has_event])
     return _smaller_in_prefixes(ranks, lengths, ranks[has_event]), float(lengths.sum())
 
 
 def _smaller_in_prefixes(ranks: NDArray[np.intp], lengths: NDArray[np.intp], limits: NDArray[np.intp]) -> float:
-    """The sum over i of how many of `ranks[:lengths[i]]` are below `limits[i]`, where equal ones count half.
+    """Return the sum over i of how many of `ranks[:lengths[i]]` are below `limits[i]`, where equal ones count half.
 
     A prefix consists of one block for each bit of its length. All blocks of one size are sorted and searched at once.
     """
-    count, twice = len(ranks), 0
+    count = len(ranks)
+    twice = 0
     for bit in range(count.bit_length()):
         in_blocks = np.sort((np.arange(count) >> bit) * count + ranks)
         asked = ((lengths >> bit) & 1) == 1

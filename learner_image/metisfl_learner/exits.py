@@ -20,7 +20,8 @@ class ReportedError(Exception):
 
 
 class ConfidentialError(Exception):
-    """Its message quotes the site's data, so the controller only gets `shared`, also where errors are shared."""
+    """An error whose message quotes the site's data, so the controller only gets `shared`, also where errors are
+    shared."""
 
     def __init__(self, message: str, *, shared: str = "") -> None:
         super().__init__(message)
@@ -28,8 +29,8 @@ class ConfidentialError(Exception):
 
 
 def shareable_text(error: Exception, *, share_text: bool, place: str = "") -> str:
-    """The text of an error for the controller. It may contain data, so without `share_text`, it is only the name of the
-    exception's type and the `place` that the gate has released."""
+    """Return the text of an error for the controller. It may contain data, so without `share_text`, it is only the name
+    of the exception's type and the `place` that the gate has released."""
     cause = error.origin if isinstance(error, ReportedError) else error
     if isinstance(cause, ConfidentialError):
         return cause.shared
@@ -51,7 +52,7 @@ class FatalError(ReportedError):
 
 
 def unexpected(error: Exception) -> FatalError:
-    """For an exception that nothing has handled."""
+    """Return the FatalError for an exception that nothing has handled."""
     fatal = FatalError(ExitCode.UNEXPECTED, f"unexpected {type(error).__name__}: {error}")
     fatal.__cause__ = error
     return fatal

@@ -45,9 +45,8 @@ def main() -> int:
     """Handle requests until the input is closed. In each forked process, run the learner."""
     # Imports hardly create garbage, and take a tenth longer with collections.
     gc.disable()
-    _preload(
-        os.environ.get(LearnerVariable.ENTRYPOINT, "").partition(":")[0], _FOR_TABLES if "tables" in sys.argv else ()
-    )
+    entrypoint_module = os.environ.get(LearnerVariable.ENTRYPOINT, "").partition(":")[0]
+    _preload(entrypoint_module, _FOR_TABLES if "tables" in sys.argv else ())
     # Collections in the learners ignore these modules, so most of their memory stays shared.
     gc.freeze()
     if len(list(Path("/proc/self/task").iterdir())) > 1:
@@ -103,8 +102,11 @@ def _serve() -> dict[str, Any] | None:
 
 def _report_ended() -> None:
     with suppress(ChildProcessError):
-        while (ended := os.waitpid(-1, os.WNOHANG))[0]:
-            _answer({"ended": ended[0], "status": os.waitstatus_to_exitcode(ended[1])})
+        while True:
+            pid, status = os.waitpid(-1, os.WNOHANG)
+            if not pid:
+                break
+            _answer({"ended": pid, "status": os.waitstatus_to_exitcode(status)})
 
 
 def _answer(answer: Mapping[str, int]) -> None:
@@ -117,7 +119,8 @@ def _set_up(environment: Mapping[str, str], log: Path) -> None:
     """Prepare a forked process as if it had been started with this environment and log."""
     signal.signal(signal.SIGCHLD, signal.SIG_DFL)
     signal.signal(signal.SIGINT, signal.default_int_handler)
-    nothing, output = os.open(os.devnull, os.O_RDONLY), os.open(log, os.O_WRONLY | os.O_CREAT | os.O_APPEND, 0o666)
+    nothing = os.open(os.devnull, os.O_RDONLY)
+    output = os.open(log, os.O_WRONLY | os.O_CREAT | os.O_APPEND, 0o666)
     for descriptor, standard in ((nothing, 0), (output, 1), (output, 2)):
         os.dup2(descriptor, standard)
     os.close(nothing)

@@ -82,7 +82,8 @@ def class_folders(context: LearnerContext, folder: Path, classes: Sequence[str])
     found, skipped = images_by_class(folder)
     if skipped:
         context.logger.info("%s: skipped %s", folder, describe_files(skipped))
-    if unread := [file for file in skipped if file.suffix.lower() in _OTHER_IMAGES and file.parent != folder]:
+    unread = [file for file in skipped if file.suffix.lower() in _OTHER_IMAGES and file.parent != folder]
+    if unread:
         message = "images in a format that Pillow cannot read are not used; convert them to JPEG or PNG"
         context.warn("RowsDropped", message, private=f"{describe_files(unread)} in {folder}")
     if not found:
@@ -115,7 +116,8 @@ def read_image(file: Path) -> Image.Image:
 
 
 def _files(folder: Path) -> list[Path]:
-    """Classes can be links to folders, which `rglob` alone would not follow."""
+    """Return the files below a folder that are not hidden. Classes can be links to folders, which `rglob` alone would
+    not follow."""
     files = []
     for entry in sorted(folder.glob("*")):
         for path in [entry, *sorted(entry.rglob("*"))]:
@@ -129,7 +131,8 @@ def _is_hidden(name: str) -> bool:
 
 
 def _is_image(file: Path) -> bool:
-    """A file with the suffix of an image is one, so that a damaged file is reported instead of skipped."""
+    """Return whether a file is an image. A file with the suffix of an image is one, so that a damaged file is reported
+    instead of skipped."""
     suffix = file.suffix.lower()
     kind = Image.registered_extensions().get(suffix)
     if kind is None and suffix not in _OTHER_IMAGES:
@@ -142,7 +145,8 @@ def _is_image(file: Path) -> bool:
 
 
 def _has_wide_channels(image: ImageFile.ImageFile) -> bool:
-    """Pillow reduces colour to 8 bits while it decodes, so the mode alone does not tell."""
+    """Return whether an image has more than 8 bits per channel. Pillow reduces colour to 8 bits while it decodes, so
+    the mode alone does not tell."""
     if image.mode.startswith(("I", "F")):
         return True
     if image.format == "TIFF":

@@ -92,13 +92,14 @@ class PartitionPlace:
 
 @dataclass
 class Layouts:
-    """What an adapter knows of its model in release 0.3, see `LearnerContext.earlier_layout`."""
+    """What an adapter knows about the way in which release 0.3 declared its model: see
+    `LearnerContext.earlier_layout`."""
 
     differ: bool = False
     """Whether that release declares other tensors."""
 
     can_mix: bool = False
-    """Whether it trains the model correctly all the same, so that a mean may include its learners."""
+    """Whether that release trains the model correctly all the same, so that a mean may include its learners."""
 
 
 @dataclass(frozen=True)
@@ -460,8 +461,8 @@ class TrainingTask:
     def epoch_batches(self, examples: int) -> int:
         """Return the number of batches in one epoch of `batches(examples)`."""
         whole, rest = divmod(self._units(examples), self.batch_size)
-        merged = whole > 0 and self.usage is not None and rest < self.usage.min_batch_size
-        return whole + (rest > 0 and not merged)
+        is_merged = whole > 0 and self.usage is not None and rest < self.usage.min_batch_size
+        return whole + 1 if rest > 0 and not is_merged else whole
 
     def passes(self, examples: int) -> float:
         """Return the number of epochs that `batches(examples)` yields. The result is fractional, such as 2.5, if the
@@ -473,13 +474,13 @@ class TrainingTask:
         return examples if self.privacy is None or self.privacy.persons is None else self.privacy.examples
 
     def _endless(self, examples: int) -> Iterator[NDArray[np.int64]]:
-        order_of = np.random.default_rng(self.seed)
-        last = (self.epoch_batches(examples) - 1) * self.batch_size
+        generator = np.random.default_rng(self.seed)
+        last_start = (self.epoch_batches(examples) - 1) * self.batch_size
         while examples:
-            order = order_of.permutation(examples)
-            for start in range(0, last, self.batch_size):
+            order = generator.permutation(examples)
+            for start in range(0, last_start, self.batch_size):
                 yield order[start : start + self.batch_size]
-            yield order[last:]
+            yield order[last_start:]
 
 
 @dataclass(frozen=True)

@@ -102,7 +102,8 @@ def by_column(column: ArrayLike, index: int, count: int) -> Indices:
     if len(members) < count:
         raise PartitionError(f"column has {len(members)} different values, too few for {count} learners")
     _check_partition(index, count, len(members))
-    first, last = len(members) * index // count, len(members) * (index + 1) // count
+    first = len(members) * index // count
+    last = len(members) * (index + 1) // count
     return np.sort(np.concatenate(members[first:last]))
 
 
@@ -183,7 +184,8 @@ def _by_quantity(examples: int, count: int, alpha: float, seed: int, minimum: in
 
 @lru_cache(_KEPT)
 def _dirichlet(labels: _Values, count: int, alpha: float, seed: int, minimum: int) -> _Division:
-    members, random = _members(labels), np.random.RandomState(seed)
+    members = _members(labels)
+    random = np.random.RandomState(seed)
     best = _draw(random, members, count, alpha)
     for _ in range(_DRAWS):
         if best.smallest >= minimum:
@@ -191,7 +193,8 @@ def _dirichlet(labels: _Values, count: int, alpha: float, seed: int, minimum: in
         best = max(best, _draw(random, members, count, alpha), key=lambda draw: draw.smallest)
     owners = np.concatenate([np.repeat(np.arange(count), sizes) for sizes in best.sizes])
     order = np.argsort(owners, kind="stable")
-    examples, owners = np.concatenate(best.shuffled)[order], owners[order]
+    examples = np.concatenate(best.shuffled)[order]
+    owners = owners[order]
     sizes = best.sizes.sum(axis=0)
     ends = np.cumsum(sizes)
     for giver, taker in _transfers(sizes, minimum):
@@ -201,7 +204,8 @@ def _dirichlet(labels: _Values, count: int, alpha: float, seed: int, minimum: in
 
 
 def _draw(random: np.random.RandomState, members: list[Indices], count: int, alpha: float) -> _Draw:
-    shuffled, sizes = [], []
+    shuffled = []
+    sizes = []
     for indices in members:
         sizes.append(_apportion(len(indices), _proportions(random, count, alpha)))
         shuffled.append(random.permutation(indices))
@@ -209,14 +213,14 @@ def _draw(random: np.random.RandomState, members: list[Indices], count: int, alp
 
 
 def _proportions(random: np.random.RandomState, count: int, alpha: float) -> NDArray[np.float64]:
-    """Dirichlet(alpha), except for a common factor."""
+    """Draw proportions from Dirichlet(alpha), except for a common factor."""
     # Drawn from a gamma distribution instead of dirichlet(), because for a tiny alpha all values may underflow to zero.
     gammas = random.standard_gamma(alpha, size=count)
     return gammas if gammas.sum() > 0 else np.eye(count)[random.randint(count)]
 
 
 def _shuffled(random: np.random.RandomState, examples: int, shares: NDArray[np.float64], minimum: int) -> _Division:
-    """A shuffled data set, in sizes proportional to `shares`."""
+    """Return a shuffled data set, in sizes proportional to `shares`."""
     sizes = _apportion(examples, shares)
     for giver, taker in _transfers(sizes.copy(), minimum):
         sizes[giver] -= 1
@@ -225,8 +229,8 @@ def _shuffled(random: np.random.RandomState, examples: int, shares: NDArray[np.f
 
 
 def _transfers(sizes: Indices, minimum: int) -> Iterator[tuple[int, int]]:
-    """From which partition to which to move one example after the other, until all have at least `minimum`. Each is
-    taken from the partition that is then the largest, or the first of those."""
+    """Yield from which partition to which to move one example after the other, until all have at least `minimum`. Each
+    is taken from the partition that is then the largest, or the first of those."""
     largest = [(-size, index) for index, size in enumerate(sizes.tolist())]
     heapq.heapify(largest)
     for taker in np.flatnonzero(sizes < minimum).tolist():
@@ -237,7 +241,7 @@ def _transfers(sizes: Indices, minimum: int) -> Iterator[tuple[int, int]]:
 
 
 def _apportion(total: int, shares: NDArray[np.float64]) -> Indices:
-    """Integers proportional to `shares` with the sum `total` (largest remainder method)."""
+    """Return integers proportional to `shares` with the sum `total` (largest remainder method)."""
     exact = total * shares / shares.sum()
     sizes: Indices = np.floor(exact).astype(np.int64)
     rest = np.argsort(sizes - exact, kind="stable")[: total - sizes.sum()]
@@ -247,7 +251,7 @@ def _apportion(total: int, shares: NDArray[np.float64]) -> Indices:
 
 @lru_cache(_KEPT)
 def _members(values: _Values) -> list[Indices]:
-    """The examples of each value, such as a class, in the order of the values."""
+    """Return the examples of each value, such as a class, in the order of the values."""
     try:
         _, classes, sizes = np.unique(values.array, return_inverse=True, return_counts=True)
     except TypeError as error:

@@ -58,7 +58,8 @@ class PooledMetrics:
 
     def __init__(self, names: Iterable[str]) -> None:
         self.names = [names] if isinstance(names, str) else list(names)
-        if unknown := [name for name in self.names if name not in (*_NAMES, PREDICTIONS)]:
+        unknown = [name for name in self.names if name not in (*_NAMES, PREDICTIONS)]
+        if unknown:
             raise ValueError(f"{unknown[0]!r} is not a pooled metric; choose from {', '.join(_NAMES)}")
         self._predictions = Predictions() if PREDICTIONS in self.names else None
         self._sums: dict[str, Any] = {} if self._predictions is None else {PREDICTIONS: self._predictions}
@@ -70,7 +71,8 @@ class PooledMetrics:
         if self._survival:  # Pairs reach across batches, so they are counted at the end.
             times, events, risks = np.concatenate(self._survival).T
             self._sums[C_INDEX] = sums_of(C_INDEX, [*count_pairs(times, events.astype(np.int64), risks), events.sum()])
-        if missing := [name for name in self.names if name not in self._sums]:
+        missing = [name for name in self.names if name not in self._sums]
+        if missing:
             raise ValueError(f"the pooled metric {missing[0]} cannot be computed from these outputs and targets")
         return self._sums
 
@@ -136,8 +138,10 @@ class PooledMetrics:
     def add_scores(self, targets: Any, scores: Any) -> None:
         """Add scores that rank the examples but are not log-odds, such as the margins of an SVM. The scores are used
         only for the metric `auc`. `targets` and `scores` have the same shapes as for `add_logits`."""
-        if self._predictions is not None and (pair := np.hstack(_columns(targets, scores))).shape[1] == 2:
-            self._predictions.scores.append(np.array([_class_numbers(pair[:, 0], 2), pair[:, 1]], np.float64))
+        if self._predictions is not None:
+            pair = np.hstack(_columns(targets, scores))
+            if pair.shape[1] == 2:
+                self._predictions.scores.append(np.array([_class_numbers(pair[:, 0], 2), pair[:, 1]], np.float64))
         self._add_columns(AUC, roc.histograms_of, targets, scores)
 
     def add_risks(self, targets: Any, risks: Any) -> None:
@@ -174,7 +178,8 @@ class PooledMetrics:
         event is expected."""
         if not self.needs_survival:
             return
-        targets, risks = np.asarray(targets, np.float64), np.asarray(risks, np.float64)
+        targets = np.asarray(targets, np.float64)
+        risks = np.asarray(risks, np.float64)
         if targets.shape != (risks.size, 2):
             raise ValueError(
                 f"c_index needs a time, an event and one risk for each example, and these are targets of shape "
@@ -189,7 +194,8 @@ class PooledMetrics:
         shape (examples,) or (examples, outputs). With several outputs, each metric is averaged over the outputs."""
         targets, predicted = (each.astype(np.float64) for each in _columns(targets, predicted))
         with np.errstate(all="ignore"):
-            count, errors = np.full(targets.shape[1], len(targets)), np.square(targets - predicted).sum(axis=0)
+            count = np.full(targets.shape[1], len(targets))
+            errors = np.square(targets - predicted).sum(axis=0)
             mean = targets.sum(axis=0) / max(1, len(targets))
             self._add("rmse", lambda: [count, errors])
             self._add("r2", lambda: [count, errors, mean, np.square(targets - mean).sum(axis=0)])
@@ -208,12 +214,14 @@ class PooledMetrics:
 
     def _check_columns(self, count: int) -> None:
         for name, rows in ((AUC, 2 * roc.BINS), (CALIBRATION, 3 * calibration.BINS)):
-            if name in self.names and count > (most := MAX_SUMS // rows):
+            most = MAX_SUMS // rows
+            if name in self.names and count > most:
                 raise ValueError(f"{name} allows at most {most} classes or labels, and there are {count}")
 
     def _add(self, name: str, values: Callable[[], Any]) -> None:
         if name in self.names:
-            sums, before = sums_of(name, values()), self._sums.get(name)
+            sums = sums_of(name, values())
+            before = self._sums.get(name)
             if before is not None and before.shape != sums.shape:
                 raise ValueError(f"the batches of {name} differ in their number of classes or outputs")
             self._sums[name] = sums if before is None else POOLED_METRICS[name].add(before, sums)
@@ -227,7 +235,7 @@ def _probabilities(given: Any) -> NDArray[np.float64]:
 
 
 def _columns(targets: Any, predicted: Any) -> tuple[NDArray[Any], NDArray[Any]]:
-    """Both with the shape (examples, columns)."""
+    """Return both arrays with the shape (examples, columns). Raises ValueError if their shapes differ."""
     targets, predicted = (np.atleast_1d(each) for each in (targets, predicted))
     one, other = (each.reshape(len(each), int(np.prod(each.shape[1:]))) for each in (targets, predicted))
     if one.shape != other.shape:

@@ -74,7 +74,7 @@ class PrivateTraining:
     _batches_divided: set[int] = field(default_factory=set, init=False, repr=False)
     _noise_drawn: int = field(default=0, init=False)
     _units_clipped: int = field(default=0, init=False, repr=False)
-    """Gradients that are zero, such as padding, do not count."""
+    """The number of gradients that were clipped. Those that are zero, such as padding, do not count."""
 
     @property
     def expected_batch_size(self) -> float:
@@ -98,7 +98,8 @@ class PrivateTraining:
         """
         if self.shared is None or self.submitted is not None:
             raise ValueError("task.privacy.submit() is called once in a task, and only if task.privacy.is_shared")
-        self.submitted, self.penalty = sums, penalty or {}
+        self.submitted = sums
+        self.penalty = penalty or {}
 
     def batches(self, examples: int) -> Iterator[NDArray[np.int64]]:
         """Yield the row indices of each batch. Each unit (example or person) is included in a batch independently with
@@ -114,7 +115,11 @@ class PrivateTraining:
             self._batches_drawn += 1
             units = np.flatnonzero(PrivateRng().random(self.examples) < self.sampling_rate)
             self._units_drawn += len(units)
-            rows, self._sizes = (units, np.ones_like(units)) if self.persons is None else self.persons.sample(units)
+            if self.persons is None:
+                rows = units
+                self._sizes = np.ones_like(units)
+            else:
+                rows, self._sizes = self.persons.sample(units)
             yield rows
 
     def sizes(self, rows: int) -> NDArray[np.int64]:
@@ -178,7 +183,8 @@ class PrivateTraining:
     def clipped_sum_of_units(self, gradients: Iterable[ArrayLike], parameters: int) -> NDArray[np.float64]:
         """This method works like `clipped_sum`, but `gradients` yields one flattened gradient of length `parameters`
         for each example or person, as for `noisy_mean_of_units`."""
-        total, remaining = np.zeros(parameters), iter(gradients)
+        total = np.zeros(parameters)
+        remaining = iter(gradients)
         for first in remaining:
             part = [first, *islice(remaining, _PART_VALUES // max(1, parameters))]
             total += self._clipped_sum(np.array(part, np.float64))

@@ -28,14 +28,15 @@ _MAPPINGS: Mapping[str, tuple[str, Callable[[Any], bool]]] = {
 
 
 def documented(learner: _Learner) -> _Learner:
-    """A view of `learner` for reading one of these members. It warns about those that it ignores."""
+    """Return a view of `learner` for reading one of these members. It warns about those that it ignores."""
     return cast("_Learner", _View(learner))
 
 
 def declare(learner: Learner, name: str, found: Mapping[str, Any]) -> None:
     """Add what an adapter has found to the mapping `name`. The learner's entries take precedence, and an attribute of
     its own stays as it is."""
-    if _is_mapping(name, declared := getattr(learner, name)):
+    declared = getattr(learner, name)
+    if _is_mapping(name, declared):
         setattr(learner, name, {**found, **declared})
 
 
@@ -45,7 +46,8 @@ class _View:
 
     def __getattr__(self, name: str) -> Any:
         learner = self._learner
-        value, inherited = getattr(learner, name), _inherited(learner, name)
+        value = getattr(learner, name)
+        inherited = _inherited(learner, name)
         if name in _MAPPINGS:
             if _is_mapping(name, value):
                 return value
@@ -65,7 +67,7 @@ class _View:
 
 
 def _inherited(learner: Learner, name: str) -> Any:
-    """The member as the nearest base class of this package defines it. Methods are bound to `learner`."""
+    """Return the member as the nearest base class of this package defines it. Methods are bound to `learner`."""
     member = vars(_defining_base(type(learner).__mro__, name))[name]
     return member.__get__(learner) if inspect.isfunction(member) else member
 
@@ -82,8 +84,9 @@ def _is_mapping(name: str, value: Any) -> bool:
 def _takes_arguments_of(method: Callable[..., Any], value: Any) -> bool:
     parameters = inspect.signature(method).parameters.values()
     keywords = {each.name: None for each in parameters if each.kind is each.KEYWORD_ONLY}
+    positional = [None] * (len(parameters) - len(keywords))
     try:
-        inspect.signature(value).bind(*[None] * (len(parameters) - len(keywords)), **keywords)
+        inspect.signature(value).bind(*positional, **keywords)
     except (TypeError, ValueError):
         return False
     return True

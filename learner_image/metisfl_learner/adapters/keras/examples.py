@@ -25,7 +25,7 @@ class Size(NamedTuple):
 
     examples: int
     batches: int | None = None
-    """None for arrays, whose batches depend on the task."""
+    """The number of batches; None for arrays, whose batches depend on the task."""
     batch_sizes: tuple[int, ...] = ()
     is_counted: bool = True
     """False if most batches were not read, and are assumed to be like those that were."""
