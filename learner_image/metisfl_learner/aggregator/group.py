@@ -11,7 +11,7 @@ from typing import TypeVar
 
 from metisfl.api import FederationDocument, FederationState
 from metisfl.api.client import ControllerClient
-from metisfl.api.requests import RequestedRoundDocument, RoundRequest
+from metisfl.api.requests import EndRequest, RequestedRoundDocument, RoundRequest
 from metisfl.api.transport import ControllerApiError, Response, StatusError
 from metisfl.backoff import Backoff
 from metisfl_learner.aggregator.group_controller import as_file, read_model
@@ -109,6 +109,11 @@ class Group:
                 return found
             progress.fraction = found.contributions / max(1, found.participants)
             time.sleep(POLLING.delay(next(polls)))
+
+    def end(self, reason: str) -> None:
+        """End the group's federation, because that of its parent has ended for this reason."""
+        request = EndRequest(complete=reason.startswith(FederationState.COMPLETE), message=reason.partition(": ")[2])
+        self.call(lambda: self.controller.end(request))
 
     def call(self, request: Callable[[], T], progress: Progress | None = None) -> T:
         """Repeat a request to the controller until it responds. Raises TaskCancelled if `progress` is cancelled."""

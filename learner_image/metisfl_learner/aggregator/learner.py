@@ -7,8 +7,7 @@ import time
 import weakref
 from pathlib import Path
 
-from metisfl.api import FederationState
-from metisfl.api.requests import EndRequest, RequestedRoundDocument
+from metisfl.api.requests import RequestedRoundDocument
 from metisfl.api.transport import http_client
 from metisfl.federation.group_terms import GroupTerms
 from metisfl.proto.v1 import controller_pb2 as pb
@@ -172,8 +171,7 @@ class Aggregator(Learner):
             self.context.warn("BudgetRecordLost", "the group has counted less ε than this aggregator has reported")
 
     def federation_ended(self, reason: str) -> None:
-        end = EndRequest(complete=reason.startswith(FederationState.COMPLETE), message=reason.partition(": ")[2])
-        self._group.call(lambda: self._controller.end(end))
+        self._group.end(reason)
 
     def _evaluation(self, found: RequestedRoundDocument) -> Evaluation:
         if (means := found.evaluation) is None:

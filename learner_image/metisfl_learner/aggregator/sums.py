@@ -6,8 +6,6 @@ from collections.abc import Callable
 from typing import TypeVar
 
 from metisfl.analyses.sums import Census, CensusOf, Sizes, read_asked
-from metisfl.api import FederationState
-from metisfl.api.requests import EndRequest
 from metisfl.disclosure import sites
 from metisfl.spec.derived import read_table
 from metisfl.spec.studies import read_analyses
@@ -46,8 +44,7 @@ class _GroupSums:
         controller = self._group.controller
         if statistics:
             self._group.call(lambda: controller.replace_statistics(statistics))
-        end = EndRequest(complete=reason.startswith(FederationState.COMPLETE), message=reason.partition(": ")[2])
-        self._group.call(lambda: controller.end(end))
+        self._group.end(reason)
 
     def _total(self, question: str, shape: Shape) -> Summands:
         total = b""

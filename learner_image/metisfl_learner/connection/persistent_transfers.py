@@ -42,11 +42,11 @@ class PersistentTransfers:
         self._granted = task.task_id if task.granted else ""
 
     async def download(self, into: Incoming, log: ContextLogger) -> None:
-        """Raises RefusedError."""
+        """Complete a download. Raises RefusedError."""
         await self._retry(f"download of {into.what}", lambda lease_id: self._client.download(lease_id, into), log)
 
     async def upload(self, result: Result, packer: Zstd | None, log: ContextLogger) -> pb.Receipt:
-        """Raises RefusedError."""
+        """Upload a result, and return its receipt. Raises RefusedError."""
 
         def attempt(lease_id: str) -> Awaitable[pb.Receipt]:
             # Only once. Later attempts ask what has arrived, and whether the controller has room.

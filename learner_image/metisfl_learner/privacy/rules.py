@@ -26,6 +26,7 @@ from metisfl_learner.warnings.pending_warnings import Warn
 if TYPE_CHECKING:
     from metisfl.secure_aggregation.identities import Identities
     from metisfl.sites.policy import PolicySpec
+    from metisfl.spec.table import TableSpec
 
 STRONG_EPSILON = 10.0
 STRONG_DELTA = 1e-3
@@ -146,16 +147,19 @@ class Rules:
             other = [name for name in read if comparable(name) not in names]
             if other:
                 raise PolicyError("table.columns", f"the federation may not read the column {other[0]!r}")
-        if collects and table.is_private:
-            if allowed.min_count > 1 and self.spec.differential_privacy is None:
+        if collects:
+            self._check_min_count(table, allowed.min_count)
+
+    def _check_min_count(self, table: TableSpec, least: int) -> None:
+        """Check that the table's statistics hide counts below `least`, or have noise that the policy limits."""
+        if table.is_private:
+            if least > 1 and self.spec.differential_privacy is None:
                 problem = (
                     "private statistics have noise instead of a least count; limit their ε with differentialPrivacy"
                 )
                 raise PolicyError("table.minCount", problem)
-        elif collects and table.has_statistics and table.min_count < allowed.min_count:
-            raise PolicyError(
-                "table.minCount", f"the federation has {table.min_count}, and must have {allowed.min_count} or more"
-            )
+        elif table.has_statistics and table.min_count < least:
+            raise PolicyError("table.minCount", f"the federation has {table.min_count}, and must have {least} or more")
 
     def check_examples(self, examples: int) -> None:
         """Check the number of examples behind an update."""

@@ -127,10 +127,7 @@ class Arrays:
         self.has_earlier_layout = exact != writable or bool(self.not_trainable)
         if settings.earlier_layout or settings.all_trainable:
             self.not_trainable = []
-        first = {id(array): name for name, array in reversed(arrays.items())}
-        self.ties: Mapping[str, str] = {
-            name: first[id(array)] for name, array in arrays.items() if first[id(array)] != name
-        }
+        self.ties: Mapping[str, str] = _ties(arrays)
         self.warnings: dict[str, str] = {}
         self._constants = self._checksums(self.frozen)
 
@@ -217,6 +214,12 @@ class Arrays:
         array.flags.writeable = writeable
         tied = [second for second, first in self.ties.items() if first == name]
         self._constants |= self._checksums([name, *tied])
+
+
+def _ties(arrays: dict[str, Any]) -> dict[str, str]:
+    """Map each further name of an array to its first name."""
+    first = {id(array): name for name, array in reversed(arrays.items())}
+    return {name: first[id(array)] for name, array in arrays.items() if first[id(array)] != name}
 
 
 def _is_writable(array: Any) -> bool:

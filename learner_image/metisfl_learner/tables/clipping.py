@@ -28,7 +28,7 @@ def read_clipped(
     outcomes: Collection[str] = (),
     **arguments: Any,
 ) -> Rows:
-    """As `read_rows`, but numbers are moved to their nearest bound, and unknown values of categories become missing.
+    """Read like `read_rows`, but move numbers to their nearest bound, and treat unknown categories as missing.
 
     An unknown value of `outcomes` is still refused. Dropping its rows would show in the number of examples.
     """

@@ -103,21 +103,14 @@ def read_rows(
         warnings.append((reason, message, private))
         logged(note)(reason, message, private=private)
 
-    def present(headings: Sequence[str]) -> list[ColumnSpec]:
-        """Return the columns that the file must have. A site that names the heading of an optional column says that it
-        has the column."""
-        known = set(map(comparable, headings)) - {comparable(each.heading) for each in named if each.heading}
-        pairs = zip(columns, named, strict=True)
-        return [each for each, own in pairs if not each.optional or own.heading or comparable(each.name) in known]
-
     def check(headings: Sequence[str]) -> None:
-        positions_of([options.of(column.name) for column in present(headings)], headings)
+        positions_of([options.of(column.name) for column in _present(columns, named, headings)], headings)
         check_options(options, [*(column.name for column in columns), *filter(None, others), *headings])
 
     request = Request([each.heading or each.name for each in named], options, check, note, warn)
     with naming(name):
         sheet = examples_of(source, request, [value for column in columns for value in column.values or ()])
-        found = present(sheet.headings)
+        found = _present(columns, named, sheet.headings)
         converted = _declared_columns(sheet, found, request, lenient)
         position = partial(_position, sheet.headings, options)
         # A digest does not depend on whether a column is declared as a date.
@@ -134,6 +127,16 @@ def read_rows(
     del sheet
     pa.default_memory_pool().release_unused()
     return rows
+
+
+def _present(
+    columns: Sequence[ColumnSpec], named: Sequence[ColumnOptions], headings: Sequence[str]
+) -> list[ColumnSpec]:
+    """Return the columns that a file with these headings must have. `named` has the options of each column. A site that
+    names the heading of an optional column says that it has the column."""
+    known = set(map(comparable, headings)) - {comparable(each.heading) for each in named if each.heading}
+    pairs = zip(columns, named, strict=True)
+    return [each for each, own in pairs if not each.optional or own.heading or comparable(each.name) in known]
 
 
 def _is_float32(cells: Cells) -> bool:

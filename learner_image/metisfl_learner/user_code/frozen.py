@@ -43,8 +43,8 @@ def describe(weights: Mapping[str, NDArray[Any]]) -> FrozenTensors | None:
 
 
 def file_of(weights: Mapping[str, NDArray[Any]], folder: Path | None) -> Buffer:
-    """A file with these tensors as a memory map. It uses space in `folder` as long as there are references to the
-    result. Raises OSError."""
+    """Return a file with these tensors as a memory map. It uses space in `folder` as long as there are references to
+    the result. Raises OSError."""
     if folder is not None:
         folder.mkdir(parents=True, exist_ok=True)
     with tempfile.TemporaryFile(dir=folder) as file:
@@ -62,7 +62,7 @@ class FederationCopy:
         self._sha256 = sha256
 
     def kept(self) -> BinaryIO | None:
-        """The file that an earlier process has downloaded, if it is the right one."""
+        """Return the file that an earlier process has downloaded, if it is the right one."""
         if self._folder is not None:
             with suppress(OSError):
                 file = (self._folder / _FILE).open("rb")
@@ -72,14 +72,14 @@ class FederationCopy:
         return None
 
     def new(self) -> BinaryIO:
-        """An empty file for the download. Raises OSError."""
+        """Return an empty file for the download. Raises OSError."""
         if self._folder is None:
             return tempfile.TemporaryFile()
         self._folder.mkdir(parents=True, exist_ok=True)
         return self._unfinished(self._folder).open("w+b")
 
     def is_whole(self, file: BinaryIO) -> bool:
-        """Whether a file has the expected content."""
+        """Return whether a file has the expected content."""
         digest = hashlib.sha256()
         file.seek(0)
         while piece := file.read(PIECE_BYTES):
@@ -87,7 +87,7 @@ class FederationCopy:
         return digest.hexdigest() == self._sha256
 
     def keep(self) -> None:
-        """The download is complete. Store the file for later processes. Raises OSError."""
+        """Store the completely downloaded file for later processes. Raises OSError."""
         if self._folder is not None:
             self._unfinished(self._folder).replace(self._folder / _FILE)
 

@@ -11,6 +11,7 @@ import numpy as np
 from metisfl_learner.adapters.kept_arrays import KeptArrays
 from metisfl_learner.adapters.keras.batches import TrainingData
 from metisfl_learner.adapters.keras.epochs import Position, Span, spans
+from metisfl_learner.adapters.keras.optimizer_state import inner_optimizer
 from metisfl_learner.adapters.keras.weights import array_of
 from metisfl_learner.learner import LearnerContext, TaskCancelled, TrainingTask
 
@@ -118,8 +119,7 @@ class _Counter(keras.callbacks.Callback):
 
 def has_schedule(model: keras.Model) -> bool:
     """Return whether the optimiser computes its learning rate, instead of having a variable for it."""
-    optimizer = getattr(model.optimizer, "inner_optimizer", model.optimizer)
-    return not isinstance(optimizer._learning_rate, keras.Variable)
+    return not isinstance(inner_optimizer(model)._learning_rate, keras.Variable)
 
 
 def _rate(model: keras.Model) -> float:

@@ -7,6 +7,7 @@ from typing import Any
 
 import keras
 
+from metisfl_learner.adapters.keras.optimizer_state import inner_optimizer
 from metisfl_learner.adapters.keras.weights import array_of, named_variables
 from metisfl_learner.learner import TrainingTask, Weights
 
@@ -20,7 +21,7 @@ class StepTerms:
 
     def __init__(self, model: keras.Model) -> None:
         # In mixed precision, an outer optimiser scales the loss and gives the inner one the gradients as they are.
-        self._optimizer = optimizer = getattr(model.optimizer, "inner_optimizer", model.optimizer)
+        self._optimizer = optimizer = inner_optimizer(model)
         self._model = model
         self._scale = optimizer.loss_scale_factor or 1.0
         self._mu = optimizer.add_variable((), dtype="float32", name="proximal_mu")

@@ -18,7 +18,7 @@ from metisfl_learner.adapters.keras.export import export_keras
 from metisfl_learner.adapters.keras.fitting import Fitting, has_schedule
 from metisfl_learner.adapters.keras.gradients import StepTerms
 from metisfl_learner.adapters.keras.names import input_names
-from metisfl_learner.adapters.keras.optimizer_state import OptimizerState
+from metisfl_learner.adapters.keras.optimizer_state import OptimizerState, inner_optimizer
 from metisfl_learner.adapters.keras.pooling import pooled_sums
 from metisfl_learner.adapters.keras.token_loss import mean_over_tokens
 from metisfl_learner.adapters.keras.weights import load_weights, named_variables, weights_of
@@ -210,13 +210,13 @@ def _needs_validation(callback: keras.callbacks.Callback) -> bool:
 
 
 def _is_plain_sgd(model: keras.Model) -> bool:
-    optimizer = getattr(model.optimizer, "inner_optimizer", model.optimizer)
+    optimizer = inner_optimizer(model)
     return isinstance(optimizer, keras.optimizers.SGD) and not optimizer.momentum and not has_schedule(model)
 
 
 def _underflows_in_float16(model: keras.Model) -> bool:
     """Return whether the optimiser's moments underflow. Optimisers such as Adam keep them in the variable's dtype, and
     divide by `epsilon` where they are 0."""
-    optimizer = getattr(model.optimizer, "inner_optimizer", model.optimizer)
+    optimizer = inner_optimizer(model)
     is_float16 = any(variable.dtype == "float16" for variable in model.trainable_variables)
     return is_float16 and getattr(optimizer, "epsilon", 1.0) < _FLOAT16_EPSILON

@@ -54,7 +54,12 @@ class OptimizerState:
         return [optimizer.dynamic_scale, optimizer.step_counter] if is_scaled else []
 
     def _kind(self) -> str:
-        return type(getattr(self._model.optimizer, "inner_optimizer", self._model.optimizer)).__name__
+        return type(inner_optimizer(self._model)).__name__
+
+
+def inner_optimizer(model: keras.Model) -> Any:
+    """Return the optimiser that takes the steps. In mixed precision, it is inside another that scales the loss."""
+    return getattr(model.optimizer, "inner_optimizer", model.optimizer)
 
 
 def _arrays(variables: Sequence[Any]) -> list[Array]:

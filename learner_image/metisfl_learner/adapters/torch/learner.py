@@ -52,7 +52,7 @@ from metisfl_learner.adapters.torch.privacy.single_examples import SingleExample
 from metisfl_learner.adapters.torch.schedules import Interval, Schedule, SchedulerFactory
 from metisfl_learner.adapters.torch.steps import Steps
 from metisfl_learner.adapters.torch.tensors.buffers import restored_buffers
-from metisfl_learner.adapters.torch.tensors.parameter_names import parameters_in_state
+from metisfl_learner.adapters.torch.tensors.parameter_names import first_names, parameters_in_state
 from metisfl_learner.adapters.torch.tensors.sending import Send
 from metisfl_learner.checks.advice import describing
 from metisfl_learner.checks.ignored_settings import warn_if_given
@@ -456,7 +456,7 @@ class TorchLearner(ModuleLearner):
         sent."""
         parameters = self._trainable_parameters()
         in_state = parameters_in_state(self.model)
-        names = {id(in_state[name]): name for name in reversed(self._roles.sent) if name in in_state}
+        names = first_names(in_state, self._roles.sent)
         if any(id(parameter) not in names for parameter in parameters):
             raise ValueError("with shared noise, all trained parameters must be sent: remove the personal layers")
         return {self._tensor_names.of(names[id(parameter)]): parameter for parameter in parameters}

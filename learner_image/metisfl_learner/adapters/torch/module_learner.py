@@ -21,7 +21,7 @@ from metisfl_learner.adapters.torch.gradients import Correction, ProximalTerm, S
 from metisfl_learner.adapters.torch.tensors import quantized
 from metisfl_learner.adapters.torch.tensors import weights as state
 from metisfl_learner.adapters.torch.tensors.checksums import changed, checksums
-from metisfl_learner.adapters.torch.tensors.parameter_names import parameters_in_state, tensors_outside
+from metisfl_learner.adapters.torch.tensors.parameter_names import first_names, parameters_in_state, tensors_outside
 from metisfl_learner.adapters.torch.tensors.personal import PersonalTensors
 from metisfl_learner.adapters.torch.tensors.sending import (
     Send,
@@ -182,8 +182,8 @@ class ModuleLearner(Learner):
             return terms
         chosen = {id(parameter) for parameter in parameters}
         in_state = parameters_in_state(self.model)
-        first_names = {id(in_state[name]): name for name in reversed(self._roles.sent) if name in in_state}
-        sent = {name: in_state[name] for identity, name in first_names.items() if identity in chosen}
+        names = first_names(in_state, self._roles.sent)
+        sent = {name: in_state[name] for identity, name in names.items() if identity in chosen}
         if task.proximal_mu:
             terms.proximal = ProximalTerm(sent.values(), task.proximal_mu)
         if task.correction is not None:

@@ -51,7 +51,7 @@ def _fill(column: str, pad_token: int) -> int:
 
 
 def padded_alone(examples: Sequence[Mapping[str, Any]], pad_token: int, limit: int | None) -> dict[str, Any]:
-    """As `padded`, but a single text is padded to one of a few lengths, at most to `limit`.
+    """Merge examples like `padded`, but pad a single text to one of a few lengths, at most to `limit`.
 
     Private training collates each text alone, and joins only those of the same shape. The length depends on no other
     text, so it is safe also for a model that ignores the mask.

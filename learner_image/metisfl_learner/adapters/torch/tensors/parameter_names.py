@@ -5,7 +5,7 @@ Names do not tell: wrappers and scripts change those of `state_dict()`, but not 
 
 from __future__ import annotations
 
-from collections.abc import Hashable, Iterable
+from collections.abc import Hashable, Iterable, Mapping, Sequence
 
 import torch
 from torch import Tensor, nn
@@ -25,6 +25,11 @@ def parameters_in_state(module: nn.Module) -> dict[str, nn.Parameter]:
         if parameter is not None:
             found[name] = parameter
     return found
+
+
+def first_names(in_state: Mapping[str, nn.Parameter], names: Sequence[str]) -> dict[int, str]:
+    """Map the id of each parameter in `in_state` that has one of these names to the first of them."""
+    return {id(in_state[name]): name for name in reversed(names) if name in in_state}
 
 
 def parameters_outside_state(module: nn.Module) -> dict[str, nn.Parameter]:

@@ -47,9 +47,10 @@ def roles(module: nn.Module, send: Send, *, frozen_scales: bool = True, earlier_
     state = module.state_dict(keep_vars=True)
     names = list(state)
     ties = tied_names(module)
-    parameters = (
-        dict(module.named_parameters(remove_duplicate=False)) if earlier_layout else parameters_in_state(module)
-    )
+    if earlier_layout:
+        parameters = dict(module.named_parameters(remove_duplicate=False))
+    else:
+        parameters = parameters_in_state(module)
     constant = {name for name, parameter in parameters.items() if not parameter.requires_grad}
     if send == "trainable" and not earlier_layout:
         constant.update(name for name, value in state.items() if _is_rounded_by_mean(value))
@@ -58,12 +59,19 @@ def roles(module: nn.Module, send: Send, *, frozen_scales: bool = True, earlier_
         constant.update(name for name in scales if not earlier_layout or weight_of(name) in parameters)
     # A tensor with two names is sent if one of them is.
     chosen = {ties.get(name, name) for name in _chosen(names, constant, send)}
-    sent = [name for name in names if ties.get(name, name) in chosen]
-    rest = [name for name in names if ties.get(name, name) not in chosen]
-    personal = [name for name in rest if name not in constant]
+    sent = []
+    frozen = []
+    personal = []
+    for name in names:
+        if ties.get(name, name) in chosen:
+            sent.append(name)
+        elif name in constant:
+            frozen.append(name)
+        else:
+            personal.append(name)
     return TensorRoles(
         sent=tuple(sent),
-        frozen=tuple(name for name in rest if name in constant),
+        frozen=tuple(frozen),
         personal=tuple(personal),
         ties={name: first for name, first in ties.items() if name not in personal},
         not_trainable=tuple(name for name in not_trainable(module, parameters) if ties.get(name, name) in chosen),
