@@ -15,13 +15,14 @@ import numpy as np
 from numpy.typing import NDArray
 
 Divergences: TypeAlias = NDArray[np.float64]
-"""One for each of ORDERS."""
+"""The Rényi divergences of a privacy loss, one for each of ORDERS."""
 
 ORDERS = np.array([*(1 + tenth / 10 for tenth in range(1, 100)), *range(12, 64), 80, 96, 128, 192, 256, 384, 512, 1024])
-"""Those of Opacus, and higher ones for small budgets. Files and messages depend on them, so they must not change."""
+"""The orders of the divergences: those of Opacus, and higher ones for small budgets. Files and messages depend on them,
+so they must not change."""
 
 MIN_NOISE = 0.1
-"""Below this, steps are accounted as if every unit were in each, which is an upper bound."""
+"""Below this noise multiplier, steps are accounted as if every unit were in each, which is an upper bound."""
 
 _TAIL = 12.0
 """Standard deviations beyond which the integrand is negligible."""
@@ -40,7 +41,7 @@ def step_divergence(rate: float, noise: float, order: float) -> float:
 
 
 def divergences(rate: float, noise: float, steps: int) -> Divergences:
-    """`rate`: above 0 and at most 1. `noise`: the noise multiplier, above 0."""
+    """The privacy loss of so many steps. `rate`: above 0 and at most 1. `noise`: the noise multiplier, above 0."""
     return steps * np.array([step_divergence(rate, noise, order) for order in ORDERS.tolist()])
 
 

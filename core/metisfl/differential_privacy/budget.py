@@ -45,7 +45,7 @@ class Budget:
     delta: float
     spent: Divergences = field(default_factory=as_divergences)
     order: float | None = None
-    """The one of ORDERS at which the budget is enforced. The first charge chooses it."""
+    """The order, one of ORDERS, at which the budget is enforced. The first charge chooses it."""
 
     @property
     def spent_epsilon(self) -> float:
@@ -53,7 +53,8 @@ class Budget:
 
     @property
     def share_left(self) -> float:
-        """From 0 to 1. Unlike ε, it shrinks by the same amount with each training of the same steps."""
+        """The part of the budget that is left, from 0 to 1. Unlike ε, it changes by the same amount with each training
+        of the same steps."""
         usable = (self._capacity > 0) & self._enforced
         return float(np.max(1 - self.spent[usable] / self._capacity[usable], initial=0))
 
@@ -68,11 +69,14 @@ class Budget:
             raise BudgetSpentError
         per_step = left * (1 - _MARGIN) / (steps * min(rounds_left, affordable))
         limits = list(zip(ORDERS[usable].tolist(), per_step.tolist(), strict=True))
-        low, high = MIN_NOISE, MAX_NOISE
+        low = MIN_NOISE
+        high = MAX_NOISE
         while high / low > 1 + _MARGIN:
             middle = math.sqrt(low * high)
-            if fitting := [(order, limit) for order, limit in limits if step_divergence(rate, middle, order) <= limit]:
-                high, limits = middle, fitting  # the other orders cannot fit with less noise
+            fitting = [(order, limit) for order, limit in limits if step_divergence(rate, middle, order) <= limit]
+            if fitting:
+                high = middle
+                limits = fitting  # The other orders cannot fit with less noise.
             else:
                 low = middle
         return high
@@ -80,7 +84,8 @@ class Budget:
     def gaussian_noise(self, releases: float) -> float:
         """The least noise multiplier with which the whole budget lasts for so many releases about all units. Raises
         BudgetSpentError if there is none."""
-        if (largest := float(np.max(self._capacity / ORDERS))) <= 0:
+        largest = float(np.max(self._capacity / ORDERS))
+        if largest <= 0:
             raise BudgetSpentError
         return math.sqrt(releases / (2 * largest * (1 - _MARGIN)))
 
@@ -95,13 +100,16 @@ class Budget:
 
     def trainings(self, rate: float, noise: float, steps: int) -> int:
         """How many trainings of these steps the rest lasts for."""
-        return math.floor(np.max(self._repetitions(divergences(rate, noise, steps))[self._enforced], initial=0))
+        repetitions = self._repetitions(divergences(rate, noise, steps))
+        return math.floor(np.max(repetitions[self._enforced], initial=0))
 
     def _repetitions(self, cost: Divergences) -> Divergences:
+        """For each order, how often the rest of the budget can pay this cost."""
         return (self._capacity - self.spent) / np.maximum(cost, 1e-30)
 
     @property
     def _capacity(self) -> Divergences:
+        """For each order, the largest divergence that the budget allows."""
         return self.epsilon - offsets(self.delta)
 
     @property

@@ -35,7 +35,7 @@ def with_noise(values: Iterable[int], deviation: float) -> list[int]:
 
 
 def _gaussian(variance: int) -> int:
-    """By rejection from the discrete Laplace distribution."""
+    """Draw from the discrete Gaussian distribution, by rejection from the discrete Laplace distribution."""
     scale = math.isqrt(variance) + 1
     while True:
         candidate = _laplace(scale)
@@ -44,9 +44,10 @@ def _gaussian(variance: int) -> int:
 
 
 def _laplace(scale: int) -> int:
-    """x with a probability in proportion to exp(−|x| / scale)."""
+    """Draw an integer x with a probability in proportion to exp(−|x| / scale)."""
     while True:
-        magnitude, negative = randbelow(scale), randbelow(2)
+        magnitude = randbelow(scale)
+        negative = randbelow(2)
         if not _exp_coin(magnitude, scale):
             continue
         while _exp_coin(1, 1):

@@ -21,7 +21,7 @@ _BLOCK = 1 << 13
 """Number of normal values that are computed at a time, so that the intermediate arrays stay in the cache."""
 
 DEVICE_BLOCK = 1 << 20
-"""The same on a GPU, where it takes about 150 MB."""
+"""The number of normal values that a GPU computes at a time. They take about 150 MB there."""
 
 _WORDS = 4
 
@@ -61,7 +61,8 @@ class PrivateRng:
 
     def normal(self, loc: float = 0.0, scale: float = 1.0, size: Shape = ()) -> NDArray[np.float64]:
         """Gaussian noise with the standard deviation `scale`. See `gaussian`."""
-        values, start = np.empty(_count(size)), 0
+        values = np.empty(_count(size))
+        start = 0
         for words in self.normal_words(len(values), _BLOCK):
             end = start + words.shape[1]
             np.multiply(gaussian(words), scale, out=values[start:end])
@@ -72,7 +73,8 @@ class PrivateRng:
 
     def normal_words(self, count: int, block: int) -> Iterator[NDArray[np.int64]]:
         """The arguments of `gaussian` for `count` values, for at most `block` at a time. No word is used twice."""
-        stream, zeros = _key_stream(), memoryview(bytes(_WORDS * 8 * min(count, block)))
+        stream = _key_stream()
+        zeros = memoryview(bytes(_WORDS * 8 * min(count, block)))
         for start in range(0, count, block):
             length = _WORDS * min(block, count - start)
             words = np.empty(length + 2, np.int64)  # OpenSSL may need the room of one more block of AES

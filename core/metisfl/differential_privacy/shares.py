@@ -10,7 +10,7 @@ from metisfl.differential_privacy.accountant import Divergences, divergences
 from metisfl.differential_privacy.budget import Budget
 
 STATISTICS_SHARE = 0.1
-"""Of the Rényi divergence that the budget allows. This raises the noise of training by about 5 %."""
+"""The statistics' share of the Rényi divergence that the budget allows. It adds about 5 % to the training noise."""
 
 STATISTICS_SUMS = 2
 
@@ -30,5 +30,5 @@ def metrics_noise(epsilon: float, delta: float, versions: int) -> float:
 
 
 def metrics_cost(epsilon: float, delta: float, share: float = 1.0) -> Divergences:
-    """Of this share of the planned evaluations."""
+    """The privacy loss of this share of the planned evaluations."""
     return share * divergences(1, metrics_noise(epsilon, delta, 1), 1)

@@ -44,7 +44,8 @@ def hidden_parts(counts: NDArray[np.int64], min_count: int, of_few_sites: ArrayL
 def spaced(running: NDArray[np.int64], candidates: Iterable[int], min_count: int) -> list[int]:
     """The places, in ascending order, at which a running total may be shown: no small count lies between two of them,
     before the first, or after the last. `candidates`: places, of which earlier ones have priority."""
-    places, levels = set[int](), [0, int(running[-1])]
+    places = set[int]()
+    levels = [0, int(running[-1])]
     for place in candidates:
         level = int(running[place])
         index = bisect_left(levels, level)
@@ -78,7 +79,8 @@ def hidden_cells(counts: NDArray[np.int64], min_count: int) -> NDArray[np.bool_]
             for line, is_hidden in zip(lines, marks, strict=True):
                 if is_hidden.sum() == 1 or 0 < line[is_hidden].sum() < min_count:
                     # An empty cell is the last choice, because readers may guess that it is empty.
-                    others = sorted(np.flatnonzero(~is_hidden), key=np.where(line > 0, line, np.inf).__getitem__)
+                    cost = np.where(line > 0, line, np.inf)
+                    others = sorted(np.flatnonzero(~is_hidden), key=cost.__getitem__)
                     is_hidden[others[:1]] = True
         if hidden.sum() == before and not _close_a_cycle(counts, hidden):
             return hidden
@@ -96,7 +98,10 @@ def _close_a_cycle(counts: NDArray[np.int64], hidden: NDArray[np.bool_]) -> bool
         others = hidden.copy()
         others[row, column] = False
         rows, columns = _linked(others, row)
-        if not columns[column] and len(links := np.argwhere((rows[:, None] != columns) & ~hidden)):
+        if columns[column]:
+            continue
+        links = np.argwhere((rows[:, None] != columns) & ~hidden)
+        if len(links):
             cost = np.where(counts > 0, counts, np.inf)[tuple(links.T)]
             hidden[tuple(links[cost.argmin()])] = True
             return True
@@ -108,6 +113,7 @@ def _linked(hidden: NDArray[np.bool_], row: int) -> tuple[NDArray[np.bool_], NDA
     rows = np.arange(len(hidden)) == row
     while True:
         columns = np.asarray(hidden[rows].any(axis=0))
-        if not (more := hidden[:, columns].any(axis=1) & ~rows).any():
+        more = hidden[:, columns].any(axis=1) & ~rows
+        if not more.any():
             return rows, columns
         rows = rows | more

@@ -17,7 +17,8 @@ BOUNDS = np.unique(np.ceil(2 ** (np.arange(121) / 4))).astype(np.int64)
 
 def histogram(persons: NDArray[Any]) -> NDArray[np.int64]:
     """Counts persons by their number of rows, in the shape of BOUNDS. `persons`: identifies the person of each row."""
-    return np.bincount(BOUNDS.searchsorted(np.unique(persons, return_counts=True)[1]), minlength=len(BOUNDS))
+    _, rows_per_person = np.unique(persons, return_counts=True)
+    return np.bincount(BOUNDS.searchsorted(rows_per_person), minlength=len(BOUNDS))
 
 
 def least_rows(counts: NDArray[np.int64], min_count: int) -> int:
@@ -25,6 +26,7 @@ def least_rows(counts: NDArray[np.int64], min_count: int) -> int:
 
     The number is shown. Unless it is `min_count`, it is a power of two, whose digits do not give one person's rows.
     """
+    # How many of the `min_count` - 1 persons with the most rows are in each cell, from the highest cell down.
     largest = np.diff(np.minimum(counts[::-1].cumsum(), min_count - 1), prepend=0)
     rows = int(largest @ BOUNDS[::-1])
     return min_count if rows < min_count else 1 << rows.bit_length()

@@ -17,7 +17,7 @@ _Floats: TypeAlias = NDArray[np.float64]
 PREFIX = "sites:"
 
 _NOTHING = 1e-6
-"""The mean square of a site's rows in a direction in which all rows have about 1."""
+"""A mean square up to this counts as zero. It is that of a site's rows, in a direction where all rows have about 1."""
 
 
 def presence(counts: ArrayLike) -> NDArray[np.int64]:
@@ -47,7 +47,8 @@ def direction_of_few(total: _Floats, minimum: int, exempt: _Floats) -> _Floats |
 
     `exempt`: shape (columns, any), the combinations for which the result has no coefficient.
     """
-    everybody, objecting = _whole(total[0]), _whole(total[1])
+    everybody = _whole(total[0])
+    objecting = _whole(total[1])
     found = _directions_of_few(everybody, objecting, minimum)
     basis = np.linalg.qr(exempt)[0]
     allowed = _directions_of_few(basis.T @ everybody @ basis, basis.T @ objecting @ basis, minimum)
@@ -58,9 +59,10 @@ def direction_of_few(total: _Floats, minimum: int, exempt: _Floats) -> _Floats |
 
 
 def _directions_of_few(everybody: _Floats, objecting: _Floats, minimum: int) -> _Floats:
-    """Orthonormal lines, of which the first has the fewest sites."""
+    """The combinations that fewer than `minimum` sites have, as orthonormal rows. The first has the fewest sites."""
     sizes, vectors = np.linalg.eigh(objecting)
-    guarded, free = vectors[:, sizes > _NOTHING], vectors[:, sizes <= _NOTHING]
+    guarded = vectors[:, sizes > _NOTHING]
+    free = vectors[:, sizes <= _NOTHING]
     # A reader may subtract any combination that only consenting sites have, so these count with what is then left.
     others = everybody - objecting
     others -= others @ free @ np.linalg.solve(free.T @ others @ free + 1e-9 * np.eye(free.shape[1]), free.T @ others)
@@ -81,14 +83,16 @@ def consenting(part: NDArray[Any]) -> NDArray[Any]:
 
 
 def _projector(gram: _Floats) -> _Floats:
-    """Its upper triangle."""
+    """The upper triangle of the projector onto the directions in which a Gram matrix is not zero."""
     sizes, vectors = np.linalg.eigh(gram)
     spanned = vectors[:, sizes > _NOTHING]
     return np.asarray((spanned @ spanned.T)[np.triu_indices(len(gram))])
 
 
 def _whole(half: _Floats) -> _Floats:
+    """The symmetric matrix with this upper triangle."""
     size = math.isqrt(2 * len(half))
-    matrix, upper = np.zeros((size, size)), np.triu_indices(size)
+    matrix = np.zeros((size, size))
+    upper = np.triu_indices(size)
     matrix[upper] = matrix[upper[::-1]] = half
     return matrix

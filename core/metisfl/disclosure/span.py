@@ -28,21 +28,23 @@ _Floats: TypeAlias = NDArray[np.float64]
 
 MAX_SUSPECTS = 64
 MAX_STEPS = 6
-"""Of the power iteration, which converges with the third power."""
+"""The most steps of the power iteration, which converges with the third power."""
 
 _COLLINEAR = 1e-11
-"""Below the limit of a fit, so that each term that has an estimate is searched."""
+"""The tolerance for collinear columns. It is below that of a fit, so that each term with an estimate is searched."""
 
 
 def basis_of(gram: _Floats, rows: int) -> _Floats:
     """Shape (rank, columns): combinations that are about uncorrelated, with a mean square near 1. This is the method of
     Gram and Schmidt with rounded coefficients, because exact ones would give the counts of a cross table."""
-    gram, basis = gram / rows, np.zeros((0, len(gram)))
+    gram = gram / rows
+    basis = np.zeros((0, len(gram)))
     step = _power_of_two(0.25 / math.sqrt(len(gram)))
     for index, column in enumerate(np.eye(len(gram))):
         shares = np.linalg.solve(basis @ gram @ basis.T, basis @ gram[index])
         rest = column - shares @ basis
-        if (square := rest @ gram @ rest) > _COLLINEAR * gram[index, index]:
+        square = rest @ gram @ rest
+        if square > _COLLINEAR * gram[index, index]:
             scale = 2.0 ** (round(4 * math.log2(square)) / 8)
             basis = np.vstack([basis, column / scale - _rounded(shares / scale, step) @ basis])
     return basis
@@ -55,7 +57,8 @@ def within_site(columns: _Floats) -> _Floats:
         return columns
     shifted = columns - columns[:, :1]  # A constant becomes exactly 0.
     centred = shifted - shifted.mean(axis=1, keepdims=True)
-    leverages = (centred * (np.linalg.pinv(centred @ centred.T, _COLLINEAR, hermitian=True) @ centred)).sum(axis=0)
+    inverse = np.linalg.pinv(centred @ centred.T, _COLLINEAR, hermitian=True)
+    leverages = (centred * (inverse @ centred)).sum(axis=0)
     usual = np.argsort(leverages, kind="stable")[: (len(leverages) + 1) // 2]
     shifted = columns - columns[:, usual[:1]]
     return np.asarray(shifted - shifted[:, usual].mean(axis=1, keepdims=True))
@@ -72,10 +75,12 @@ def apart_from(exempt: _Floats, gram: _Floats) -> _Floats:
 
 
 def suspects(gram: _Floats, leverages: _Floats, rows: int, min_count: int) -> _Floats:
-    """Shape (suspects, rank). `gram`: z·zᵀ. `leverages`: the total of `leverage_gram`."""
+    """The combinations that a few rows may make up, with the shape (suspects, rank). `gram`: z·zᵀ. `leverages`: the
+    total of `leverage_gram`."""
     root = np.linalg.inv(np.linalg.cholesky(gram))
     sizes, vectors = np.linalg.eigh(root @ leverages @ root.T / rows)
-    found = (vectors.T @ root)[sizes > 0.6 / min_count][::-1][:MAX_SUSPECTS]
+    ascending = (vectors.T @ root)[sizes > 0.6 / min_count]
+    found = ascending[::-1][:MAX_SUSPECTS]
     # Two cells of equal size can give their sum and their difference, from which the iteration would not move.
     return _normalised(found + 0.2 * np.roll(found, 1, axis=0), gram, rows, min_count)
 
@@ -85,7 +90,8 @@ def probe(
 ) -> dict[str, NDArray[np.float64 | np.int64]]:
     """A site's sums for each suspect: the histogram and the power sums of its values, and the pull of the rows that
     dominate it. `rows`: those of all sites."""
-    cells, powers = np.zeros((len(suspects), values.CELLS), np.int64), np.zeros((len(suspects), 2))
+    cells = np.zeros((len(suspects), values.CELLS), np.int64)
+    powers = np.zeros((len(suspects), 2))
     pulls = np.zeros(suspects.shape)
     for index, suspect in enumerate(suspects):
         v = sizes = suspect @ z
@@ -93,17 +99,19 @@ def probe(
             # With alternating signs, a few persons are exceptions only if the others are near 0.
             sizes = np.sqrt(np.bincount(persons, v * v))
             sizes[::2] *= -1
-        cells[index], powers[index] = values.histogram(sizes), (sizes.sum(), sizes @ sizes)
+        cells[index] = values.histogram(sizes)
+        powers[index] = (sizes.sum(), sizes @ sizes)
         pulls[index] = z @ (v * np.minimum(_of_person(v * v, persons) * min_count / rows, 1))
     return {"cells": cells, "powers": powers, "pulls": pulls}
 
 
 def of_few_rows(cells: NDArray[np.int64], powers: _Floats, min_count: int) -> NDArray[np.bool_]:
     """Which suspects a few rows make up, from the totals of `probe`."""
-    pairs = zip(cells, powers, strict=True)
-    return np.array(
-        [values.exceptions(each, values.squares_of(each.sum(), sums), min_count) > 0 for each, sums in pairs]
-    )
+    findings = []
+    for histogram, power_sums in zip(cells, powers, strict=True):
+        squares = values.squares_of(histogram.sum(), power_sums)
+        findings.append(values.exceptions(histogram, squares, min_count) > 0)
+    return np.array(findings)
 
 
 def moved(suspects: _Floats, pulls: _Floats, gram: _Floats, rows: int, min_count: int) -> _Floats:
@@ -124,7 +132,7 @@ def _of_person(numbers: _Floats, persons: NDArray[np.intp] | None) -> _Floats:
 
 
 def _normalised(vectors: _Floats, gram: _Floats, rows: int, min_count: int) -> _Floats:
-    """With a mean square of 1, and only as many digits as `values.exceptions` needs."""
+    """Scale combinations to a mean square of 1, and keep only as many digits as `values.exceptions` needs."""
     sizes = np.sqrt(((vectors @ gram) * vectors).sum(axis=1, keepdims=True) / rows)
     return _rounded(vectors / sizes, _power_of_two(1 / (3 * math.sqrt(min_count * len(gram)))))
 

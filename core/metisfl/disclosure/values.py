@@ -14,7 +14,7 @@ _Counts: TypeAlias = NDArray[np.int64]
 
 CELLS = 128
 EDGES = np.sinh(np.linspace(-3, 3, CELLS - 1))
-"""Between the cells, in deviations from about the mean. The first and the last cell are open."""
+"""The edges between the cells, in standard deviations from about the mean. The first and the last cell are open."""
 
 _COVER = 0.1
 """The other rows hide m rows if their squared deviations are this share of those of one more such row."""
@@ -24,7 +24,7 @@ _SOLVABLE_VALUES = 3
 
 
 def histogram(standardised: _Floats) -> _Counts:
-    """Shape (CELLS,). `standardised`: values whose mean is near 0, and whose deviation is near 1."""
+    """Count the values in each of the CELLS. `standardised`: values with a mean near 0 and a deviation near 1."""
     return np.bincount(EDGES.searchsorted(standardised, "right"), minlength=CELLS)
 
 
@@ -40,11 +40,14 @@ def exceptions(counts: _Counts, squares: float, min_count: int, edges: _Floats =
     other rows are equal. `counts`: the histogram between `edges`. `squares`: see `squares_of`, in the unit of `edges`.
     """
     rows = int(counts.sum())
-    most, in_open_cells = min(min_count - 1, rows // 2), int(counts[0] + counts[-1])
+    most = min(min_count - 1, rows // 2)
+    in_open_cells = int(counts[0] + counts[-1])
     if most < max(in_open_cells, 1):
         return 0
-    lower, upper = np.append(-np.inf, edges), np.append(edges, np.inf)
-    median, few = int(counts.cumsum().searchsorted(rows / 2)), np.arange(1, most + 1)
+    lower = np.append(-np.inf, edges)
+    upper = np.append(edges, np.inf)
+    median = int(counts.cumsum().searchsorted(rows / 2))
+    few = np.arange(1, most + 1)
     # Of any bell-shaped values, the share f that is nearest to the centre has about f³ / 2 of the variance.
     allowed = squares * _COVER / (few + 1) * (1 - few / rows) ** 3
     for centre in edges[max(median - 1, 0) : median + 1]:
@@ -53,7 +56,8 @@ def exceptions(counts: _Counts, squares: float, min_count: int, edges: _Floats =
         order = np.argsort(-distances, kind="stable")
         farthest = distances[order][counts[order].cumsum().searchsorted(few)]
         others = counts @ distances - farthest.cumsum()
-        if len(found := few[(others <= allowed) & (farthest > 0) & (few >= in_open_cells)]):
+        found = few[(others <= allowed) & (farthest > 0) & (few >= in_open_cells)]
+        if len(found):
             return int(found[0])
     return 0
 
@@ -77,15 +81,20 @@ def may_show_rank(counts: _Counts, rank: int, min_count: int) -> bool:
 
     The row is not among the few at either end, nor one of a few exceptions beside values that many rows share.
     """
-    is_usual = max(counts[counts.cumsum().searchsorted(rank)], counts[counts < min_count].sum()) >= min_count
+    in_same_cell = counts[counts.cumsum().searchsorted(rank)]
+    in_small_cells = counts[counts < min_count].sum()
+    is_usual = max(in_same_cell, in_small_cells) >= min_count
     return bool(is_usual and min_count <= rank <= counts.sum() + 1 - min_count)
 
 
 def is_suspect(own: _Floats, min_count: int, *, counts_sites: bool) -> bool:
     """Whether a site's values could be part of a number that shows a few rows or a few sites. If those of no site
     could, nobody needs to send a histogram."""
-    if len(own) < max(min_count, 2) or not (deviation := own.std()) or own.min() == own.max():
+    if len(own) < max(min_count, 2):
         return bool(len(own))
+    deviation = own.std()
+    if not deviation or own.min() == own.max():
+        return True
     counts = histogram((own - own.mean()) / deviation)
     # With a margin, because the other sites' rows raise the share of the variance that counts as nearly all.
     return (counts_sites and is_solvable(counts)) or shows_few_rows(counts, 16.0 * len(own), min_count)

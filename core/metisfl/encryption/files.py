@@ -39,7 +39,8 @@ def decrypt_file(source: Path, target: Path, key: ModelKey, version: int | None 
     """
     try:
         with source.open("rb") as file:
-            metadata, tensors = dict(read_header(file).metadata or {}), mapped(file)
+            metadata = dict(read_header(file).metadata or {})
+            tensors = mapped(file)
         encrypted = encryption_in(metadata)
         if encrypted is None:
             raise EncryptionError("it is not encrypted")
@@ -53,7 +54,8 @@ def decrypt_file(source: Path, target: Path, key: ModelKey, version: int | None 
         raise EncryptionError(f"cannot decrypt {source}: {error}") from error
     del metadata[METADATA_KEY]
     # The controller has written the ties, so they must not replace a decrypted tensor.
-    tensors |= model | {name: model[same_as] for name, same_as in encrypted.ties.items() if name not in model}
+    tied = {name: model[same_as] for name, same_as in encrypted.ties.items() if name not in model}
+    tensors |= model | tied
     with replacing(target) as output:
         output.writelines(piece.data for piece in content(tensors, metadata))
 
@@ -61,4 +63,5 @@ def decrypt_file(source: Path, target: Path, key: ModelKey, version: int | None 
 def _decrypted(key: ModelKey, stored: Buffer, encrypted: EncryptedModel, version: int | None) -> Buffer:
     if encrypted.scheme is Scheme.CKKS:
         return decrypt_model(key, stored, encrypted.layout, version)
-    return swarm.decrypt_version(key, stored, encrypted.layout, version)[1]
+    _, model = swarm.decrypt_version(key, stored, encrypted.layout, version)
+    return model

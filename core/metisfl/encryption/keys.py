@@ -78,7 +78,7 @@ class ModelKey:
 
     @classmethod
     def read(cls, path: Path) -> Self:
-        """Raises ModelKeyError, also if the file cannot be read."""
+        """Read the key in a file. Raises ModelKeyError, also if the file cannot be read."""
         try:
             return cls.parse(read_text(path))
         except OSError as error:

@@ -11,7 +11,7 @@ from metisfl.wire.layout import is_float
 
 
 def rounded(mean: NDArray[np.float64], dtype: np.dtype[Any]) -> NDArray[Any]:
-    """To the nearest value of the dtype; to the even one of two. Integers do not wrap around."""
+    """Round to the nearest value of the dtype, and to the even one of two. Integers do not wrap around."""
     if dtype == np.bool_:
         return mean > 0.5
     if dtype.name == "bfloat16":
@@ -26,8 +26,9 @@ def rounded(mean: NDArray[np.float64], dtype: np.dtype[Any]) -> NDArray[Any]:
 
 
 def _to_odd(values: NDArray[np.float64]) -> NDArray[np.float32]:
-    """To the odd one of the two neighbours in float32, so that rounding again equals rounding once."""
+    """Round to the odd one of the two neighbours in float32, so that rounding again equals rounding once."""
     single = values.astype(np.float32)
-    inexact, too_far = single != values, np.abs(single) > np.abs(values)
+    inexact = single != values
+    too_far = np.abs(single) > np.abs(values)
     bits: NDArray[np.uint32] = (single.view(np.uint32) - too_far) | inexact
     return bits.view(np.float32)

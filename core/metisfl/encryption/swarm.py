@@ -47,24 +47,28 @@ class Label:
 
 
 def encrypt(key: ModelKey, label: Label, model: Buffer, layout: Layout) -> Buffer:
-    """The bytes for a flat buffer with this layout. They differ in each call. Raises EncryptionError."""
+    """Encrypt a flat buffer with this layout. The result differs in each call. Raises EncryptionError."""
     text = json.dumps(asdict(label)).encode().ljust(LABEL_BYTES)
     if len(text) > LABEL_BYTES:
         raise EncryptionError(f"the ids of the federation and the task take more than {LABEL_BYTES} bytes")
     content = encrypted_layout(Scheme.SWARM, layout).allocate()
     content.data[:SALT_BYTES] = secrets.token_bytes(SALT_BYTES)
-    cipher, associated = _cipher(key, content), layout.digest.encode()
+    cipher = _cipher(key, content)
+    associated = layout.digest.encode()
     for nonce, clear, encrypted in _records(np.frombuffer(text, np.uint8), model[: layout.nbytes], content):
         encrypted.data[:] = cipher.encrypt(nonce, clear.data, associated)
     return content
 
 
 def decrypt(key: ModelKey, content: Buffer, layout: Layout) -> tuple[Label, Buffer]:
-    """The label, and the model as a flat buffer. Raises EncryptionError."""
-    if content.size != (expected := encrypted_layout(Scheme.SWARM, layout).nbytes):
+    """Decrypt an object to its label, and its model as a flat buffer. Raises EncryptionError."""
+    expected = encrypted_layout(Scheme.SWARM, layout).nbytes
+    if content.size != expected:
         raise EncryptionError(f"it has {content.size} bytes instead of {expected}")
-    text, model = np.zeros(LABEL_BYTES, np.uint8), layout.allocate()
-    cipher, associated = _cipher(key, content), layout.digest.encode()
+    text = np.zeros(LABEL_BYTES, np.uint8)
+    model = layout.allocate()
+    cipher = _cipher(key, content)
+    associated = layout.digest.encode()
     for nonce, clear, encrypted in _records(text, model, content):
         try:
             clear.data[:] = cipher.decrypt(nonce, encrypted.data, associated)

@@ -17,6 +17,6 @@ the `Roster`. A round that is tried again is another session, with new keys. The
 
 With a codec, learners pack the quantised values into 16 bits before they mask them (`packing`).
 
-A learner keeps its secrets in memory only. After a restart it cannot answer for a session of before, so it cannot
-answer twice, and nothing on its disk opens what it has sent. For the others it is a lost learner.
+A learner keeps its secrets in memory only. After a restart it cannot answer for an earlier session, so it cannot answer
+twice, and nothing on its disk reveals what it has sent. The others treat it as a lost learner.
 """

@@ -24,7 +24,7 @@ from functools import lru_cache
 from math import comb
 
 LARGEST_COMPLETE = 50
-"""Up to so many learners, each shares masks with all others. With more, it has no fewer neighbours than these have."""
+"""The most learners among which each shares masks with all others. In a larger graph, none has fewer neighbours."""
 
 COLLUSION_BITS = 40
 LOSS_BITS = 30
@@ -41,7 +41,8 @@ class Graph:
 
     @classmethod
     def of(cls, size: int, min_contributors: int) -> Graph:
-        """In a complete graph, the threshold is `min_contributors`, but more than half of the learners."""
+        """The graph for so many learners. If it is complete, its threshold is `min_contributors`, but always more than
+        half of the learners."""
         if size > LARGEST_COMPLETE:
             degree, threshold = sparse_parameters(size)
             if degree < size - 1:
@@ -50,11 +51,11 @@ class Graph:
 
     @property
     def complete(self) -> bool:
-        """Everybody is everybody's neighbour: any `threshold` learners can open all secrets."""
+        """Whether everybody is everybody's neighbour, so that any `threshold` learners can open all secrets."""
         return self.degree == self.size - 1
 
     def neighbours(self, position: int) -> list[int]:
-        """In ascending order."""
+        """The positions with which this learner shares masks, in ascending order."""
         if self.complete:
             return [other for other in range(self.size) if other != position]
         reach = range(1, self.degree // 2 + 1)
@@ -66,22 +67,22 @@ class Graph:
 
     def connects(self, members: Collection[int]) -> bool:
         """Whether these learners are connected without the others, so that their masks hide all but the whole sum."""
-        left = set(members)
-        reached = [left.pop()] if left else []
-        while reached:
-            found = left.intersection(self.neighbours(reached.pop()))
-            left -= found
-            reached += found
-        return not left
+        unreached = set(members)
+        to_visit = [unreached.pop()] if unreached else []
+        while to_visit:
+            found = unreached.intersection(self.neighbours(to_visit.pop()))
+            unreached -= found
+            to_visit += found
+        return not unreached
 
     def can_unmask(self, contributors: Collection[int], shared: Collection[int]) -> bool:
         """Whether the contributors hold enough shares to remove all masks of `shared`, who exchanged keys."""
         present = set(contributors)
-        return all(
-            len(present.intersection(self.holders(position))) >= self.threshold
-            for position in shared
-            if position in present or present.intersection(self.neighbours(position))
-        )
+        for position in shared:
+            is_in_sum = position in present or bool(present.intersection(self.neighbours(position)))
+            if is_in_sum and len(present.intersection(self.holders(position))) < self.threshold:
+                return False
+        return True
 
 
 def most_colluders(min_contributors: int) -> int:
@@ -91,11 +92,13 @@ def most_colluders(min_contributors: int) -> int:
 
 @lru_cache(maxsize=64)
 def sparse_parameters(size: int) -> tuple[int, int]:
-    """Degree and threshold, as the formulas above say; (size − 1, …) where no sparser graph will do."""
+    """The degree and the threshold that satisfy the module's formulas. The degree is size − 1 if no sparser graph
+    does."""
     colluding = lost = size // 5
     missing = colluding + lost
     for degree in range(LARGEST_COMPLETE, size - 1, 2):
-        falls_apart = size * (size - 1) // 2 * (comb(size - degree, missing - degree) if missing >= degree else 0)
+        ways_to_cut = comb(size - degree, missing - degree) if missing >= degree else 0
+        falls_apart = size * (size - 1) // 2 * ways_to_cut
         if falls_apart << COLLUSION_BITS > comb(size, missing):
             continue
         for threshold in range(degree // 2 + 1, degree + 1):

@@ -49,7 +49,7 @@ class Told(NamedTuple):
 
 @dataclass(frozen=True)
 class Identities:
-    """What one learner has of them."""
+    """One learner's private identity key, and the public keys that it accepts."""
 
     own: Ed25519PrivateKey
     known: frozenset[bytes]
@@ -57,17 +57,19 @@ class Identities:
 
     @property
     def min_contributors(self) -> int:
-        """More than two thirds."""
+        """The least number of contributors to a sum: more than two thirds of the known learners."""
         return 2 * len(self.known) // 3 + 1
 
     @property
     def most_colluders(self) -> int:
-        """With so many, any two groups of `min_contributors` still have another learner in common."""
+        """The most colluders with which any two groups of `min_contributors` still share an honest learner."""
         return 2 * self.min_contributors - len(self.known) - 1
 
     def sign_keys(self, keys: Announcement) -> Announcement:
-        identity, keys = self.own.public_key().public_bytes_raw(), keys.attesting()
-        return replace(keys, identity=identity, signature=self.own.sign(_keys(keys)))
+        """Mark the announced keys as those of a learner that attests, and sign them."""
+        identity = self.own.public_key().public_bytes_raw()
+        attesting = keys.attesting()
+        return replace(attesting, identity=identity, signature=self.own.sign(_keys(attesting)))
 
     def check(self, roster: Roster) -> None:
         """Raises SecureAggregationError if somebody else takes part, or if fewer than two thirds could open a sum."""
@@ -91,18 +93,21 @@ class Identities:
             )
 
     def attest(self, roster: Roster, told: Told) -> bytes:
-        """This learner's signature of what is behind its masked values."""
+        """Sign the session and what this learner was told, from which its masked values result."""
         return self.own.sign(_attested(roster, told))
 
     def confirm(self, roster: Roster, contributors: Collection[int], told: Told) -> bytes:
-        """This learner's signature of that and of the contributors."""
+        """Sign the session, the contributors, and what this learner was told."""
         return self.own.sign(_statement(roster, contributors, told))
 
     def check_confirmations(
         self, roster: Roster, contributors: Collection[int], told: Told, confirmations: Mapping[int, bytes]
     ) -> None:
-        """`confirmations`: signatures by position. Raises SecureAggregationError if too few are the contributors', and
-        for the same statement, or if a contributor has neither confirmed nor attested what this learner was told."""
+        """Check that the contributors were told the same as this learner. `confirmations`: signatures by position.
+
+        Raises SecureAggregationError if too few contributors have signed the same statement, or if a contributor has
+        neither confirmed nor attested what this learner was told.
+        """
         statement = _statement(roster, contributors, told)
         valid = [
             position
@@ -129,8 +134,10 @@ def _keys(member: Announcement) -> bytes:
 
 
 def _statement(roster: Roster, contributors: Collection[int], told: Told) -> bytes:
-    """With an earlier learner among the contributors, it is the statement that this one signs."""
-    compared = told if all(roster.members[position].attests for position in contributors) else [told.task]
+    """The text that a confirmation signs. If a contributor is of an earlier release, it leaves out `told.terms`, as
+    that release does."""
+    all_attest = all(roster.members[position].attests for position in contributors)
+    compared = told if all_attest else [told.task]
     return json.dumps(["metisfl/contributors", *_session(roster), sorted(contributors), *compared]).encode()
 
 
@@ -139,7 +146,8 @@ def _attested(roster: Roster, told: Told) -> bytes:
 
 
 def _session(roster: Roster) -> list[object]:
-    """The learners' keys are new in every session, so a signature of this cannot be used in another one."""
+    """What identifies a session in signed texts. The learners' keys are new in every session, so a signature cannot be
+    used in another one."""
     members = [(_keys(member) + member.identity).hex() for member in roster.members]
     return [roster.session, roster.min_contributors, members]
 

@@ -31,14 +31,14 @@ def own_mask_key(seed: bytes, session: str, position: int) -> bytes:
 
 
 def encrypt(content: bytes, secret: bytes, session: str, sender: int, addressee: int) -> bytes:
-    """`secret`: from `agree`. Each direction has its own key."""
+    """Encrypt shares for one learner. `secret` comes from `agree`. Each direction has its own key."""
     key = _derive(secret, f"shares/{sender}/{addressee}/{session}")
     nonce = secrets.token_bytes(_NONCE_BYTES)
     return nonce + AESGCM(key).encrypt(nonce, content, None)
 
 
 def decrypt(message: bytes, secret: bytes, session: str, sender: int, addressee: int) -> bytes:
-    """Raises SecureAggregationError unless the message was encrypted for these two learners in this session."""
+    """Decrypt shares. Raises SecureAggregationError unless they were encrypted for these learners and this session."""
     key = _derive(secret, f"shares/{sender}/{addressee}/{session}")
     try:
         return AESGCM(key).decrypt(message[:_NONCE_BYTES], message[_NONCE_BYTES:], None)
@@ -51,7 +51,7 @@ def public_key(private_key: bytes) -> bytes:
 
 
 def digest(seed: bytes) -> bytes:
-    """SHA-256. It reveals nothing about a random seed, but shows whether the seed was reconstructed correctly."""
+    """The SHA-256 of a seed. It reveals nothing about a random seed, but shows whether it was restored correctly."""
     hashed = Hash(SHA256())
     hashed.update(seed)
     return hashed.finalize()

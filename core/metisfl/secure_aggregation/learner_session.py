@@ -45,11 +45,11 @@ class LearnerSession:
         """From `share` until `accept`: for each neighbour, the secret that protects the shares in both directions."""
         self._masks: list[Mask] | None = None
         self._held: dict[int, tuple[bytes, bytes]] = {}
-        """Shares of neighbours and its own: of the seed, and of the mask key."""
+        """This learner's shares of its own and its neighbours' secrets, by position: (of the seed, of the mask key)."""
         self._told = _NOTHING
-        """What is behind the masked values."""
+        """What this learner was told for the values that it has masked."""
         self._contributors: frozenset[int] | None = None
-        """Those that this learner has confirmed or answered for."""
+        """The contributors that this learner has confirmed or answered for."""
 
     def share(self, roster: Roster, position: int) -> dict[int, bytes]:
         """Split both secrets among the neighbours: an encrypted message for each, by its position."""
@@ -59,12 +59,13 @@ class LearnerSession:
             raise SecureAggregationError(f"the roster has other keys than this learner's at position {position}")
         if self._identities is not None:
             self._identities.check(roster)
-        self._roster, self._position = roster, position
+        self._roster = roster
+        self._position = position
         graph = roster.graph
         holders = graph.holders(position)
         of_seed = shamir.split(self._seed, graph.threshold, holders)
         of_key = shamir.split(self._mask_key.private_bytes_raw(), graph.threshold, holders)
-        pairs = {h: (_to_bytes(of_seed[h]), _to_bytes(of_key[h])) for h in holders}
+        pairs = {holder: (_to_bytes(of_seed[holder]), _to_bytes(of_key[holder])) for holder in holders}
         self._held[position] = pairs.pop(position)
         self._agreed = {peer: keys.agree(self._encryption_key, roster.members[peer].encryption_key) for peer in pairs}
         self._encryption_key = None
@@ -74,10 +75,11 @@ class LearnerSession:
         }
 
     def accept(self, messages: Mapping[int, bytes]) -> None:
-        """Take what the neighbours have shared, by their positions. Who is missing here has left the session."""
+        """Take what the neighbours have shared, by their positions. A missing neighbour has left the session."""
         if self._roster is None or self._agreed is None or self._mask_key is None or self._masks is not None:
             raise SecureAggregationError("shares are accepted once, after this learner has shared its own")
-        roster, position = self._roster, self._position
+        roster = self._roster
+        position = self._position
         strangers = set(messages) - set(roster.graph.neighbours(position))
         if strangers:
             raise SecureAggregationError(f"position {min(strangers)} is no neighbour of {position}")
@@ -85,7 +87,8 @@ class LearnerSession:
             raise SecureAggregationError(
                 f"{len(messages)} neighbours have shared their secrets, {roster.graph.threshold - 1} are needed"
             )
-        held, masks = {}, [Mask(keys.own_mask_key(self._seed, roster.session, position))]
+        held = {}
+        masks = [Mask(keys.own_mask_key(self._seed, roster.session, position))]
         for peer, message in sorted(messages.items()):
             content = keys.decrypt(message, self._agreed[peer], roster.session, peer, position)
             if len(content) != 2 * shamir.SHARE_BYTES:
@@ -106,8 +109,10 @@ class LearnerSession:
         """
         if not self._masks:
             raise SecureAggregationError("a session masks one update, after the neighbours' shares have come")
-        masks, self._told, self._masks = self._masks, told, []
-        end = len(values) - CHECK_WORDS * packed
+        masks = self._masks
+        self._masks = []
+        self._told = told
+        end = len(values) - CHECK_WORDS if packed else len(values)
         apply_masks(values[:end], masks, threads=threads)
         if packed:
             mask_check_values(values[end:], masks, end)
@@ -116,7 +121,9 @@ class LearnerSession:
         """Sign what this learner was told, to be sent with the masked values. Empty without identity keys."""
         if self._roster is None or self._masks != []:
             raise SecureAggregationError("this learner has not masked an update in this session")
-        return b"" if self._identities is None else self._identities.attest(self._roster, self._told)
+        if self._identities is None:
+            return b""
+        return self._identities.attest(self._roster, self._told)
 
     def confirm(self, contributors: Collection[int]) -> bytes:
         """Sign who has contributed, and what this learner was told."""
@@ -138,14 +145,16 @@ class LearnerSession:
         if self._identities is not None:
             self._identities.check_confirmations(roster, named, self._told, confirmations)
         self._contributors = named
-        self._held = {
-            owner: (of_seed, b"") if owner in named else (b"", of_key)
-            for owner, (of_seed, of_key) in self._held.items()
-        }
+        # The other share of each pair is dropped, because both secrets together would reveal their owner's update.
+        kept = {}
+        for owner, (of_seed, of_key) in self._held.items():
+            kept[owner] = (of_seed, b"") if owner in named else (b"", of_key)
+        self._held = kept
         return {owner: of_seed or of_key for owner, (of_seed, of_key) in self._held.items()}
 
     def _check(self, contributors: Collection[int]) -> tuple[Roster, frozenset[int]]:
-        """Raises SecureAggregationError if this learner must not help to open the sum of their updates."""
+        """Return the roster and the set of contributors. Raises SecureAggregationError if this learner must not help to
+        open the sum of their updates."""
         named = frozenset(contributors)
         if self._contributors not in (None, named):
             raise SecureAggregationError("this learner has answered for other contributors in this session")

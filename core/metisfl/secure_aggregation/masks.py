@@ -14,9 +14,11 @@ import numpy as np
 from cryptography.hazmat.primitives.ciphers import Cipher, algorithms, modes
 from numpy.typing import NDArray
 
+from metisfl.arithmetic import ceil_div
+
 PIECE = 1 << 18
-"""Number of elements. With fewer, threads wait too often for Python's interpreter lock; with more, pieces do not fit in
-the processor's cache."""
+"""The number of elements that are masked at a time. With fewer, threads wait too often for Python's interpreter lock;
+with more, pieces do not fit in the processor's cache."""
 
 PER_BLOCK = 4
 """Number of elements in a block of AES."""
@@ -30,10 +32,15 @@ class Mask:
     """A mask for one vector. Each key must only be used for one vector."""
 
     key: bytes
-    """16 bytes."""
+    """The key of AES-128, which has 16 bytes."""
 
     negative: bool = False
-    """The mask is subtracted."""
+    """Whether the mask is subtracted instead of added."""
+
+    @property
+    def operation(self) -> np.ufunc:
+        """The function that applies the mask."""
+        return np.subtract if self.negative else np.add
 
 
 def apply_masks(values: NDArray[np.uint32], masks: Sequence[Mask], *, start: int = 0, threads: int = 1) -> None:
@@ -43,7 +50,8 @@ def apply_masks(values: NDArray[np.uint32], masks: Sequence[Mask], *, start: int
     """
     if start % PER_BLOCK:
         raise ValueError(f"masks can start at a multiple of {PER_BLOCK} only, not at {start}")
-    share = -(-len(values) // max(1, threads) // PER_BLOCK) * PER_BLOCK
+    per_thread = ceil_div(len(values), max(1, threads))
+    share = ceil_div(per_thread, PER_BLOCK) * PER_BLOCK
     if threads <= 1 or share < PIECE:
         _apply(values, masks, start)
         return
@@ -58,17 +66,14 @@ def mask_check_values(words: NDArray[np.uint32], masks: Sequence[Mask], start: i
     for mask in masks:
         numbers = np.zeros_like(words)
         apply_masks(numbers, [Mask(mask.key)], start=start)
-        (np.subtract if mask.negative else np.add)(values, numbers.view(np.uint64), out=values)
+        mask.operation(values, numbers.view(np.uint64), out=values)
 
 
 def _apply(values: NDArray[np.uint32], masks: Sequence[Mask], start: int) -> None:
     # Counter mode encrypts the numbers of the blocks. They are the same for all masks, so they are written once, and
     # encrypted as they are (ECB). That takes a tenth less time than `modes.CTR`, which counts again for each mask.
-    ciphers = [
-        (Cipher(algorithms.AES128(mask.key), modes.ECB()).encryptor(), np.subtract if mask.negative else np.add)
-        for mask in masks
-    ]
-    blocks = -(-min(PIECE, len(values)) // PER_BLOCK)
+    ciphers = [(Cipher(algorithms.AES128(mask.key), modes.ECB()).encryptor(), mask.operation) for mask in masks]
+    blocks = ceil_div(min(PIECE, len(values)), PER_BLOCK)
     counters = np.zeros((blocks, 2), ">u8")
     counters[:, 1] = np.arange(start // PER_BLOCK, start // PER_BLOCK + blocks)
     room = np.empty((blocks + 1) * PER_BLOCK, "<u4")  # `update_into` asks for one block more than it writes
@@ -76,7 +81,7 @@ def _apply(values: NDArray[np.uint32], masks: Sequence[Mask], start: int) -> Non
     for at in range(0, len(values), PIECE):
         piece = values[at : at + PIECE]
         mask_values = room[: len(piece)]
-        numbers = counters[: -(-len(piece) // PER_BLOCK)].data.cast("B")
+        numbers = counters[: ceil_div(len(piece), PER_BLOCK)].data.cast("B")
         for cipher, operation in ciphers:
             cipher.update_into(numbers, output)
             operation(piece, mask_values, out=piece)

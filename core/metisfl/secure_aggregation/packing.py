@@ -37,6 +37,7 @@ import numpy as np
 from cryptography.hazmat.primitives.ciphers import Cipher, algorithms, modes
 from numpy.typing import NDArray
 
+from metisfl.arithmetic import ceil_div
 from metisfl.secure_aggregation.errors import SecureAggregationError
 from metisfl.secure_aggregation.masks import CHECK_WORDS, PER_BLOCK
 
@@ -44,16 +45,17 @@ Shifts: TypeAlias = tuple[int, ...]
 """For each trained tensor, from 0 to MAX_SHIFT, or WIDE. Empty if a session neither packs nor has check values."""
 
 WIDE = -1
-"""The tensor keeps 32 bits."""
+"""The shift of a tensor that keeps 32 bits."""
 
 MAX_SHIFT = 15
-"""With this, 16 bits cover every sum of `quantisation`."""
+"""The largest shift. With it, 16 bits cover every sum of `quantisation`."""
 
 SPARE_WORDS = PER_BLOCK + CHECK_WORDS
 """A packed vector is at most this much longer than the plain one."""
 
 _BLOCK = 1 << 15
-"""Part of the format: the first half of a block's values are the low halves of its words."""
+"""The number of values that are packed together. It is part of the format, because the first half of a block's values
+are the low halves of its words."""
 
 _HALF_RANGE = 1 << 15
 _CHECKS = CHECK_WORDS // 2
@@ -91,7 +93,7 @@ class Packing:
     @property
     def words(self) -> int:
         """Length of the packed vector. Its check values begin with a block of the masks."""
-        return -(-self._end // PER_BLOCK) * PER_BLOCK + CHECK_WORDS
+        return ceil_div(self._end, PER_BLOCK) * PER_BLOCK + CHECK_WORDS
 
     def pack(self, vector: NDArray[np.uint32]) -> NDArray[np.uint32]:
         """Pack in place, and return the packed part. `vector`: the plain words, followed by SPARE_WORDS others. Values
@@ -101,10 +103,12 @@ class Packing:
         for index, (plain, packed, shift) in enumerate(self._blocks):
             values = vector[plain].view(np.int32)
             if shift > 0:
-                values += np.frombuffer(cipher.update(bytes(2 * len(values))), np.uint16) & ((1 << shift) - 1)
+                noise = np.frombuffer(cipher.update(bytes(2 * len(values))), np.uint16)
+                values += noise & ((1 << shift) - 1)
                 values >>= shift
             check.add(index, values)
-            words, half = vector[plain], packed.stop - packed.start
+            words = vector[plain]
+            half = packed.stop - packed.start
             words[: len(words) - half] += words[half:] << 16
             vector[packed] = words[:half]
         vector[self._end : self.words] = 0
@@ -117,8 +121,10 @@ class Packing:
         expected = vector[self.words - CHECK_WORDS : self.words].copy()
         check = _Check(self.session, self._blocks)
         for index, (plain, packed, shift) in reversed(list(enumerate(self._blocks))):
-            words, values = vector[packed].view(np.int32).copy(), vector[plain].view(np.int32)
-            low, high = values[: len(words)], values[len(words) :]
+            words = vector[packed].view(np.int32).copy()
+            values = vector[plain].view(np.int32)
+            low = values[: len(words)]
+            high = values[len(words) :]
             low[...] = words if shift == WIDE else words.astype(np.int16)
             np.right_shift((words - low)[: len(high)], 16, out=high)
             check.add(index, values)
@@ -133,16 +139,18 @@ class Packing:
 
     @cached_property
     def _blocks(self) -> list[_Block]:
-        blocks, at = [], 0
+        blocks = []
+        at = 0
         for first, end, shift in self._ranges():
             for start in range(first, end, _BLOCK):
                 count = min(_BLOCK, end - start)
-                words = count if shift == WIDE else -(-count // 2)
+                words = count if shift == WIDE else ceil_div(count, 2)
                 blocks.append(_Block(slice(start, start + count), slice(at, at + words), shift))
                 at += words
         return blocks
 
     def _ranges(self) -> Iterator[tuple[int, int, int]]:
+        """The start, the end and the shift of each trained tensor, and of the words between these."""
         at = 0
         for tensor, shift in zip(self.tensors, self.shifts, strict=True):
             yield at, tensor.start, WIDE
@@ -152,13 +160,15 @@ class Packing:
 
 
 class _Check:
-    """The factor of a value is the product of one for its block and one for its place in the block."""
+    """Computes the check values of a vector. The factor of a value is the product of one factor for its block and one
+    for its place in the block."""
 
     def __init__(self, session: str, blocks: Sequence[_Block]) -> None:
         longest = max((block.plain.stop - block.plain.start for block in blocks), default=0)
         stream = hashlib.shake_128(f"metisfl/check/{session}".encode()).digest(8 * _CHECKS * (longest + len(blocks)))
         factors = np.frombuffer(stream, "<u8").reshape(_CHECKS, -1) | np.uint64(1)
-        self._of_places, self._of_blocks = factors[:, :longest], factors[:, longest:]
+        self._of_places = factors[:, :longest]
+        self._of_blocks = factors[:, longest:]
         self._totals = np.zeros(_CHECKS, np.uint64)
 
     def add(self, block: int, values: NDArray[np.int32]) -> None:
@@ -182,14 +192,14 @@ _SPREAD = 8
 """The largest value of a tensor counts as at least this many root mean squares, which costs little precision."""
 
 _FEWEST = 16
-"""The sums of smaller tensors vary too much from round to round, and packing them saves nothing."""
+"""The fewest values of a packed tensor. The sums of smaller ones vary too much, and packing them saves nothing."""
 
 _STRIDE = 61
-"""Of many values, the median takes one in this many. It is prime, so that the sample has all columns."""
+"""The median of a large tensor uses one value in this many. The number is prime, so that the sample has all columns."""
 
 
 class Magnitude(NamedTuple):
-    """Of the 32-bit sum of one tensor."""
+    """How large the values in the 32-bit sum of one tensor are."""
 
     elements: int
     largest: int
@@ -201,20 +211,30 @@ class Magnitude(NamedTuple):
     def of(cls, values: NDArray[np.int32]) -> Magnitude:
         floats = values.astype(np.float32)
         stride = _STRIDE if len(values) > _STRIDE**2 else 1
-        lengths = stride * np.bincount(np.frexp(floats[::stride])[1], minlength=33)
-        return cls(len(values), int(np.abs(floats).max(initial=0)), float(np.einsum("i,i", floats, floats)), lengths)
+        _, digits = np.frexp(floats[::stride])
+        return cls(
+            elements=len(values),
+            largest=int(np.abs(floats).max(initial=0)),
+            squares=float(np.einsum("i,i", floats, floats)),
+            lengths=stride * np.bincount(digits, minlength=33),
+        )
 
     @classmethod
     def together(cls, parts: Sequence[Magnitude]) -> Magnitude:
-        largest = max((part.largest for part in parts), default=0)
-        lengths = sum((part.lengths for part in parts), np.zeros(33, np.intp))
-        return cls(sum(part.elements for part in parts), largest, sum(part.squares for part in parts), lengths)
+        return cls(
+            elements=sum(part.elements for part in parts),
+            largest=max((part.largest for part in parts), default=0),
+            squares=sum(part.squares for part in parts),
+            lengths=sum((part.lengths for part in parts), np.zeros(33, np.intp)),
+        )
 
     @property
     def median(self) -> float:
-        """Of the magnitudes other than 0, rounded down to a power of two. Zeros stay exact in 16 bits."""
+        """The median of the magnitudes other than 0, rounded down to a power of two. Zeros stay exact in 16 bits."""
         counts = np.cumsum(self.lengths[1:])
-        return 2.0 ** int(np.searchsorted(counts, counts[-1] / 2)) if counts[-1] else math.inf
+        if not counts[-1]:
+            return math.inf
+        return 2.0 ** int(np.searchsorted(counts, counts[-1] / 2))
 
 
 def shifts_after(tensors: Sequence[Magnitude], contributors: int, room: float = ROOM, *, exact: bool = False) -> Shifts:
@@ -239,4 +259,6 @@ def shifts_after(tensors: Sequence[Magnitude], contributors: int, room: float = 
         return shift if shift == 0 or is_precise else WIDE
 
     shifts = tuple(map(shift_of, tensors))
-    return shifts if any(shift != WIDE for shift in shifts) else ()
+    if all(shift == WIDE for shift in shifts):
+        return ()
+    return shifts

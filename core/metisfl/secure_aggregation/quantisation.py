@@ -30,20 +30,20 @@ BLOCK = 1 << 17
 
 @dataclass(frozen=True)
 class Quantisation:
-    """What all learners of a session quantise with."""
+    """The settings with which all learners of a session turn their values into integers."""
 
     clipping_range: float
     """Largest magnitude of a value."""
 
     learners: int
-    """How many may contribute."""
+    """The number of learners that may contribute."""
 
     rounding: int = 1
     """By how much rounding may change a learner's integer, which is more if it is packed."""
 
     @property
     def levels(self) -> int:
-        """What `clipping_range` becomes with weight 1."""
+        """The integer for a value of `clipping_range` with weight 1."""
         return (1 << SUM_BITS) // self.learners
 
     def quantise(self, values: NDArray[Any], weight: float, into: NDArray[np.uint32], factor: float = 1.0) -> int:
@@ -62,7 +62,8 @@ class Quantisation:
         for at in range(0, len(values), BLOCK):
             block = values[at : at + BLOCK].astype(wide, copy=False)
             scaled = room[: len(block)]
-            lowest, highest = block.min(), block.max()
+            lowest = block.min()
+            highest = block.max()
             if not np.isfinite(lowest) or not np.isfinite(highest):
                 raise SecureAggregationError("an update with NaN or infinity cannot be masked")
             if factor != 1:

@@ -11,11 +11,12 @@ from metisfl.secure_aggregation.graph import Graph
 from metisfl.secure_aggregation.keys import KEY_BYTES
 
 MIN_CONTRIBUTORS = 3
-"""Each learner knows its own update and the sum. With two learners, each would know the other's update."""
+"""The fewest updates in a sum. Each learner knows its own update and the sum, so one of two would know the other's."""
 
 _ATTESTS = 0x80
-"""In the last byte of the encryption key. X25519 never sets this bit, and ignores it (RFC 7748, section 5). Unlike a
-new field, earlier controllers pass it on, and it is part of the signature that earlier learners verify."""
+"""The bit in the last byte of the encryption key that marks a learner that attests. X25519 never sets this bit, and
+ignores it (RFC 7748, section 5). Unlike a new field, earlier controllers pass it on, and it is part of the signature
+that earlier learners verify."""
 
 
 @dataclass(frozen=True)
@@ -32,10 +33,10 @@ class Announcement:
     """SHA-256 of the seed of its own mask."""
 
     identity: bytes = b""
-    """Ed25519, where learners have identity keys (`identities`)."""
+    """The learner's public Ed25519 key, if learners have identity keys (`identities`)."""
 
     signature: bytes = b""
-    """By that key, of the other three."""
+    """The identity key's signature of the two keys and the digest."""
 
     def __post_init__(self) -> None:
         if any(len(each) != KEY_BYTES for each in (self.encryption_key, self.mask_key, self.seed_digest)):
@@ -59,7 +60,7 @@ class Roster:
     """Unique id of this exchange of keys."""
 
     members: tuple[Announcement, ...]
-    """In random order, so that each learner has random neighbours."""
+    """The learners' announcements, in random order, so that each learner has random neighbours."""
 
     min_contributors: int
     """The controller must not learn the sum of fewer updates."""
@@ -80,7 +81,7 @@ class Roster:
 
     @property
     def has_identities(self) -> bool:
-        """Learners answer only after they have confirmed the contributors to each other."""
+        """Whether learners have identity keys, and so confirm the contributors to each other before they answer."""
         return any(member.identity for member in self.members)
 
     @cached_property

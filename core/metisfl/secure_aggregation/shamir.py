@@ -31,12 +31,14 @@ def combine(shares: Mapping[int, int]) -> bytes | None:
     With a wrong share among them the result is nearly always None, but may also be a wrong secret.
     """
     coefficients = _coefficients_at_zero(tuple(shares))
-    secret = sum(c * share for c, share in zip(coefficients, shares.values(), strict=True)) % PRIME
-    return secret.to_bytes(SECRET_BYTES) if secret < 1 << 8 * SECRET_BYTES else None
+    secret = sum(factor * share for factor, share in zip(coefficients, shares.values(), strict=True)) % PRIME
+    if secret.bit_length() > 8 * SECRET_BYTES:
+        return None
+    return secret.to_bytes(SECRET_BYTES)
 
 
 def _value_at(x: int, coefficients: list[int]) -> int:
-    """Horner's rule, from the highest power down."""
+    """Evaluate a polynomial with Horner's rule. The coefficient of the highest power comes first."""
     value = 0
     for coefficient in coefficients:
         value = (value * x + coefficient) % PRIME

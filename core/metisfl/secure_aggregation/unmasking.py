@@ -61,7 +61,8 @@ class Unmasking:
 
         Raises SecureAggregationError if shares are missing, or do not give the secrets that the learners announced.
         """
-        session, members = self.roster.session, self.roster.members
+        session = self.roster.session
+        members = self.roster.members
         masks = []
         for position in sorted(self.contributors):
             seed = self._open(position, keys.digest, members[position].seed_digest)
@@ -89,7 +90,8 @@ class Unmasking:
                 break
             secret = shamir.combine({holder: shares[holder] for holder in chosen})
             if secret is not None and publish(secret) == published:
-                self.wrong.update(() if suspect is None else (suspect,))
+                if suspect is not None:
+                    self.wrong.add(suspect)
                 return secret
         raise SecureAggregationError(
             f"the shares of position {owner}'s secret do not fit together: one of them is wrong"

@@ -18,7 +18,7 @@ from metisfl.differential_privacy.accountant import Divergences, as_divergences
 from metisfl.sites import record_files
 
 FILE = "privacy-budget.json"
-"""In a learner's state directory: what it has spent in each federation."""
+"""The file in a learner's state directory that records what it has spent in each federation."""
 
 T = TypeVar("T")
 
@@ -32,7 +32,7 @@ class Account:
     """What one learner has spent in one federation."""
 
     federation: str
-    """Its UID. In a data set's record, a slash and more may follow, see `Record.account_name`."""
+    """The federation's UID. In a data set's record, a slash and more may follow, see `Record.account_name`."""
 
     member: str
     """The learner's name behind the site's aggregator; otherwise empty."""
@@ -58,7 +58,8 @@ def largest(losses: Iterable[Divergences]) -> Divergences:
 
 
 def total(accounts: Iterable[Account]) -> Divergences:
-    """Federations add up. The members of one have different examples, so the one that has spent most counts."""
+    """What these accounts have spent together. Federations add up. The members of one federation have different
+    examples, so only the one that has spent most counts."""
     by_federation = defaultdict(list)
     for account in accounts:
         by_federation[account.federation].append(account.divergences)
@@ -67,8 +68,10 @@ def total(accounts: Iterable[Account]) -> Divergences:
 
 @dataclass(frozen=True)
 class BudgetFile:
-    """Earlier releases read and write the same format, under the same lock. They refuse a file with an account of
-    persons. Methods raise RecordError."""
+    """A file of accounts. Methods raise RecordError.
+
+    Earlier releases read and write the same format, under the same lock. They refuse a file with an account of persons.
+    """
 
     path: Path
 
@@ -103,7 +106,7 @@ class BudgetFile:
 
 
 def accounts_of(stored: Any) -> list[Account]:
-    """Raises ValueError, TypeError and KeyError."""
+    """Parse the accounts in a file's JSON. Raises ValueError, TypeError and KeyError."""
     return [Account(**each | {"divergences": as_divergences(each["divergences"])}) for each in stored]
 
 

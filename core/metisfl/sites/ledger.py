@@ -21,7 +21,7 @@ from metisfl.sites import record_files
 from metisfl.variables import LearnerVariable
 
 FILE = "ledger.jsonl"
-"""In the learner's state directory."""
+"""The name of the ledger in the learner's state directory."""
 
 Entry: TypeAlias = dict[str, Any]
 
@@ -50,7 +50,9 @@ def has_answered(state_dir: Path) -> bool:
     try:
         regular_file(file).close()
         for entry in read_ledger(file):
-            if entry.get("kind") in _ANSWERS or (entry.get("kind") == "model" and not entry.get("initial")):
+            kind = entry.get("kind")
+            is_trained_model = kind == "model" and not entry.get("initial")
+            if kind in _ANSWERS or is_trained_model:
                 return True
     except (OSError, LedgerError) as error:
         return not isinstance(error, FileNotFoundError)
@@ -70,8 +72,10 @@ def read_ledger(path: Path) -> Iterator[Entry]:
 
 
 def first_digest(path: Path) -> str:
-    """Identifies a ledger, because it covers the time of the first entry. Empty if there is none. Raises OSError."""
-    return str(_parsed(next(_complete_lines(path), b"")).get("digest", ""))
+    """The digest of the first entry, which covers its time and so identifies the ledger. Empty if there is no entry.
+    Raises OSError."""
+    first_line = next(_complete_lines(path), b"")
+    return str(_parsed(first_line).get("digest", ""))
 
 
 class LedgerFile:
@@ -83,8 +87,9 @@ class LedgerFile:
         """The digest of the last line; None if the end of the file is not known."""
 
     def append(self, kind: str, fields: Mapping[str, Any]) -> None:
-        """Returns when the entry is on disk. Raises OSError."""
-        previous, self._previous = self._previous, None
+        """Append an entry, and return when it is on disk. Raises OSError."""
+        previous = self._previous
+        self._previous = None  # If the write fails, the end of the file is not known.
         if previous is None:
             previous = self._open()
         entry = {"time": datetime.now(UTC).isoformat(timespec="milliseconds"), "kind": kind, **fields}
@@ -100,7 +105,8 @@ class LedgerFile:
         make_directory(self.path.parent)
         self.path.touch(PRIVATE)
         sync(self.path.parent)
-        size, last = 0, b""
+        size = 0
+        last = b""
         for last in _complete_lines(self.path):
             size += len(last)
         os.truncate(self.path, size)
@@ -133,7 +139,7 @@ def _complete_lines(path: Path) -> Iterator[bytes]:
 
 
 def _parsed(line: bytes) -> Entry:
-    """Empty if the line is not a JSON object."""
+    """The entry in a line; empty if the line is not a JSON object."""
     try:
         entry = json.loads(line)
     except (ValueError, RecursionError):

@@ -10,10 +10,10 @@ from metisfl.exits import LearnerExit
 from metisfl.host.files import regular_file, write_text
 
 OUTCOME_FILE = "outcome.json"
-"""`metisfl join` removes it when it starts, and writes it when it ends."""
+"""The file that says how `metisfl join` has ended. The command removes it when it starts, and writes it at its end."""
 
 LEAVING_FILE = "leaving"
-"""Contains Paused or Left. A learner that is stopped by a signal tells the controller that reason."""
+"""A file that contains Paused or Left. A learner that is stopped by a signal tells the controller that reason."""
 
 MODEL_FILE = "model.safetensors"
 """The final model, in the folder of `metisfl join --output`."""
@@ -22,7 +22,7 @@ BEST_FILE = "best.safetensors"
 """The best version, in the same folder, if the federation keeps one."""
 
 UNREACHABLE_FILE = "unreachable"
-"""Exists from when the controller stops answering until the learner has joined again."""
+"""A file that exists from when the controller stops answering until the learner has joined again."""
 
 TOLD = "the site has declined"
 """The message of `metisfl join --decline`, once the controller knows."""
@@ -37,19 +37,19 @@ class JoinOutcome(StrEnum):
     FAILED = "Failed"
     """The federation has failed."""
     REFUSED = "Refused"
-    """By the controller, or by the site's policy."""
+    """The controller or the site's policy has refused."""
     STOPPED = "Stopped"
-    """By a signal, or the site has declined."""
+    """A signal has stopped the learner, or the site has declined."""
     ERROR = "Error"
 
     @classmethod
     def of_error(cls, status: int) -> JoinOutcome:
-        """For a learner that ends with this exit status, which is not 0."""
+        """The outcome of a learner that ends with this exit status, which is not 0."""
         return cls.REFUSED if status in (LearnerExit.REFUSED, LearnerExit.POLICY) else cls.ERROR
 
 
 def write_outcome(file: Path, outcome: JoinOutcome, message: str) -> None:
-    """Raises OSError."""
+    """Write how `metisfl join` has ended. Raises OSError."""
     write_text(file, json.dumps({"outcome": outcome, "message": message}) + "\n")
 
 
@@ -58,6 +58,8 @@ def read_outcome(file: Path) -> tuple[JoinOutcome, str] | None:
     try:
         with regular_file(file) as opened:
             document = json.loads(opened.read(_MAX_BYTES))
-        return JoinOutcome(document["outcome"]), str(document["message"]).encode(errors="replace").decode()
+        outcome = JoinOutcome(document["outcome"])
+        message = str(document["message"]).encode(errors="replace").decode()
+        return outcome, message
     except (OSError, ValueError, KeyError, TypeError, RecursionError):
         return None

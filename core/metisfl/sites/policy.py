@@ -213,16 +213,17 @@ class PolicyFile(SpecModel):
     metadata: _Metadata = _Metadata()
     spec: PolicySpec
     approved: StudyTerms | None = None
-    """Written by `metisfl site serve`. It is part of this file so that a learner that cannot enforce it refuses it."""
+    """The terms that the steward has approved, written by `metisfl site serve`. They are part of this file so that a
+    learner that cannot enforce them refuses the file."""
 
 
 def read_policy(path: Path) -> PolicySpec:
-    """Raises SpecError if the file cannot be read or is not a valid policy."""
+    """Read the `spec` of a policy file. Raises SpecError if the file cannot be read or is not a valid policy."""
     return read_policy_file(path).spec
 
 
 def read_policy_file(path: Path) -> PolicyFile:
-    """Raises as `read_policy` does."""
+    """Read a whole policy file. Raises SpecError if the file cannot be read or is not a valid policy."""
     return read_object(path, PolicyFile, KIND, "site policy")
 
 
@@ -241,7 +242,7 @@ def read_object(path: Path, model: type[_Object], kind: str, what: str) -> _Obje
 
 
 def _empty_fields(mapping: dict[str, Any], path: tuple[str, ...] = ()) -> Iterator[str]:
-    """A field without a value would restrict nothing, although its author meant it to."""
+    """Yield a problem for each field without a value. It would restrict nothing, although its author meant it to."""
     for key, value in mapping.items():
         if value is None:
             yield f"{path_text((*path, key))}: has no value; give it one, such as [] or {{}}, or remove it"

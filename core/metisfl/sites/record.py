@@ -27,23 +27,28 @@ if TYPE_CHECKING:
 
 Counted: TypeAlias = Literal["trainings", "evaluations", "statistics", "sums"]
 
-NOUNS: Mapping[Counted, str] = {kind: "queries" if kind == "sums" else kind for kind in get_args(Counted)}
+NOUNS: Mapping[Counted, str] = {
+    "trainings": "trainings",
+    "evaluations": "evaluations",
+    "statistics": "statistics",
+    "sums": "queries",
+}
 """What messages call each kind."""
 
 LIMITS: Mapping[Counted, str] = {kind: f"max{kind.capitalize()}" for kind in get_args(Counted)}
 """The fields of a policy that limit the counts."""
 
 OWN_BUDGET = "site-budget.json"
-"""In a state directory: its part of the ε in the user's record. Earlier releases know only this file."""
+"""The file in a state directory with its part of the ε in the user's record. Earlier releases know only this file."""
 
 _USER = "_user"
 """The record for policies without `dataset`. No data set can have this name."""
 
 LINK = "record.json"
-"""In a state directory: its `Link`."""
+"""The file in a state directory that stores its `Link`."""
 
 _MEMBERS = "group*/learners/*"
-"""In an aggregator's state directory: those of its learners."""
+"""The pattern for the state directories of an aggregator's learners, relative to its own."""
 
 
 def limits_of(policy: PolicySpec) -> dict[str, Any]:
@@ -52,7 +57,9 @@ def limits_of(policy: PolicySpec) -> dict[str, Any]:
     if policy.protected_person is not None:
         fields["differentialPrivacy"]["person"] = policy.protected_person
     limits = {name: fields[name] for name in (*LIMITS.values(), "differentialPrivacy") if name in fields}
-    return limits | ({"rowSets": "Distinct"} if policy.refuses_similar_rows else {})
+    if policy.refuses_similar_rows:
+        limits["rowSets"] = "Distinct"
+    return limits
 
 
 def records_folder(environment: Mapping[str, str], state_dir: Path | None) -> Path | None:
@@ -61,15 +68,16 @@ def records_folder(environment: Mapping[str, str], state_dir: Path | None) -> Pa
         return Path(folder).absolute()
     if state_dir is not None and environment.get(LearnerVariable.POD_NAME):
         return state_dir / "budgets"  # A pod's home directory does not outlast it.
-    if (state := Path(environment.get("XDG_STATE_HOME", ""))).is_absolute():
-        return state / "metisfl" / "budgets"
+    state_home = Path(environment.get("XDG_STATE_HOME", ""))
+    if state_home.is_absolute():
+        return state_home / "metisfl" / "budgets"
     home = environment.get("HOME")
     return Path(home).absolute() / ".local" / "state" / "metisfl" / "budgets" if home else None
 
 
 @dataclass(frozen=True)
 class Link:
-    """Stored in a state directory: the record in which its learner counts, and the limits at its last start."""
+    """The record in which a state directory's learner counts, and the limits at its last start."""
 
     id: str
     """Identifies the state directory in records, also after it was moved."""
@@ -84,7 +92,7 @@ class Link:
 
     @classmethod
     def read(cls, state_dir: Path) -> Link | None:
-        """Raises RecordError."""
+        """Read the link of a state directory; None if it has none. Raises RecordError."""
         return read_checked(state_dir / LINK, "link", lambda stored: cls(**stored))
 
     @property
@@ -94,25 +102,30 @@ class Link:
 
 @dataclass(frozen=True)
 class Record:
-    """Any number of processes may use a record at once. Methods block, and raise RecordError."""
+    """What a site has spent on one data set. Any number of processes may use a record at once. Methods block, and raise
+    RecordError."""
 
     folder: Path
     dataset: str | None = None
 
     @property
     def budget(self) -> BudgetFile:
-        """Its lock covers the counts and the row sets, too."""
+        """The file with the ε that was spent. Its lock covers the counts and the row sets, too."""
         return BudgetFile(self.folder / f"{self.dataset or _USER}.json")
 
     @property
     def parts(self) -> list[Path]:
-        """Its files and its folder of row sets. Each exists once it was needed."""
+        """The record's files and its folder of row sets. Each exists once it was needed."""
         return [self.budget.path.with_suffix(suffix) for suffix in (".counts", ".json", ".shared", ".sets")]
 
     @staticmethod
     def account_name(federation: str, member: str, source: str) -> str:
-        """Accounts with different names add up. A controller chooses the UID of its federation, and can give it to
-        several learners. The UID that the members of a group share was chosen at the site."""
+        """The name of the account for a federation and the state directory `source`.
+
+        Accounts with different names add up. A controller chooses the UID of its federation, and can give it to several
+        learners, so the name includes the state directory. The UID that the members of a group share was chosen at the
+        site, and is used alone.
+        """
         return federation if member else f"{federation}/{source}"
 
     def share(self, federation: str, source: str, order: float, cost: Divergences) -> Divergences:
@@ -128,7 +141,7 @@ class Record:
         return sum(self._counts().values(), Counter())
 
     def has_counted(self, source: str) -> bool:
-        """Whether it has a task of the state directory with this id."""
+        """Whether the record has counted a task of the state directory with this id."""
         return source in self._counts()
 
     def merge(self, other: Record) -> None:
@@ -164,9 +177,11 @@ class Record:
         if link.dataset not in (None, self.dataset):
             link = replace(link, other_data=dict(counts))
         new = Counter[str]() if member else counts - Counter(link.other_data)
-        spent = [] if link.other_data else _accounts(state_dir, OWN_BUDGET)
-        if "differentialPrivacy" in limits and not (member or link.other_data):
-            spent += self._unpaid(state_dir, link.id)
+        spent = []
+        if not link.other_data:
+            spent = _accounts(state_dir, OWN_BUDGET)
+            if "differentialPrivacy" in limits and not member:
+                spent += self._unpaid(state_dir, link.id)
         self._add(link.id, new, spent)
         link = replace(link, folder=str(self.folder), dataset=self.dataset, limits=limits)
         with BudgetFile(state_dir / budget_file.FILE).locked():
@@ -190,7 +205,9 @@ class Record:
         own = {account.federation for account in _accounts(state_dir, OWN_BUDGET)}
         unpaid = [account for account in _accounts(state_dir, budget_file.FILE) if account.federation not in own]
         for budget in (self.budget, *self._named_budgets()):
-            paid = {account.federation for account in budget.read()} if unpaid else set()
+            if not unpaid:
+                break
+            paid = {account.federation for account in budget.read()}
             unpaid = [each for each in unpaid if not paid & {each.federation, f"{each.federation}/{source}"}]
         return unpaid
 
@@ -198,22 +215,30 @@ class Record:
         return [BudgetFile(file) for file in self.folder.glob("*.json") if file.stem != _USER]
 
     def _datasets_of(self, state_dir: Path) -> set[str | None]:
+        """The data sets whose budgets have paid for a state directory. None stands for the user's record."""
         if _accounts(state_dir, OWN_BUDGET):
             return {None}
         uids = {account.federation for account in _accounts(state_dir, budget_file.FILE)}
-        paid = (file for file in self._named_budgets() if uids and any(each.federation in uids for each in file.read()))
-        return {file.path.stem for file in paid} or {None}
+        payers: set[str | None] = set()
+        for budget in self._named_budgets():
+            if uids and any(account.federation in uids for account in budget.read()):
+                payers.add(budget.path.stem)
+        return payers or {None}
 
     def _add(self, source: str, counts: Counter[str], spent: Iterable[Account]) -> None:
+        """Raise what is recorded for the state directory `source` to at least these counts and accounts."""
         with self.budget.locked() as accounts:
             known = {account.key: account.divergences for account in accounts}
             for account in spent:
                 name = self.account_name(account.federation, account.member, source)
-                before = known.get((name, account.member), largest([]))
+                key = (name, account.member)
+                before = known.get(key, largest([]))
                 if (account.divergences > before).any():
-                    order = next(iter(self.budget.read()), account).order
-                    known[name, account.member] = largest([before, account.divergences])
-                    self.budget.save(Account(name, account.member, order, known[name, account.member], account.person))
+                    # The record's first account has fixed the order at which its budget is enforced.
+                    recorded = self.budget.read()
+                    order = recorded[0].order if recorded else account.order
+                    known[key] = largest([before, account.divergences])
+                    self.budget.save(Account(name, account.member, order, known[key], account.person))
             stored = self._counts()
             # Written even if nothing is new, so that an unwritable record is noticed before the learner joins.
             self._save(stored | {source: stored.get(source, Counter()) | counts})
@@ -233,7 +258,8 @@ class Record:
 
 
 def _check_own_files(state_dir: Path) -> None:
-    """A confined study can leave a pipe in its state directory, or a link to a file that it cannot read itself."""
+    """Raise RecordError unless the ledger and the budgets are regular files within the state directory. A confined
+    study can leave a pipe there, or a link to a file that it cannot read itself."""
     for file in (state_dir / ledger.FILE, *_files(state_dir, OWN_BUDGET), *_files(state_dir, budget_file.FILE)):
         is_own = Path(os.path.realpath(file)).is_relative_to(state_dir.resolve()) and file.is_file()
         if os.path.lexists(file) and not is_own:
@@ -265,8 +291,10 @@ def _read_ledger(state_dir: Path) -> tuple[str, Counter[str]]:
 
 
 def _counted(entries: Iterable[ledger.Entry]) -> Iterator[Counted]:
-    """Statistics have an entry for each of their sums, and count once for each federation."""
-    federation, with_statistics = "", set()
+    """Yield the kind of each task in a ledger that counts. Statistics have an entry for each of their sums, and count
+    once for each federation."""
+    federation = ""
+    with_statistics = set()
     for entry in entries:
         match entry["kind"]:
             case "terms":

@@ -19,8 +19,10 @@ from metisfl.variables import LearnerVariable
 
 LOCK_SECONDS = 60.0
 
-DONE, MISSING, FAILED = "done", "missing", "failed"
-"""The record server's answers."""
+# The record server's answers.
+DONE = "done"
+MISSING = "missing"
+FAILED = "failed"
 
 _SIZES = struct.Struct("!BHI")
 _MAX_BYTES = 1 << 30
@@ -49,7 +51,7 @@ def write(path: Path, content: bytes) -> None:
 
 
 def make_folder(path: Path) -> None:
-    """The record server creates folders when it writes."""
+    """Create a folder, unless the record server keeps it. That creates folders when it writes."""
     if not _is_kept(path):
         make_directory(path)
 
@@ -69,13 +71,16 @@ def locked(path: Path) -> Iterator[None]:
 
 
 def send(connection: socket.socket, word: str, name: str = "", content: bytes = b"") -> None:
-    parts = word.encode(), os.fsencode(name), content
-    connection.sendall(b"".join([_SIZES.pack(*map(len, parts)), *parts]))
+    """Send one message to or from a record server: the sizes of its three parts, and then the parts."""
+    parts = (word.encode(), os.fsencode(name), content)
+    sizes = _SIZES.pack(*map(len, parts))
+    connection.sendall(b"".join([sizes, *parts]))
 
 
 def receive(connection: socket.socket) -> tuple[str, str, bytes]:
-    """The arguments of the other side's `send`."""
-    word, name, content = (_exactly(connection, size) for size in _SIZES.unpack(_exactly(connection, _SIZES.size)))
+    """Receive one message, and return the arguments of the other side's `send`."""
+    sizes = _SIZES.unpack(_exactly(connection, _SIZES.size))
+    word, name, content = (_exactly(connection, size) for size in sizes)
     return word.decode(errors="replace"), os.fsdecode(name), content
 
 
@@ -91,6 +96,7 @@ def _exactly(connection: socket.socket, size: int) -> bytes:
 
 
 def _is_kept(path: Path) -> bool:
+    """Whether a record server keeps this path, so that this process cannot open it."""
     return LearnerVariable.RECORD_KEEPER in os.environ and path.is_relative_to(os.environ[LearnerVariable.BUDGET_DIR])
 
 
@@ -101,8 +107,10 @@ def _asking(request: Request, path: Path, content: bytes = b"") -> Iterator[byte
         connection.connect(os.environ[LearnerVariable.RECORD_KEEPER])
         send(connection, request, str(path.relative_to(os.environ[LearnerVariable.BUDGET_DIR])), content)
         answer, _, content = receive(connection)
+        if answer == MISSING:
+            raise FileNotFoundError(path)
         if answer != DONE:
-            raise FileNotFoundError(path) if answer == MISSING else OSError(content.decode())
+            raise OSError(content.decode())
         try:
             yield content
         finally:

@@ -30,6 +30,8 @@ KEY_BYTES = 32
 
 @dataclass(frozen=True)
 class RecordedSet:
+    """One set of rows that an analysis has used, as the index lists it."""
+
     study: str
     """The name of the federation."""
 
@@ -41,24 +43,25 @@ class RecordedSet:
     """A digest of the analysis's entry, without its name."""
 
     variant: int
-    """Its place among the sets of its analysis."""
+    """The set's position among the sets of its analysis."""
 
     snapshot: str
     bitmap: str
     columns: tuple[str, ...] = ()
-    """Those that are summed over exactly these rows, and then those from which they are derived."""
+    """The columns that are summed over exactly these rows, and then those from which they are derived."""
 
     is_part: bool = False
-    """The rows of one column, which are fewer than those of its analysis."""
+    """Whether these are the rows of one column, which are fewer than those of its analysis."""
 
     condition: str = ""
-    """Set for the rows that a condition within an expression tells apart: its words."""
+    """If these are the rows that a condition within an expression singles out: the text of that condition."""
 
     def __post_init__(self) -> None:
         object.__setattr__(self, "columns", tuple(self.columns))  # JSON gives a list.
 
     def is_compared_with(self, other: RecordedSet) -> bool:
-        """The rows of one column can only be subtracted from another sum of that column. Only one variant is used."""
+        """Whether sums over the two sets could be subtracted from each other. The rows of one column can only be
+        subtracted from another sum of that column, and an analysis uses only one of its variants."""
         if self.condition or other.condition:
             return not (self.is_part or other.is_part)
         if self.is_part or other.is_part:
@@ -78,7 +81,8 @@ class Notice:
 
 @dataclass
 class RowHistory:
-    """Methods block, and raise RecordError. Without a `folder`, the history is only in memory."""
+    """The sets of rows that analyses have used, and the notices about them. Without a `folder`, the history is only in
+    memory. Methods block, and raise RecordError."""
 
     folder: Path | None = None
     key: str = field(default_factory=lambda: secrets.token_hex(KEY_BYTES), repr=False)
@@ -91,17 +95,19 @@ class RowHistory:
 
     @classmethod
     def of(cls, folder: Path, stored: Any) -> RowHistory:
-        """`stored`: the content of the index. Raises TypeError and KeyError."""
-        sets, notices = [RecordedSet(**each) for each in stored["sets"]], [Notice(**n) for n in stored["notices"]]
+        """Build the history from `stored`, the content of its index. Raises TypeError and KeyError."""
+        sets = [RecordedSet(**each) for each in stored["sets"]]
+        notices = [Notice(**each) for each in stored["notices"]]
         return cls(folder, stored["key"], stored["earlierSums"], sets, notices)
 
     @classmethod
     def read(cls, record: Record) -> RowHistory | None:
-        """None if the record has no such part yet."""
+        """Read a record's history; None if it has none yet."""
         folder = record.budget.path.with_suffix(".sets")
         # The index is written first, and never removed.
         has_sets = any(folder.glob("[0-9a-f]" * 64))
-        if (found := read_checked(folder / INDEX, "rowSets", partial(cls.of, folder))) is None and has_sets:
+        found = read_checked(folder / INDEX, "rowSets", partial(cls.of, folder))
+        if found is None and has_sets:
             raise RecordError(f"{folder / INDEX} lists the rows that analyses have used, and is missing; restore it")
         return found
 
@@ -110,25 +116,34 @@ class RowHistory:
     def locked(cls, record: Record) -> Iterator[RowHistory]:
         """The history, which no other thread or process changes until the block ends. Call `save` before that."""
         with record.budget.locked():
-            if (history := cls.read(record)) is None:
-                record_files.make_folder(folder := record.budget.path.with_suffix(".sets"))
+            history = cls.read(record)
+            if history is None:
+                folder = record.budget.path.with_suffix(".sets")
+                record_files.make_folder(folder)
                 history = cls(folder, earlier_sums=record.counts()["sums"])
                 history.save()
             yield history
 
     def save(self) -> None:
-        if self.folder is not None:
-            lists = {"sets": list(map(asdict, self.sets)), "notices": list(map(asdict, self.notices))}
-            write_checked(self.folder / INDEX, "rowSets", {"key": self.key, "earlierSums": self.earlier_sums, **lists})
+        if self.folder is None:
+            return
+        index = {
+            "key": self.key,
+            "earlierSums": self.earlier_sums,
+            "sets": [asdict(each) for each in self.sets],
+            "notices": [asdict(each) for each in self.notices],
+        }
+        write_checked(self.folder / INDEX, "rowSets", index)
 
     def snapshot(self, name: str) -> Snapshot:
         return Snapshot.from_bytes(self._load(name))
 
     def rows(self, bitmap: str, snapshot: Snapshot) -> RowSet:
-        return np.unpackbits(np.frombuffer(self._load(bitmap), np.uint8), count=len(snapshot.ids)).view(np.bool_)
+        packed = np.frombuffer(self._load(bitmap), np.uint8)
+        return np.unpackbits(packed, count=len(snapshot.ids)).view(np.bool_)
 
     def store(self, snapshot: Snapshot, rows: RowSet) -> tuple[str, str]:
-        """Returns the names of the snapshot and the bitmap, for a `RecordedSet`. Also raises OSError."""
+        """Store a snapshot and a set of its rows, and return their names for a `RecordedSet`. Also raises OSError."""
         return self._store(snapshot.to_bytes()), self._store(np.packbits(rows).tobytes())
 
     def _store(self, content: bytes) -> str:
@@ -157,4 +172,8 @@ def notice_lines(record: Record, study: str | None = None) -> list[str]:
     notices = (RowHistory.read(record) or RowHistory()).notices
     lines = (f"{each.time[:10]} {each.outcome}: {each.message}" for each in notices if study in (None, each.study))
     # A controller chooses the name of its study, which must not control the terminal.
-    return ["".join(each if each.isprintable() else "?" for each in line) for line in lines]
+    return [_printable(line) for line in lines]
+
+
+def _printable(line: str) -> str:
+    return "".join(character if character.isprintable() else "?" for character in line)

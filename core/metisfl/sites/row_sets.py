@@ -24,7 +24,7 @@ RowSet: TypeAlias = NDArray[np.bool_]
 """For each row of a table, whether it is in the set."""
 
 TABLE = "the table"
-"""In the place of an analysis's name: the rows for statistics, training or validation."""
+"""The name that is used instead of an analysis's name for the rows of statistics, training or validation."""
 
 _SAMPLE_ROWS = 1000
 
@@ -34,28 +34,28 @@ class UsedRows:
     """The rows of a site's file that each analysis of a study uses. All arrays have one value for each row."""
 
     digests: Ids
-    """Of the row's cells. They do not depend on the study."""
+    """The digest of each row's cells. It does not depend on the study."""
 
     persons: Ids | None
     """Digests of the column `table.person`, if it is set."""
 
     sets: Mapping[str, Sequence[RowSet]]
-    """By analysis. There are several if the site cannot tell which of them an analysis uses."""
+    """The sets of rows of each analysis. There are several if the site cannot tell which of them the analysis uses."""
 
     columns: Mapping[str, Sequence[str]] = field(default_factory=dict)
-    """By analysis: the columns that it reads."""
+    """The columns that each analysis reads."""
 
     of_columns: Mapping[str, Mapping[str, RowSet]] = field(default_factory=dict)
-    """By analysis and column: its rows, if the analysis sums over fewer of them than its set has."""
+    """The rows of each analysis and column, if the analysis sums over fewer of them than its set has."""
 
     sources: Mapping[str, Sequence[str]] = field(default_factory=dict)
-    """By derived column: those from which it is computed."""
+    """The columns from which each derived column is computed."""
 
     conditions: Mapping[str, Mapping[str, RowSet]] = field(default_factory=dict)
-    """By analysis, and by their words: the sets of rows that its expressions treat differently from the others."""
+    """For each analysis, the sets of rows that its expressions treat differently, by the text of their condition."""
 
     criteria: Mapping[str, Collection[str]] = field(default_factory=dict)
-    """By analysis: the words of those `conditions` that are part of a `where`. The census counts their rows."""
+    """For each analysis, the texts of those `conditions` that are part of a `where`. The census counts their rows."""
 
 
 @dataclass(frozen=True, eq=False)
@@ -67,7 +67,7 @@ class Snapshot:
 
     @classmethod
     def of(cls, rows: UsedRows, key: bytes) -> tuple[Snapshot, NDArray[np.intp]]:
-        """Also returns the row of the file for each id. `key`: 32 bytes."""
+        """Return the snapshot of a file's rows, and the row of the file for each id. `key` has 32 bytes."""
         ids = _keyed(rows.digests, key)
         order = np.argsort(ids, kind="stable")
         ids = ids[order]
@@ -77,7 +77,7 @@ class Snapshot:
 
     @classmethod
     def from_bytes(cls, content: bytes) -> Snapshot:
-        """Raises ValueError."""
+        """Read what `to_bytes` has written. Raises ValueError."""
         ids, *persons = np.frombuffer(content, "<u8", offset=1).reshape(content[0], -1)
         return cls(ids, *persons)
 
@@ -91,7 +91,7 @@ class Snapshot:
 
     @property
     def owners(self) -> Ids:
-        """Without persons, each row counts as one."""
+        """The id of each row's person. Without persons, each row counts as one."""
         return self.ids if self.persons is None else self.persons
 
     def count(self, rows: RowSet, enough: int) -> int:
@@ -100,7 +100,8 @@ class Snapshot:
 
 
 class Difference(NamedTuple):
-    """`is_certain`: False if the file has changed so much that `persons` is only a lower bound."""
+    """The number of persons by which two sets differ. `is_certain` is False if the file has changed so much that the
+    number is only a lower bound."""
 
     persons: int
     is_certain: bool = True
@@ -114,29 +115,33 @@ class Comparison:
     """
 
     def __init__(self, earlier: Snapshot, later: Snapshot) -> None:
-        self._earlier, self._later = earlier, later
+        self._earlier = earlier
+        self._later = later
         self.counts_rows = earlier.persons is None and later.persons is None
-        """Two sets then differ by at least the difference of their sizes."""
+        """Whether rows are counted instead of persons. Two sets then differ by at least the difference in size."""
         at = np.minimum(np.searchsorted(earlier.ids, later.ids), len(earlier.ids) - 1)
         self._in_earlier = earlier.ids[at] == later.ids
         self._in_later = np.zeros(len(earlier.ids), np.bool_)
         self._in_later[at[self._in_earlier]] = True
 
     def small_difference(self, earlier: RowSet, later: RowSet, min_count: int) -> Difference | None:
-        """None if the sets are equal, or differ by `min_count` persons or more."""
+        """By how many persons two sets differ; None if they are equal, or differ by `min_count` persons or more."""
         # Both snapshots are sorted, so their common rows are in the same order.
         differs = earlier[self._in_later] != later[self._in_earlier]
-        gone, new = earlier & ~self._in_later, later & ~self._in_earlier
-        most, least = min_count, min_count
+        gone = earlier & ~self._in_later
+        new = later & ~self._in_earlier
+        most = least = min_count
         # Two studies can have different columns of persons. The one with fewer persons counts.
-        for table, common, own, other, others in (
+        sides = (
             (self._earlier, self._in_later, gone, self._later, new),
             (self._later, self._in_earlier, new, self._earlier, gone),
-        ):
+        )
+        for table, common, own_rows, other_table, other_rows in sides:
             changed = np.zeros(len(common), np.bool_)
             changed[common] = differs
-            if _count(owners := table.owners[changed], min_count) < min_count:
-                unmatched = table.owners[own], other.owners[others]
+            owners = table.owners[changed]
+            if _count(owners, min_count) < min_count:
+                unmatched = (table.owners[own_rows], other_table.owners[other_rows])
                 most = min(most, _count(np.concatenate([owners, *unmatched]), min_count))
                 least = min(least, self._at_least(owners, *unmatched) or min_count)
         if 0 < most < min_count:
@@ -149,7 +154,8 @@ class Comparison:
         if not self._have_same_persons:
             few, many = sorted((one, other), key=len)
             # The surplus of rows may belong to the persons who have most.
-            rows = np.sort(np.unique(many, return_counts=True)[1])[::-1]
+            _, rows_per_person = np.unique(many, return_counts=True)
+            rows = np.sort(rows_per_person)[::-1]
             surplus = np.count_nonzero(np.cumsum(rows) - rows < len(many) - len(few))
             return len(np.unique(changed)) + int(surplus)
         persons, index = np.unique(np.concatenate([one, other]), return_inverse=True)
@@ -158,19 +164,21 @@ class Comparison:
 
     @cached_property
     def _have_same_persons(self) -> bool:
-        """False also if the persons have got new ids."""
-        earlier, later = self._earlier.persons, self._later.persons
+        """Whether most rows of the later snapshot belong to persons of the earlier one. That is not the case if the
+        persons have got new ids."""
+        earlier = self._earlier.persons
+        later = self._later.persons
         return earlier is not None and later is not None and bool(np.isin(later, earlier).mean() > 0.5)
 
 
 def _count(owners: Ids, enough: int) -> int:
-    """The number of different ones, which need not be exact from `enough` on."""
+    """The number of different owners, which need not be exact from `enough` on."""
     found = len(np.unique(owners[: max(enough, _SAMPLE_ROWS)]))
     return found if found >= enough else len(np.unique(owners))
 
 
 def _keyed(digests: Ids, key: bytes) -> Ids:
-    """AES as a pseudorandom function, so that ids mean nothing outside of one record."""
+    """Turn digests into ids with AES as a pseudorandom function, so that ids mean nothing outside of one record."""
     blocks = np.zeros((len(digests), 2), "<u8")
     blocks[:, 0] = digests
     encrypted = Cipher(algorithms.AES(key), modes.ECB()).encryptor().update(blocks.tobytes())

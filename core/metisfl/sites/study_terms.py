@@ -93,7 +93,7 @@ class StudyTerms(SpecModel):
 
     @classmethod
     def of(cls, federation: Federation, uid: str, group: LearnerGroup) -> Self:
-        """Raises ValidationError without `learner.dataset`."""
+        """The terms of a federation for the site of one group. Raises ValidationError without `learner.dataset`."""
         spec = federation.spec
         buffered = spec.protocol.type is ProtocolType.ASYNCHRONOUS
         return cls(
@@ -127,8 +127,9 @@ class StudyTerms(SpecModel):
 
     @property
     def declaration(self) -> str:
-        """As in JoinResponse.table."""
-        return recipe.declaration() if (recipe := self.recipe) else ""
+        """The declaration of the table, as in `JoinResponse.table`; empty without a table."""
+        recipe = self.recipe
+        return recipe.declaration() if recipe else ""
 
     @property
     def has_statistics(self) -> bool:
@@ -138,7 +139,8 @@ class StudyTerms(SpecModel):
     @property
     def kind(self) -> Kind:
         """The kind for this site. An evaluator is not told whether other sites train."""
-        return kind_of(self.analyses, self.table.statistics if self.table else None, evaluates_only=self.evaluator)
+        statistics = self.table.statistics if self.table else None
+        return kind_of(self.analyses, statistics, evaluates_only=self.evaluator)
 
     @property
     def trains(self) -> bool:
@@ -147,7 +149,8 @@ class StudyTerms(SpecModel):
 
     @property
     def most_trainings(self) -> int:
-        """More than the rounds need, because tasks are repeated after restarts and failed rounds."""
+        """The most trainings that the site allows. That is more than the rounds need, because tasks are repeated after
+        restarts and failed rounds."""
         return 2 * self.rounds * self.updates_per_round + _SPARE_TASKS if self.trains else 0
 
     @property

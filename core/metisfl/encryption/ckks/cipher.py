@@ -29,11 +29,14 @@ from metisfl.encryption.keys import ModelKey
 from metisfl.wire.ckks import DEGREE, MODULUS, RECORD_BYTES, RECORD_WORDS, Words
 
 _SCALE = 2.0**16
-"""The noise of one ciphertext has a standard deviation of 146. For MAX_SUMMANDS, half this scale is seven of them."""
+"""The factor that lifts digits above the noise. The noise of one ciphertext has a standard deviation of 146. For a sum
+of MAX_SUMMANDS, half this scale is seven standard deviations."""
 
 _HEADER = struct.Struct("<5sBxxQ")
 """What SEAL writes before each object: its signature and version, the compression, and the size."""
-_UNCOMPRESSED, _ZSTD = 0, 2
+
+_UNCOMPRESSED = 0
+_ZSTD = 2
 
 
 class Cipher:
@@ -70,7 +73,8 @@ class Cipher:
         damage, a record gives random numbers around 2⁴⁷."""
         records = words.reshape(-1, RECORD_WORDS)
         slots = np.empty((len(records), DEGREE // 2), np.complex128)
-        ciphertext, plaintext = sealapi.Ciphertext(), sealapi.Plaintext()
+        ciphertext = sealapi.Ciphertext()
+        plaintext = sealapi.Plaintext()
         with _scratch_file() as file:
             for values, record in zip(slots, records, strict=True):
                 file.write_bytes(self._preamble + record.tobytes())
@@ -88,7 +92,8 @@ class Cipher:
         self._encryptor.encrypt_symmetric(self._encoded(digits.view(np.complex128), _SCALE), ciphertext)
         ciphertext.save(str(file))
         saved = file.read_bytes()
-        (signature, compression, _), content = _HEADER.unpack_from(saved), saved[_HEADER.size :]
+        signature, compression, _ = _HEADER.unpack_from(saved)
+        content = saved[_HEADER.size :]
         if compression == _ZSTD:
             content = zstandard.ZstdDecompressor().decompressobj().decompress(content)
         return signature, content
@@ -105,7 +110,9 @@ def secret_polynomial(key: ModelKey) -> list[int]:
     SEAL's key generator accepts a seed, but its result then depends on the C++ library of the platform.
     """
     # Without 255, each remainder is equally likely. Too few bytes are left with a probability below 2⁻¹⁰⁰⁰.
-    return [byte % 3 - 1 for byte in key.derive("CKKS secret polynomial", DEGREE + 1024) if byte != 255][:DEGREE]
+    random_bytes = key.derive("CKKS secret polynomial", DEGREE + 1024)
+    coefficients = [byte % 3 - 1 for byte in random_bytes if byte != 255]
+    return coefficients[:DEGREE]
 
 
 def _slots_of(polynomial: list[int]) -> NDArray[np.complex128]:
@@ -116,7 +123,8 @@ def _slots_of(polynomial: list[int]) -> NDArray[np.complex128]:
 
 @contextmanager
 def _scratch_file() -> Iterator[Path]:
-    """The binding saves and loads objects only by file name. On Linux, this file exists only in memory."""
+    """Provide a temporary file, because the binding saves and loads objects only by file name. On Linux, the file
+    exists only in memory."""
     if sys.platform == "linux":
         with os.fdopen(os.memfd_create("ckks"), "rb") as memory:
             yield Path(f"/proc/self/fd/{memory.fileno()}")

@@ -39,10 +39,12 @@ def encrypt_model(key: ModelKey, model: Buffer, layout: Layout, weight: int, ver
     if weight < 1:
         raise EncryptionError(f"an update needs a weight of at least 1, not {weight}")
     digits = np.zeros(ckks.record_count(layout) * ckks.DEGREE)
-    digits[: ckks.HEADER_DIGITS] = (*divmod(weight, _BASE / 2), 1, version)
+    high, low = divmod(weight, _BASE / 2)
+    digits[: ckks.HEADER_DIGITS] = (high, low, 1, version)
     for segment, part in ckks.digits_of(layout):
         count = ckks.digits_per_value(segment)
-        values, rows = segment.of(model), digits[part].reshape(-1, count)
+        values = segment.of(model)
+        rows = digits[part].reshape(-1, count)
         for at in range(0, segment.elements, _BLOCK):
             block = values[at : at + _BLOCK].astype(np.float64)
             _check_range(block, weight, layout, segment, at)
@@ -61,14 +63,16 @@ def decrypt_model(key: ModelKey, content: Buffer, layout: Layout, version: int |
     """
     digits = _decrypted(key, content, layout)
     high, low, updates, versions = digits[: ckks.HEADER_DIGITS]
-    if (weight := high * _BASE / 2 + low) < 1 or updates < 1:
+    weight = high * _BASE / 2 + low
+    if weight < 1 or updates < 1:
         raise EncryptionError("the encrypted model is damaged: it contains no weight")
     if version is not None and versions != updates * version:
         raise EncryptionError("it contains updates of another round")
     model = layout.allocate()
     for segment, part in ckks.digits_of(layout):
         count = ckks.digits_per_value(segment)
-        means, rows = segment.of(model), digits[part].reshape(-1, count)
+        means = segment.of(model)
+        rows = digits[part].reshape(-1, count)
         for at in range(0, segment.elements, _BLOCK):
             mean = _joined(rows[at : at + _BLOCK]) / (weight / _UNITS[count])
             means[at : at + _BLOCK] = rounded(mean, segment.dtype)
@@ -76,14 +80,16 @@ def decrypt_model(key: ModelKey, content: Buffer, layout: Layout, version: int |
 
 
 def _decrypted(key: ModelKey, content: Buffer, layout: Layout) -> NDArray[np.float64]:
-    if content.nbytes != (size := ckks.ckks_bytes(layout)):
+    size = ckks.ckks_bytes(layout)
+    if content.nbytes != size:
         raise EncryptionError(f"the encrypted model is damaged: it has {content.nbytes} bytes instead of {size}")
     words = content.view(np.uint64)
     if (record := ckks.first_damaged(words)) is not None:
         raise EncryptionError(f"the encrypted model is damaged: block {record} is not a ciphertext")
     digits = _cipher(key).decrypt(words)
     records = digits.reshape(-1, ckks.DEGREE)
-    impossible = np.maximum(records.max(axis=1), -records.min(axis=1)) > ckks.MAX_SUMMANDS * _BASE / 2
+    largest = np.maximum(records.max(axis=1), -records.min(axis=1))
+    impossible = largest > ckks.MAX_SUMMANDS * _BASE / 2
     if impossible.any():
         raise EncryptionError(
             f"block {impossible.argmax()} of the encrypted model is damaged, or was encrypted with another key"
@@ -119,6 +125,7 @@ def _split(numbers: NDArray[np.float64], rows: NDArray[np.float64]) -> None:
 
 
 def _joined(rows: NDArray[np.float64]) -> NDArray[np.float64]:
+    """The number that each row of digits stands for. This is the inverse of `_split`."""
     numbers = np.zeros(len(rows))
     for digits in rows.T:
         numbers = numbers * _BASE + digits
