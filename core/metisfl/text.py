@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 
 
 def plural(count: int, noun: str) -> str:
@@ -20,4 +20,10 @@ def shortened(items: Iterable[str], most: int, ending: str = "") -> list[str]:
 def listed(names: Iterable[str], most: int = 10) -> str:
     """The first `most` names, and how many are left out: "a, b and 3 more". Empty without names."""
     shown = shortened(names, most)
-    return " ".join(filter(None, (", ".join(shown[:most]), *shown[most:])))
+    parts = [", ".join(shown[:most]), *shown[most:]]
+    return " ".join(part for part in parts if part)
+
+
+def alternatives(names: Sequence[str]) -> str:
+    """Join two or more names as "a, b or c"."""
+    return f"{', '.join(names[:-1])} or {names[-1]}"

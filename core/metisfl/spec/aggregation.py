@@ -12,7 +12,7 @@ from metisfl.spec.aggregation_rules import PROPERTIES, AggregationRule, RuleProp
 from metisfl.spec.conditions import Json, equals, has
 from metisfl.spec.constraint import Constraint, require
 from metisfl.spec.custom import CustomAggregationSpec
-from metisfl.spec.fields import DecimalBelowOne, PositiveDecimalString, SpecModel
+from metisfl.spec.fields import DecimalBelowOne, PositiveDecimalString, SpecModel, as_document
 from metisfl.spec.members import only_for
 from metisfl.spec.robust import (
     BulyanSpec,
@@ -133,10 +133,10 @@ class AggregationSpec(SpecModel):
 
     @property
     def updates_needed(self) -> int:
-        """Without as many updates in a round there is no result."""
+        """The least number of updates with which a round has a result."""
         if self.custom is not None:
             return self.custom.min_updates
-        return robust.updates_needed(self.model_dump(mode="json", by_alias=True, exclude_none=True))
+        return robust.updates_needed(as_document(self))
 
     @property
     def fed_stride_or_default(self) -> FedStrideSpec:

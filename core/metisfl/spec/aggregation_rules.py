@@ -69,7 +69,7 @@ class RuleProperties:
     """The rule only needs the weighted sum of the updates, which is the result of secure aggregation."""
 
     of_means: bool
-    """Its result is the same where an update is the weighted mean of several learners' updates."""
+    """The rule gives the same result if an update is the weighted mean of several learners' updates."""
 
     without_rounds: WithoutRounds
 

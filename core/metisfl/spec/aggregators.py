@@ -13,25 +13,26 @@ from metisfl.spec.aggregation import Weighting
 from metisfl.spec.aggregation_rules import rules_that
 from metisfl.spec.conditions import Condition, Json, equals, has, one_of
 from metisfl.spec.constraint import Constraint, Setting, require
-from metisfl.spec.fields import GroupName, ObjectName, SpecModel
+from metisfl.spec.fields import GroupName, ObjectName, SpecModel, as_document
 from metisfl.spec.groups import AGGREGATED
 from metisfl.spec.overlap import OVERLAP
 from metisfl.spec.privacy import CKKS
 from metisfl.spec.protocol import SEMI_SYNCHRONOUS
 from metisfl.spec.topology import SWARM
 from metisfl.spec.training import LOCAL_BASELINE
+from metisfl.text import alternatives
 
 if TYPE_CHECKING:
     from metisfl.spec.federation import FederationSpec
 
 MAX_AGGREGATORS = 100
-"""Of a group. The names of their federations end in their numbers."""
+"""The most aggregators of a group. The names of their federations end in their numbers."""
 
 MAX_NAMES_LENGTH = 36
-"""Of a federation and a group together: the names of the federations below have a number in addition."""
+"""The most characters in the names of a federation and a group together. The federations below them add a number."""
 
 LEVEL_LENGTH = 10
-"""What each further level adds to these names."""
+"""The number of characters that each further level adds to these names."""
 
 
 class PartitionSpec(SpecModel):
@@ -83,7 +84,7 @@ _OF_MEANS = rules_that(lambda rule: rule.of_means)
 
 _REQUIREMENTS = (
     _Requirement(
-        f"aggregation.rule {', '.join(_OF_MEANS[:-1])} or {_OF_MEANS[-1]}",
+        f"aggregation.rule {alternatives(_OF_MEANS)}",
         "other rules use the updates of single learners, and an aggregator sends their mean",
         one_of("aggregation.rule", _OF_MEANS),
     ),
@@ -119,9 +120,11 @@ _REQUIREMENTS = (
 
 def why_no_aggregators(spec: FederationSpec) -> str | None:
     """Why learners of this federation cannot be aggregators, and what to do; None if they can."""
-    document = spec.model_dump(mode="json", by_alias=True, exclude_none=True)
-    broken = next((each for each in _REQUIREMENTS if not each.condition.holds(document)), None)
-    return None if broken is None else f"aggregators require {broken.what}: {broken.why}"
+    document = as_document(spec)
+    for requirement in _REQUIREMENTS:
+        if not requirement.condition.holds(document):
+            return f"aggregators require {requirement.what}: {requirement.why}"
+    return None
 
 
 def _aggregated(spec: Json) -> list[Json]:
@@ -139,10 +142,11 @@ def _groups_can_have_one(spec: Json) -> bool:
 
 def _names_fit(federation: Json) -> bool:
     name = federation["metadata"]["name"]
-    return all(
-        len(name) + len(group["name"]) + LEVEL_LENGTH * len(group["aggregator"].get("levels", ())) <= MAX_NAMES_LENGTH
-        for group in _aggregated(federation["spec"])
-    )
+    for group in _aggregated(federation["spec"]):
+        levels = len(group["aggregator"].get("levels", ()))
+        if len(name) + len(group["name"]) + LEVEL_LENGTH * levels > MAX_NAMES_LENGTH:
+            return False
+    return True
 
 
 _AGGREGATOR = Setting("learnerGroups[].aggregator", AGGREGATED)

@@ -17,23 +17,33 @@ from metisfl.spec.conditions import Json
 from metisfl.spec.constraint import Constraint
 from metisfl.spec.derived import Expression, recipe_of
 from metisfl.spec.expressions import ExpressionError
-from metisfl.spec.fields import Entrypoint, ObjectName, Parameters, PositiveDecimalString, PositiveFraction, SpecModel
+from metisfl.spec.fields import (
+    Entrypoint,
+    ObjectName,
+    Parameters,
+    PositiveDecimalString,
+    PositiveFraction,
+    SpecModel,
+    as_document,
+)
 from metisfl.spec.table import MAX_COLUMNS, ColumnSpec, TableSpec, Text
 
 MAX_ANALYSES = 50
 MAX_TERMS = 200
-"""Of a regression, after categories are expanded. With this limit and the next two, an answer fits into one message."""
+"""The most terms of a regression, after categories are expanded. With this limit and the next two, an answer fits into
+one message."""
 
 MAX_WORDS = 1_000_000
 MAX_TIME_CELLS = 200_000
-"""Of all groups together."""
+"""The most steps of time in the survival curves of all groups together."""
 
 _MAX_WEIGHTED_TIME_CELLS = 12_000
 
 MAX_MEDIANS = 200
-"""Of a table. Their histograms then fit into one message."""
+"""The most medians in a table, so that their histograms fit into one message."""
 
-_FEWEST_BINS, _MOST_BINS = 64, 256
+_FEWEST_BINS = 64
+_MOST_BINS = 256
 _COUNTS_PER_BIN = 5
 
 
@@ -97,7 +107,9 @@ class BaselineSpec(SpecModel):
 
     @property
     def shortest(self) -> Decimal:
-        return min(end - start for start, end in pairwise(map(Decimal, ("0", *self.cuts))))
+        """The length of the shortest interval. It is not positive if the cuts are not in ascending order."""
+        limits = [Decimal(cut) for cut in ("0", *self.cuts)]
+        return min(end - start for start, end in pairwise(limits))
 
 
 ColumnNames = Annotated[list[Text], Field(min_length=1, max_length=MAX_COLUMNS)]
@@ -210,26 +222,29 @@ class AnalysisSpec(SpecModel):
         return self.sites is Sites.INTERCEPTS or bool(self.heterogeneity)
 
     def factors(self, table: TableSpec) -> list[model_terms.Factors]:
-        """Of each of a regression's `terms`."""
+        """The factors of each of a regression's `terms`; empty for other analyses."""
+        if not self.is_regression:
+            return []
         names = {column.name for column in table.columns}
-        return [model_terms.factors_of(term, names) for term in self.terms or () if self.is_regression]
+        return [model_terms.factors_of(term, names) for term in self.terms or ()]
 
     def further_option(self, table: TableSpec) -> str | None:
-        """One of its options that release 0.3.0 does not have, in words."""
-        options = {
-            "an interaction or a spline": any(
-                not model_terms.is_plain(each) or each[0].column not in (self.terms or ())
-                for each in self.factors(table)
-            ),
-            f"errors {self.errors}": self.errors is Errors.CLUSTERED or (self.errors and self.type is AnalysisType.COX),
-            **{name: getattr(self, name) is not None for name in ("sites", "heterogeneity", "weights", "baseline")},
-        }
-        return next((name for name, is_set in options.items() if is_set), None)
+        """Name one of the analysis's options that release 0.3.0 does not have; None if it uses none."""
+        for factors in self.factors(table):
+            if not model_terms.is_plain(factors) or factors[0].column not in (self.terms or ()):
+                return "an interaction or a spline"
+        if self.errors is Errors.CLUSTERED or (self.errors and self.type is AnalysisType.COX):
+            return f"errors {self.errors}"
+        for name in ("sites", "heterogeneity", "weights", "baseline"):
+            if getattr(self, name) is not None:
+                return name
+        return None
 
     def variables(self, table: TableSpec) -> list[str]:
-        """`terms` or `columns`, with their default. Interactions and splines give their columns."""
+        """The columns in `terms` or `columns`, or their default. Interactions and splines give their columns."""
         if self.is_regression:
-            return list(dict.fromkeys(each.column for factors in self.factors(table) for each in factors))
+            names = [factor.column for factors in self.factors(table) for factor in factors]
+            return list(dict.fromkeys(names))
         if self.type is AnalysisType.KAPLAN_MEIER:
             return []
         others = [column.name for column in table.columns if column.name not in (self.outcome, self.by)]
@@ -238,12 +253,14 @@ class AnalysisSpec(SpecModel):
     def reads(self, table: TableSpec) -> list[str]:
         """The names of all columns that the analysis reads."""
         named = (self.outcome, self.exposure, self.time, self.event, self.by)
-        return [*(name for name in named if name is not None), *self.variables(table)]
+        return [name for name in named if name is not None] + self.variables(table)
 
     def problems(self, table: TableSpec) -> list[str]:
         """Why the analysis cannot run on this table. As CEL rules, these would exceed the API server's cost limit."""
-        entry = {"analyses": [self.model_dump(mode="json", by_alias=True, exclude_none=True)]}
-        found = [rule.message for rule in CONSTRAINTS if not rule.holds(entry)] or list(_misfits(self, table))
+        spec = {"analyses": [as_document(self)]}
+        found = [rule.message for rule in CONSTRAINTS if not rule.holds(spec)]
+        if not found:
+            found = list(_misfits(self, table))
         try:
             recipe_of(table).criteria_of(self.where)
         except ExpressionError as error:
@@ -258,38 +275,64 @@ def time_cells(column: ColumnSpec, step: Decimal) -> int:
 
 def tree_bins(features: int, depth: int) -> int:
     """The most bins of a feature with which the histograms of a tree's last level fit into one message."""
-    return min(MAX_WORDS // (_COUNTS_PER_BIN * features << depth - 1), _MOST_BINS)
+    nodes = 1 << (depth - 1)
+    return min(MAX_WORDS // (_COUNTS_PER_BIN * features * nodes), _MOST_BINS)
 
 
 def _misfits(entry: AnalysisSpec, table: TableSpec) -> Iterator[str]:
-    columns, names = {column.name: column for column in table.columns}, entry.reads(table)
-    if unknown := [name for name in names if name not in columns]:
+    """Yield the problems of an analysis whose fields are valid, but which may not fit the table."""
+    columns = {column.name: column for column in table.columns}
+    names = entry.reads(table)
+    unknown = [name for name in names if name not in columns]
+    if unknown:
         if unknown[0] in recipe_of(table).columns:
             yield f"'{unknown[0]}' is a date or auxiliary, so only expressions can read it; use a derived column"
         else:
             yield f"'{unknown[0]}' is not the name of one of table.columns"
         return
-    if twice := [name for name in names if names.count(name) > 1]:
-        yield f"it uses the column '{twice[0]}' twice"
+    repeated = [name for name in names if names.count(name) > 1]
+    if repeated:
+        yield f"it uses the column '{repeated[0]}' twice"
+    variables = [columns[name] for name in entry.variables(table)]
+    yield from _type_misfits(entry, columns)
+    yield from _median_misfits(entry, variables)
+    yield from _time_misfits(entry, columns)
+    yield from _model_misfits(entry, table, columns)
+    yield from _excesses(entry, columns, variables)
+
+
+def _type_misfits(entry: AnalysisSpec, columns: Mapping[str, ColumnSpec]) -> Iterator[str]:
     if entry.by is not None and columns[entry.by].is_number:
         yield f"by must be a column of type Category; declare the values of '{entry.by}'"
-    is_binary = entry.family is not Family.GAUSSIAN
-    numbers = {"time": entry.time, "exposure": entry.exposure, "outcome": None if is_binary else entry.outcome}
-    for field, name in numbers.items():
+    numeric_fields = {"time": entry.time, "exposure": entry.exposure}
+    binary_fields = {"event": entry.event}
+    if entry.family is Family.GAUSSIAN:
+        numeric_fields["outcome"] = entry.outcome
+    else:
+        binary_fields["outcome"] = entry.outcome
+    for field, name in numeric_fields.items():
         if name is not None and not columns[name].is_number:
             yield f"{field} must be a column of type Number, and '{name}' is a category"
-    for field, name in {"event": entry.event, "outcome": entry.outcome if is_binary else None}.items():
-        if name is not None and len(values := columns[name].values or "01") != 2:
+    for field, name in binary_fields.items():
+        values = None if name is None else columns[name].values
+        if values and len(values) != 2:
             yield f"{field} must be a numeric column or a category of two values, and '{name}' has {len(values)}"
-    described = [name for name in entry.variables(table) if columns[name].is_number]
-    if others := [name for name in entry.medians or () if name not in described]:
+
+
+def _median_misfits(entry: AnalysisSpec, variables: list[ColumnSpec]) -> Iterator[str]:
+    numeric = [column.name for column in variables if column.is_number]
+    others = [name for name in entry.medians or () if name not in numeric]
+    if others:
         yield f"medians must name numeric columns of the analysis, and '{others[0]}' is not one"
-    if entry.time is not None and (longest := columns[entry.time].max) is not None:
-        for time in entry.times or ():
-            if Decimal(time) > Decimal(longest) or Fraction(time) % Fraction(entry.step_of_time):
-                yield f"times must be multiples of timeStep up to the max of '{entry.time}', and {time} is not"
-    yield from _model_misfits(entry, table, columns)
-    yield from _excesses(entry, columns, [columns[name] for name in entry.variables(table)])
+
+
+def _time_misfits(entry: AnalysisSpec, columns: Mapping[str, ColumnSpec]) -> Iterator[str]:
+    longest = None if entry.time is None else columns[entry.time].max
+    if longest is None:
+        return
+    for time in entry.times or ():
+        if Decimal(time) > Decimal(longest) or Fraction(time) % Fraction(entry.step_of_time):
+            yield f"times must be multiples of timeStep up to the max of '{entry.time}', and {time} is not"
 
 
 def _model_misfits(entry: AnalysisSpec, table: TableSpec, columns: Mapping[str, ColumnSpec]) -> Iterator[str]:
@@ -306,13 +349,15 @@ def _model_misfits(entry: AnalysisSpec, table: TableSpec, columns: Mapping[str, 
 
 
 def _excesses(entry: AnalysisSpec, columns: Mapping[str, ColumnSpec], variables: list[ColumnSpec]) -> Iterator[str]:
-    groups = 1 if entry.by is None else len(columns[entry.by].values or "1")
-    numbers, values = sum(each.is_number for each in variables), sum(len(each.values or ()) for each in variables)
+    """Yield the ways in which an analysis is too large for its answers to fit into one message."""
+    group_values = None if entry.by is None else columns[entry.by].values
+    groups = len(group_values) if group_values else 1
+    numbers = sum(column.is_number for column in variables)
+    values = sum(len(column.values or ()) for column in variables)
     match entry.type:
         case AnalysisType.GLM | AnalysisType.COX:
-            terms = sum(
-                model_terms.width_of(model_terms.factors_of(each, columns), columns) for each in entry.terms or ()
-            )
+            parsed = [model_terms.factors_of(term, columns) for term in entry.terms or ()]
+            terms = sum(model_terms.width_of(factors, columns) for factors in parsed)
             if not 0 < terms <= MAX_TERMS:
                 yield f"it has {terms} terms with the values of its categories, and 1 to {MAX_TERMS} are allowed"
         case AnalysisType.KAPLAN_MEIER if entry.time is not None:
@@ -322,20 +367,25 @@ def _excesses(entry: AnalysisSpec, columns: Mapping[str, ColumnSpec], variables:
             elif (cells := groups * time_cells(columns[entry.time], entry.step_of_time)) > most:
                 yield f"its groups have {cells} steps of time, and {most} are allowed; raise timeStep"
         case AnalysisType.BOOSTED_TREES:
-            most = min(MAX_WORDS // (_COUNTS_PER_BIN * _FEWEST_BINS << entry.depth - 1), MAX_COLUMNS)
+            nodes = 1 << (entry.depth - 1)
+            most = min(MAX_WORDS // (_COUNTS_PER_BIN * _FEWEST_BINS * nodes), MAX_COLUMNS)
             if not 0 < numbers + values <= most:
                 yield (
                     f"it has {numbers + values} features with the values of its categories, and 1 to {most} are "
                     f"allowed with maxDepth {entry.depth}"
                 )
-        case AnalysisType.TABLE if groups * (44 * numbers + values + len(variables) + 1) > MAX_WORDS:
-            yield "it has too many cells; name fewer columns, or divide it into several analyses"
-        case AnalysisType.TABLE if (
-            entry.weights and groups * (320 * numbers + 42 * (values + len(variables))) > MAX_WORDS
-        ):
-            yield "it has too many cells for weights; name fewer columns, or divide it into several analyses"
-        case AnalysisType.TABLE if (groups + 1) * len(entry.medians or ()) > MAX_MEDIANS:
-            yield f"its groups and their total have more than {MAX_MEDIANS} medians; divide it into several analyses"
+        case AnalysisType.TABLE:
+            words = groups * (44 * numbers + values + len(variables) + 1)
+            weighted_words = groups * (320 * numbers + 42 * (values + len(variables)))
+            medians = (groups + 1) * len(entry.medians or ())
+            if words > MAX_WORDS:
+                yield "it has too many cells; name fewer columns, or divide it into several analyses"
+            elif entry.weights and weighted_words > MAX_WORDS:
+                yield "it has too many cells for weights; name fewer columns, or divide it into several analyses"
+            elif medians > MAX_MEDIANS:
+                yield (
+                    f"its groups and their total have more than {MAX_MEDIANS} medians; divide it into several analyses"
+                )
 
 
 _FIELDS: Mapping[AnalysisType, tuple[tuple[str, ...], tuple[str, ...]]] = {
@@ -350,8 +400,10 @@ _FIELDS: Mapping[AnalysisType, tuple[tuple[str, ...], tuple[str, ...]]] = {
 
 
 def _fields_fit(kind: AnalysisType) -> Constraint:
+    """The constraint that analyses of this type have their required fields, and none of another type."""
     required, optional = _FIELDS[kind]
-    others = sorted({field for pair in _FIELDS.values() for part in pair for field in part} - {*required, *optional})
+    all_fields = {field for needed, allowed in _FIELDS.values() for field in (*needed, *allowed)}
+    others = sorted(all_fields - {*required, *optional})
 
     def holds(spec: Json) -> bool:
         entries = (entry for entry in spec.get("analyses", ()) if entry["type"] == kind)

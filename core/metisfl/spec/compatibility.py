@@ -7,6 +7,7 @@ from metisfl.spec.conditions import above, equals, has, one_of
 from metisfl.spec.constraint import Constraint, require
 from metisfl.spec.protocol import ASYNCHRONOUS, LATE_UPDATES, SEMI_SYNCHRONOUS
 from metisfl.spec.transport import FLOAT32, CodecName
+from metisfl.text import alternatives
 
 _WITHOUT_ROUNDS = rules_that(lambda rule: rule.without_rounds is not WithoutRounds.NEVER)
 _UNBUFFERED = rules_that(lambda rule: rule.without_rounds is WithoutRounds.UNBUFFERED)
@@ -54,7 +55,7 @@ CONSTRAINTS: tuple[Constraint, ...] = (
     ),
     require(
         ASYNCHRONOUS.implies(one_of("aggregation.rule", _WITHOUT_ROUNDS)),
-        f"protocol Asynchronous requires aggregation.rule {', '.join(_WITHOUT_ROUNDS[:-1])} or {_WITHOUT_ROUNDS[-1]}: "
+        f"protocol Asynchronous requires aggregation.rule {alternatives(_WITHOUT_ROUNDS)}: "
         "other rules need a round of updates that were all trained from the same version",
     ),
     *(
@@ -71,10 +72,10 @@ CONSTRAINTS: tuple[Constraint, ...] = (
     ),
     require(
         ~(equals("transport.codec", CodecName.TOPK) & one_of("aggregation.rule", _BY_COORDINATE)),
-        f"transport.codec TopK cannot be used with aggregation.rule {', '.join(_BY_COORDINATE[:-1])} or "
-        f"{_BY_COORDINATE[-1]}: values that an update omits count as 0, so these rules hardly change a parameter that "
-        "fewer than half of the learners send; use another codec, such as Int8, or a rule that compares whole updates, "
-        "such as MultiKrum or GeometricMedian",
+        f"transport.codec TopK cannot be used with aggregation.rule {alternatives(_BY_COORDINATE)}: "
+        "values that an update omits count as 0, so these rules hardly change a parameter that fewer than half of the "
+        "learners send; use another codec, such as Int8, or a rule that compares whole updates, such as MultiKrum or "
+        "GeometricMedian",
     ),
     *(constraint for rule in _CONTROL_VARIATES for constraint in _with_control_variates(rule)),
     require(

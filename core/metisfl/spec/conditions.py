@@ -33,30 +33,44 @@ class Place:
     def child(self, key: str) -> Place:
         """The field `key` of this object. Raises KeyError if there is none."""
         schema = self.schema["properties"][key]
-        model: type[BaseModel] = (*get_args(self.annotation), self.annotation)[0]
-        field = {field.alias or name: field for name, field in model.model_fields.items()}[key]
+        # An optional object is annotated as `Model | None`.
+        members = get_args(self.annotation)
+        model: type[BaseModel] = members[0] if members else self.annotation
+        fields_by_key = {field.alias or name: field for name, field in model.model_fields.items()}
+        field = fields_by_key[key]
+        name = f"{self.name}.{key}"
         if field.is_required():
-            return Place(f"{self.name}.{key}", schema, field.annotation)
+            return Place(name, schema, field.annotation)
         default = to_jsonable_python(field.get_default(call_default_factory=True), by_alias=True, exclude_none=True)
-        return Place(f"{self.name}.{key}", schema, field.annotation, default, "default" not in schema)
+        return Place(name, schema, field.annotation, default=default, may_be_absent="default" not in schema)
 
 
 @dataclass(frozen=True)
 class Condition:
-    """Combine conditions with `&`, `|` and `~`."""
+    """A condition on an object, in Python and in CEL. Combine conditions with `&`, `|` and `~`."""
 
     holds: Callable[[Json], bool]
-    """Judges an object as plain JSON, with the defaults of the models."""
+    """Tells whether an object meets the condition. It takes plain JSON, with the defaults of the models."""
     cel: Callable[[Place], str]
+    """Writes the condition as CEL for the object at a place."""
 
     def __and__(self, other: Condition) -> Condition:
-        return Condition(lambda it: self.holds(it) and other.holds(it), lambda at: _and(self.cel(at), other.cel(at)))
+        return Condition(
+            holds=lambda document: self.holds(document) and other.holds(document),
+            cel=lambda place: _and(self.cel(place), other.cel(place)),
+        )
 
     def __or__(self, other: Condition) -> Condition:
-        return Condition(lambda it: self.holds(it) or other.holds(it), lambda at: f"{self.cel(at)} || {other.cel(at)}")
+        return Condition(
+            holds=lambda document: self.holds(document) or other.holds(document),
+            cel=lambda place: f"{self.cel(place)} || {other.cel(place)}",
+        )
 
     def __invert__(self) -> Condition:
-        return Condition(lambda it: not self.holds(it), lambda at: f"!{_operand(self.cel(at))}")
+        return Condition(
+            holds=lambda document: not self.holds(document),
+            cel=lambda place: f"!{_operand(self.cel(place))}",
+        )
 
     def __bool__(self) -> NoReturn:
         raise TypeError("combine conditions with &, | and ~ instead of and, or and not")
@@ -66,30 +80,38 @@ class Condition:
 
     def exactly_if(self, other: Condition) -> Condition:
         return Condition(
-            lambda it: self.holds(it) == other.holds(it),
-            lambda at: f"{_operand(self.cel(at))} == {_operand(other.cel(at))}",
+            holds=lambda document: self.holds(document) == other.holds(document),
+            cel=lambda place: f"{_operand(self.cel(place))} == {_operand(other.cel(place))}",
         )
 
 
 def has(path: str) -> Condition:
+    """The condition that a field is set."""
     return _test(path, lambda _: True, lambda _: "true")
 
 
 def equals(path: str, value: str | int | bool) -> Condition:
+    """The condition that a field has this value."""
     return _test(path, lambda found: found == value, lambda at: f"{at.name} == {_literal(at, value)}")
 
 
 def one_of(path: str, values: Sequence[str]) -> Condition:
-    return _test(path, values.__contains__, lambda at: f"{at.name} in [{', '.join(_literal(at, v) for v in values)}]")
+    """The condition that a field has one of these values."""
+
+    def comparison(field: Place) -> str:
+        literals = ", ".join(_literal(field, value) for value in values)
+        return f"{field.name} in [{literals}]"
+
+    return _test(path, lambda found: found in values, comparison)
 
 
 def above(path: str, bound: int) -> Condition:
-    """The field is an integer or a decimal string."""
+    """The condition that a field, which is an integer or a decimal string, is greater than `bound`."""
     return _test(path, lambda found: float(found) > bound, lambda at: f"double({at.name}) > {float(bound)}")
 
 
 def below(path: str, bound: int) -> Condition:
-    """The field is an integer or a decimal string."""
+    """The condition that a field, which is an integer or a decimal string, is less than `bound`."""
     return _test(path, lambda found: float(found) < bound, lambda at: f"double({at.name}) < {float(bound)}")
 
 
@@ -101,12 +123,14 @@ def twins(holds: Callable[[Json], bool], cel: str) -> Condition:
 def value_at(document: Any, keys: Iterable[str]) -> Any:
     """The value below `document`; None if it is not set."""
     for key in keys:
-        document = None if document is None else document.get(key)
+        if document is None:
+            return None
+        document = document.get(key)
     return document
 
 
 def _test(path: str, accepts: Callable[[Any], bool], comparison: Callable[[Place], str]) -> Condition:
-    """`accepts` and `comparison` are the two forms of a test of a field that is set."""
+    """Build a condition on one field. `accepts` and `comparison` are its two forms for a field that is set."""
     keys = tuple(path.split("."))
 
     def holds(document: Any, rest: Sequence[str] = keys) -> bool:
@@ -134,7 +158,11 @@ def _literal(field: Place, value: str | int | bool) -> str:
 
 
 def _and(*operands: str) -> str:
-    return " && ".join(f"({cel})" if " || " in cel else cel for cel in operands if cel != "true") or "true"
+    terms = []
+    for cel in operands:
+        if cel != "true":
+            terms.append(f"({cel})" if " || " in cel else cel)
+    return " && ".join(terms) or "true"
 
 
 def _operand(cel: str) -> str:

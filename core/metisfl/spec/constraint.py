@@ -27,7 +27,7 @@ class Constraint:
 
 
 def require(condition: Condition, message: str, path: tuple[str, ...] = ("spec",)) -> Constraint:
-    """The object at `path` must meet the condition, if it is set."""
+    """The constraint that the object at `path`, if it is set, meets the condition."""
     return Constraint(path, message, condition.holds, condition.cel)
 
 
@@ -62,7 +62,9 @@ class Fixed:
 
     def fixed_part(self, value: Any) -> Any:
         """The part of the field's value that must not change."""
-        return {member: value.get(member) for member in self.members} if self.members and value else value
+        if self.members and value:
+            return {member: value.get(member) for member in self.members}
+        return value
 
     def same(self, old: Json, new: Json) -> bool:
         if self.presence:
@@ -78,7 +80,8 @@ class Fixed:
 
     @property
     def cel(self) -> str:
-        new, old = f"self.{self.field}", f"oldSelf.{self.field}"
+        new = f"self.{self.field}"
+        old = f"oldSelf.{self.field}"
         if self.presence:
             return f"has({new}) || !has({old})"
         members = [_unchanged(f"{new}.{member}", f"{old}.{member}") for member in self.members]
@@ -86,12 +89,13 @@ class Fixed:
 
 
 def _unchanged(new: str, old: str, equal: str = "") -> str:
-    """CEL for an optional field. `equal`: how its values are compared, if not as a whole."""
-    return f"has({new}) == has({old}) && (!has({new}) || {equal or f'{new} == {old}'})"
+    """CEL that an optional field has not changed. `equal`: how its values are compared, if not as a whole."""
+    comparison = equal or f"{new} == {old}"
+    return f"has({new}) == has({old}) && (!has({new}) || {comparison})"
 
 
 class BrokenConstraintsError(ValueError):
-    """`problems` has one line for each broken constraint, which begins with its path."""
+    """A Federation breaks constraints. `problems` has one line for each of them, which begins with its path."""
 
     def __init__(self, problems: Iterable[str]) -> None:
         self.problems = tuple(problems)

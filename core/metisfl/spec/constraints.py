@@ -35,6 +35,7 @@ from metisfl.spec import (
 from metisfl.spec.conditions import Json, value_at
 from metisfl.spec.constraint import BrokenConstraintsError, Constraint
 from metisfl.spec.field_table import FIXED
+from metisfl.spec.fields import as_document
 
 if TYPE_CHECKING:
     from metisfl.spec.federation import Federation
@@ -84,17 +85,18 @@ CONSTRAINTS: tuple[Constraint, ...] = (
 )
 
 CLUSTER_CONSTRAINTS = differential_privacy.CLUSTER_CONSTRAINTS
-"""These apply only to learners in pods."""
+"""The constraints that apply only to learners in pods."""
 
 
 def immutable_changes(before: Federation, after: Federation) -> list[str]:
     """One line for each field that must not change, but differs; empty if the change is allowed."""
-    old, new = (each.model_dump(mode="json", by_alias=True, exclude_none=True) for each in (before, after))
-    return [
-        f"{'.'.join(fixed.path)}: {fixed.message}"
-        for fixed in FIXED
-        if not all(fixed.same(*pair) for pair in _both(old, new, fixed.path))
-    ]
+    old = as_document(before)
+    new = as_document(after)
+    changes = []
+    for fixed in FIXED:
+        if not all(fixed.same(*pair) for pair in _both(old, new, fixed.path)):
+            changes.append(f"{'.'.join(fixed.path)}: {fixed.message}")
+    return changes
 
 
 def _both(old: Json, new: Json, path: tuple[str, ...]) -> Iterator[tuple[Json, Json]]:
@@ -102,8 +104,10 @@ def _both(old: Json, new: Json, path: tuple[str, ...]) -> Iterator[tuple[Json, J
     if not path:
         yield old, new
         return
-    key, rest = path[0], path[1:]
-    if name := key.removesuffix("[]") if key.endswith("[]") else "":
+    key = path[0]
+    rest = path[1:]
+    if key.endswith("[]"):
+        name = key.removesuffix("[]")
         after = {each["name"]: each for each in new.get(name, ())}
         for each in old.get(name, ()):
             if each["name"] in after:
@@ -115,7 +119,7 @@ def _both(old: Json, new: Json, path: tuple[str, ...]) -> Iterator[tuple[Json, J
 def cluster_problems(federation: Federation) -> list[str]:
     """One line for each of CLUSTER_CONSTRAINTS that is broken."""
     try:
-        check(federation.model_dump(mode="json", by_alias=True, exclude_none=True), CLUSTER_CONSTRAINTS)
+        check(as_document(federation), CLUSTER_CONSTRAINTS)
     except BrokenConstraintsError as error:
         return list(error.problems)
     return []

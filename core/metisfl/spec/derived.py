@@ -17,12 +17,12 @@ from pydantic import Field, StringConstraints, ValidationError
 from metisfl.spec.conditions import has
 from metisfl.spec.constraint import BrokenConstraintsError, Constraint, require
 from metisfl.spec.expressions import MAX_LENGTH, ExpressionError, Kind, Node, Type, parse_criteria, parse_value
-from metisfl.spec.fields import SignedDecimalString, SpecModel
+from metisfl.spec.fields import SignedDecimalString, SpecModel, as_document
 from metisfl.spec.table import MAX_VALUES, ColumnSpec, ColumnType, TableSpec, Text, comparable
 
 MAX_DERIVED = 100
 MAX_OPERATIONS = 2000
-"""Of all derived columns together. A site keeps the rows of each condition in memory."""
+"""The most operations in all derived columns together. A site keeps the rows of each condition in memory."""
 
 Expression = Annotated[str, StringConstraints(min_length=1, max_length=MAX_LENGTH)]
 _Model = TypeVar("_Model", bound=SpecModel)
@@ -86,8 +86,9 @@ class Recipe(SpecModel):
 
     @cached_property
     def formulas(self) -> dict[str, Node]:
-        """Of the derived columns, in their order."""
-        types, found = _types(self.table.columns), dict[str, Node]()
+        """The parsed expression of each derived column, in their order."""
+        types = _types(self.table.columns)
+        found: dict[str, Node] = {}
         taken = {comparable(name) for name in (*types, self.table.person or "")}
         for index, each in enumerate(self.derived or ()):
             if comparable(each.name) in taken:
@@ -98,16 +99,18 @@ class Recipe(SpecModel):
                 raise _broken(f"derived[{index}].value", error) from None
             types[each.name] = found[each.name].type
             taken.add(comparable(each.name))
-        if (size := sum(each.size + len(each.constants) for each in found.values())) > MAX_OPERATIONS:
+        size = sum(formula.size + len(formula.constants) for formula in found.values())
+        if size > MAX_OPERATIONS:
             raise _broken("derived", f"the expressions have {size} operations, and {MAX_OPERATIONS} are allowed")
         return found
 
     @cached_property
     def columns(self) -> dict[str, ColumnSpec]:
-        """Those of the files and the derived ones, also if they are auxiliary."""
+        """The columns of the files and the derived ones, by name, also if they are auxiliary."""
         columns = {column.name: column for column in self.table.columns}
         for index, each in enumerate(self.derived or ()):
-            kind, fields = self.formulas[each.name].type.kind, each.model_dump(exclude={"value"}, exclude_none=True)
+            kind = self.formulas[each.name].type.kind
+            fields = each.model_dump(exclude={"value"}, exclude_none=True)
             if kind in (Kind.CATEGORY, Kind.DATE) and (each.min or each.max):
                 raise _broken(f"derived[{index}]", f"'{each.name}' is {kind}, and has no min or max")
             bounds = {"min": "0", "max": "1"} if kind is Kind.CONDITION else {}
@@ -117,14 +120,14 @@ class Recipe(SpecModel):
 
     @cached_property
     def criteria(self) -> list[Node]:
-        """Of `spec.where`."""
+        """The parsed criteria of `spec.where`."""
         try:
             return self.criteria_of(self.where)
         except ExpressionError as error:
             raise _broken("where", error) from None
 
     def criteria_of(self, where: str | None) -> list[Node]:
-        """Of an analysis. Raises ExpressionError."""
+        """Parse the criteria in the `where` of the spec or of an analysis. Raises ExpressionError."""
         types = _types(self.table.columns) | {name: each.type for name, each in self.formulas.items()}
         return [] if where is None else parse_criteria(where, types)
 
@@ -132,12 +135,13 @@ class Recipe(SpecModel):
         """These columns, and all from which they are derived."""
         found = set(names)
         for name, formula in reversed(self.formulas.items()):
-            found.update(formula.columns if name in found else ())
+            if name in found:
+                found.update(formula.columns)
         return found
 
     @cached_property
     def sources(self) -> dict[str, list[str]]:
-        """By derived column: all from which it is computed."""
+        """For each derived column, all columns from which it is computed."""
         return {name: sorted(self.behind([name]) - {name}) for name in self.formulas}
 
     def stretch(self, name: str) -> float:
@@ -160,19 +164,21 @@ class Recipe(SpecModel):
         return _validated(DerivedTable, "derived", {**dict(self.table), "columns": columns, "recipe": self})
 
     def declaration(self) -> str:
-        """As in JoinResponse.table: `spec.table` with `derived` and `where` as further fields. A learner that does not
-        know these cannot read it, so none ignores a criterion."""
+        """The text for JoinResponse.table: `spec.table` with `derived` and `where` as further fields. A learner that
+        does not know these cannot read it, so none ignores a criterion."""
         table = self.table.for_sites()
         if not self.has_expressions:
             return table.model_dump_json(by_alias=True, exclude_none=True)
-        fields = self.model_copy(update={"table": table}).model_dump(mode="json", by_alias=True, exclude_none=True)
-        return json.dumps(fields.pop("table") | fields, separators=(",", ":"), ensure_ascii=False)
+        expressions = as_document(self.model_copy(update={"table": table}))
+        table_fields = expressions.pop("table")
+        return json.dumps(table_fields | expressions, separators=(",", ":"), ensure_ascii=False)
 
     def leaks(self) -> Iterator[str]:
-        """Inputs from which a model could compute what it should predict."""
+        """Yield a problem for each outcome that a model could compute from its inputs."""
         inputs = {each.name for each in self.resolved().inputs}
         for outcome in self.table.outcomes:
-            if names := [name for name in self.formulas if name in inputs and outcome in self.behind([name])]:
+            names = [name for name in self.formulas if name in inputs and outcome in self.behind([name])]
+            if names:
                 yield f"the input '{names[0]}' is derived from '{outcome}', which the model predicts; make it auxiliary"
             elif outcome in self.formulas and self._follows_from(inputs, outcome):
                 yield (
@@ -183,7 +189,8 @@ class Recipe(SpecModel):
     def _follows_from(self, inputs: set[str], outcome: str) -> bool:
         known = set(inputs)
         for name, formula in self.formulas.items():
-            known.update([name] if known.issuperset(formula.columns) else ())
+            if known.issuperset(formula.columns):
+                known.add(name)
         return outcome in known
 
     def against_noise(self) -> Iterator[str]:
@@ -203,7 +210,7 @@ class Recipe(SpecModel):
 
 
 class DerivedTable(TableSpec):
-    """Its `columns` include the derived ones, and lack dates and auxiliary ones."""
+    """A table whose `columns` include the derived ones, and lack dates and auxiliary ones."""
 
     recipe: Recipe
 
@@ -213,7 +220,7 @@ def recipe_of(table: TableSpec) -> Recipe:
 
 
 def table_from(fields: Mapping[str, Any]) -> TableSpec:
-    """From the fields of `Recipe.declaration`. Raises ValueError."""
+    """Build the table from the fields of `Recipe.declaration`. Raises ValueError."""
     table = dict(fields)
     expressions = {name: table.pop(name, None) for name in ("derived", "where")}
     return Recipe.model_validate({"table": table, **expressions}).resolved()
@@ -221,14 +228,15 @@ def table_from(fields: Mapping[str, Any]) -> TableSpec:
 
 @lru_cache(maxsize=4)
 def read_table(text: str) -> TableSpec:
-    """From `Recipe.declaration`. A learner needs it for every sum, so it is parsed once. Raises ValueError."""
-    if not isinstance(fields := json.loads(text), dict):
+    """Parse `Recipe.declaration`. A learner needs it for every sum, so the result is cached. Raises ValueError."""
+    fields = json.loads(text)
+    if not isinstance(fields, dict):
         raise ValueError("the declaration of the table is not an object")
     return table_from(fields)
 
 
 def _slopes(node: Node, derived: Mapping[str, dict[str, float]]) -> dict[str, float]:
-    """Upper bounds, by the file's columns."""
+    """For each column of the file, the most by which the node's value changes if that column changes by 1."""
     if node.operation == "column":
         return derived.get(node.text, {node.text: 1.0})
     if node.type.kind in (Kind.CONDITION, Kind.CATEGORY):
@@ -236,11 +244,23 @@ def _slopes(node: Node, derived: Mapping[str, dict[str, float]]) -> dict[str, fl
     parts = [_slopes(each, derived) for each in node.arguments]
     names = {name for part in parts for name in part}
     if node.operation in ("if", "min", "max", "abs", "negative", "same", "+", "-"):
-        return {name: (sum if node.operation in "+-" else max)(part.get(name, 0) for part in parts) for name in names}
-    last = node.arguments[-1] if node.arguments else node
-    factor = abs(last.constants[0]) if node.operation in ("*", "/") and last.operation == "constant" else 0
-    factor = (factor if node.operation == "*" else 1 / factor) if factor else math.inf
+        slopes = {}
+        for name in names:
+            of_arguments = [part.get(name, 0) for part in parts]
+            slopes[name] = sum(of_arguments) if node.operation in ("+", "-") else max(of_arguments)
+        return slopes
+    factor = _constant_factor(node)
     return {name: parts[0].get(name, 1) * factor for name in names}
+
+
+def _constant_factor(node: Node) -> float:
+    """The magnitude of the factor if the node multiplies or divides by a constant other than 0; otherwise infinity."""
+    if node.operation not in ("*", "/") or node.arguments[-1].operation != "constant":
+        return math.inf
+    constant = abs(node.arguments[-1].constants[0])
+    if not constant:
+        return math.inf
+    return constant if node.operation == "*" else 1 / constant
 
 
 def _types(columns: Sequence[ColumnSpec]) -> dict[str, Type]:

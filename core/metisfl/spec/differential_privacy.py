@@ -46,7 +46,7 @@ _WITHSTANDS_COLLUDERS = twins(
 
 
 def _learners_require(what: str, reason: str, condition: Condition) -> list[Constraint]:
-    """The same for each unit with which learners add the noise."""
+    """One constraint with this requirement for each unit with which learners add the noise."""
     return [_UNITS[unit].requires(what, reason, condition) for unit in PrivacyUnit if unit is not PrivacyUnit.LEARNER]
 
 

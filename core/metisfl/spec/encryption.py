@@ -18,7 +18,8 @@ _CKKS = Setting("privacy.secureAggregation.type Ckks", CKKS)
 
 
 def _is_not_key_secret(path: str) -> Constraint:
-    """The controller gets all entries of the Secret that this field refers to."""
+    """The constraint that this field does not name the model key's Secret. The controller gets all entries of the
+    Secret that the field names."""
     same_name = twins(
         lambda spec: value_at(spec, path.split(".")) == spec["security"]["modelKeySecretRef"],
         f"self.{path}.name == self.{_KEY_SECRET}.name",

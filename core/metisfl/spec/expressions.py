@@ -22,7 +22,11 @@ from metisfl.text import listed
 MAX_LENGTH = 1000
 MAX_DEPTH = 50
 _MAX_OPERATIONS = 2000
-"""The middle of `a < b < c` is computed twice, so a short expression could otherwise take very long."""
+"""The most operations in an expression. The middle of `a < b < c` is computed twice, so a short expression could
+otherwise take very long."""
+
+_QUOTED_CHARACTERS = 40
+"""How much of an expression a message quotes on each side of a mistake."""
 
 _ARITHMETIC = {ast.Add: "+", ast.Sub: "-", ast.Mult: "*", ast.Div: "/", ast.Pow: "**"}
 _COMPARISONS = {ast.Eq: "==", ast.NotEq: "!=", ast.Lt: "<", ast.LtE: "<=", ast.Gt: ">", ast.GtE: ">="}
@@ -43,7 +47,7 @@ _ALLOWED = (
     f"this is not allowed; expressions have + - * / **, comparisons, in, and, or, not, if-else, {', '.join(_FUNCTIONS)}"
 )
 _TOKENS = re.compile(r"""'[^'\\]*'|"[^"\\]*"|`[^`]+`|[`#\\]|(?<![\w.])\d+(\.\d*)?(?![eE][-+]?\d)[^\W\d]""")
-"""Texts and names in backticks, and then what is refused before Python's parser sees it."""
+"""Matches texts, names in backticks, and what is refused before Python's parser sees it."""
 
 
 _Values: TypeAlias = frozenset[tuple[str, str]]
@@ -63,15 +67,19 @@ class Kind(StrEnum):
 class Type(NamedTuple):
     kind: Kind
     values: tuple[str, ...] = ()
-    """Of a category."""
+    """The possible values, if the kind is CATEGORY."""
 
 
 class ExpressionError(ValueError):
-    """The message names the place of the mistake, and quotes the expression with a mark there."""
+    """An expression is invalid. The message names the place of the mistake, and quotes the text with a mark there."""
 
     def __init__(self, text: str, position: int, problem: str) -> None:
-        before, after = text[:position], text[position:]
-        before, after = "…" * (len(before) > 40) + before[-40:], after[:40] + "…" * (len(after) > 40)
+        before = text[:position]
+        if len(before) > _QUOTED_CHARACTERS:
+            before = "…" + before[-_QUOTED_CHARACTERS:]
+        after = text[position:]
+        if len(after) > _QUOTED_CHARACTERS:
+            after = after[:_QUOTED_CHARACTERS] + "…"
         marked = "".join(each if each.isprintable() else " " for each in f"{before}▶{after}")
         super().__init__(f'character {position + 1} of "{marked}": {problem}')
 
@@ -83,7 +91,7 @@ class Node:
     operation: str
     type: Type
     text: str
-    """As it was written. For the operation `column`: the column's name."""
+    """The expression as it was written. For the operation `column`, it is the column's name."""
 
     arguments: tuple[Node, ...] = ()
     constants: tuple[float, ...] = ()
@@ -94,14 +102,12 @@ class Node:
 
     def is_like(self, other: Node) -> bool:
         """Whether both are the same apart from their spelling."""
-        own, theirs = (
-            [
-                (n.operation, n.type, repr(n.constants), len(n.arguments), n.operation == "column" and n.text)
-                for n in each.walk()
-            ]
-            for each in (self, other)
-        )
-        return own == theirs
+        return [node._meaning() for node in self.walk()] == [node._meaning() for node in other.walk()]
+
+    def _meaning(self) -> tuple[object, ...]:
+        """What `is_like` compares of each node. Constants are compared as text, so that NaN equals NaN."""
+        column = self.text if self.operation == "column" else None
+        return self.operation, self.type, repr(self.constants), len(self.arguments), column
 
     def walk(self) -> Iterator[Node]:
         yield self
@@ -134,22 +140,35 @@ def day_of(date: datetime.date) -> int:
 
 
 class _Parser:
+    """Turns Python's syntax tree of one expression into nodes. A parameter `at` is the part of that tree to read."""
+
     def __init__(self, text: str, columns: Mapping[str, Type]) -> None:
-        self._text, self._columns = re.sub(r"\s", " ", text).strip(), columns
+        self._text = re.sub(r"\s", " ", text).strip()
+        self._columns = columns
         if len(text) > MAX_LENGTH:
             raise ExpressionError(text, MAX_LENGTH, f"an expression may have {MAX_LENGTH} characters")
-        if (at := next((at for at, each in enumerate(self._text) if not each.isprintable()), None)) is not None:
-            raise ExpressionError(self._text, at, "this is an invisible character; remove it")
+        for position, character in enumerate(self._text):
+            if not character.isprintable():
+                raise ExpressionError(self._text, position, "this is an invisible character; remove it")
         self._code = _TOKENS.sub(self._as_python, self._text)
         try:
             self.root = ast.parse(self._code, mode="eval").body
         except SyntaxError as error:
-            at = min(error.offset - 1, len(self._text)) if error.offset else len(self._text)
-            hint = "write '==' to compare" if re.search(r"(?<![<>=!])=(?!=)", self._code) else ""
-            hint = hint or "a column whose name is not a Python identifier must stand in backticks"
-            raise ExpressionError(self._text, at, f"{error.msg.partition('. ')[0]}; {hint}") from None
+            raise self._syntax_error(error) from None
         except (RecursionError, MemoryError):
             raise ExpressionError(self._text, 0, f"an expression may be nested {MAX_DEPTH} levels deep") from None
+        self._check_depth()
+
+    def _syntax_error(self, error: SyntaxError) -> ExpressionError:
+        position = min(error.offset - 1, len(self._text)) if error.offset else len(self._text)
+        if re.search(r"(?<![<>=!])=(?!=)", self._code):
+            hint = "write '==' to compare"
+        else:
+            hint = "a column whose name is not a Python identifier must stand in backticks"
+        first_sentence = error.msg.partition(". ")[0]
+        return ExpressionError(self._text, position, f"{first_sentence}; {hint}")
+
+    def _check_depth(self) -> None:
         level: list[ast.AST] = [self.root]
         for _ in range(MAX_DEPTH):
             level = [child for each in level for child in ast.iter_child_nodes(each) if isinstance(child, ast.expr)]
@@ -157,7 +176,7 @@ class _Parser:
             self._refuse(level[0], f"an expression may be nested {MAX_DEPTH} levels deep; use a derived column")
 
     def _as_python(self, match: re.Match[str]) -> str:
-        """A name in backticks becomes an identifier of the same length, so that places stay the same."""
+        """Replace a name in backticks with an identifier of the same length, so that positions stay the same."""
         token = match[0]
         if token[0] in "'\"":
             # Python would join 'I' 'II' into 'III'.
@@ -171,9 +190,11 @@ class _Parser:
         raise ExpressionError(self._text, match.start(), problem)
 
     def _span(self, node: ast.AST) -> slice:
-        """Python's parser counts bytes."""
-        offsets = (getattr(node, name) for name in ("col_offset", "end_col_offset"))
-        return slice(*(len(self._code.encode()[:each].decode()) for each in offsets))
+        """The characters of the expression that a node covers. Python's parser counts bytes instead."""
+        code = self._code.encode()
+        offsets = [getattr(node, name) for name in ("col_offset", "end_col_offset")]
+        start, stop = (len(code[:offset].decode()) for offset in offsets)
+        return slice(start, stop)
 
     def source(self, node: ast.AST) -> str:
         return self._text[self._span(node)]
@@ -191,8 +212,10 @@ class _Parser:
         return node
 
     def typed(self, at: ast.expr, *kinds: Kind) -> Node:
+        """Read an expression, and refuse it unless it has one of these kinds."""
         node = self._any(at)
-        if (kind := node.type.kind) not in kinds:
+        kind = node.type.kind
+        if kind not in kinds:
             advice = {
                 Kind.CATEGORY: "; compare it with one of its values, or give the derived column `values`",
                 Kind.DATE: "; subtract another date to get a number of days",
@@ -207,13 +230,16 @@ class _Parser:
         node = self.typed(at, Kind.CONDITION, Kind.NUMBER)
         if not node.columns:
             self._refuse(at, "a condition must read a column; to test for several values, write COLUMN in (1, 2)")
-        return node if node.type.kind is Kind.CONDITION else self._node(at, "truth", Kind.CONDITION, node)
+        if node.type.kind is Kind.CONDITION:
+            return node
+        return self._node(at, "truth", Kind.CONDITION, node)
 
     def criterion(self, at: ast.expr) -> Node:
         return self._node(at, "same", Kind.CONDITION, self._condition(at))
 
     def category(self, at: ast.expr, values: tuple[str, ...], ruled_out: _Values = frozenset()) -> Node:
-        """An expression whose results are among `values`. `ruled_out`: by the conditions that lead to it."""
+        """Read an expression whose results are among `values`. `ruled_out`: the values of categories that the
+        conditions around it exclude."""
         own = Type(Kind.CATEGORY, values)
         match at:
             case ast.IfExp(test, body, orelse):
@@ -224,25 +250,33 @@ class _Parser:
             case ast.Constant(value) if value is not None:
                 return self._node(at, "constant", own, constants=[self._constant(at, own)])
             case ast.Call(ast.Name("cut"), arguments, []):
-                cuts = [self._constant(each, Type(Kind.NUMBER)) for each in arguments[1:]]
-                if not cuts or any(low >= high for low, high in pairwise(cuts)):
-                    self._refuse(at, "cut takes a numeric value and ascending limits, such as cut(size, 20, 50)")
-                if len(cuts) + 1 != len(values):
-                    self._refuse(at, f"these limits make {len(cuts) + 1} groups, and there are {len(values)} values")
-                return self._node(at, "cut", own, self._number(arguments[0]), constants=cuts)
+                return self._cut(at, arguments, own)
         node = self._any(at)
         if node.type.kind is Kind.CATEGORY:
             possible = [each for each in node.type.values if (node.text, each) not in ruled_out]
-            if others := [each for each in possible if each not in values]:
+            others = [each for each in possible if each not in values]
+            if others:
                 self._refuse(at, f"it can be {others[0]!r}, which is not among the values of the derived column")
             return self._recoded(at, node, values)
-        if node.type.kind is not Kind.MISSING and (node.type.kind is not Kind.CONDITION or len(values) != 2):
+        is_condition = node.type.kind is Kind.CONDITION
+        names_false_and_true = is_condition and len(values) == 2
+        if node.type.kind is not Kind.MISSING and not names_false_and_true:
             self._refuse(at, "a column with values needs cut(), its values in if-else, or a condition and two values")
-        if node.type.kind is Kind.CONDITION and values[0].lower() in _TRUE and values[1].lower() in _FALSE:
+        if is_condition and values[0].lower() in _TRUE and values[1].lower() in _FALSE:
             self._refuse(at, f"the first of the values is for false, so {values[0]!r} must be the second; swap them")
         return self._node(at, "same", own, node)
 
+    def _cut(self, at: ast.expr, arguments: Sequence[ast.expr], category: Type) -> Node:
+        cuts = [self._constant(each, Type(Kind.NUMBER)) for each in arguments[1:]]
+        if not cuts or any(low >= high for low, high in pairwise(cuts)):
+            self._refuse(at, "cut takes a numeric value and ascending limits, such as cut(size, 20, 50)")
+        groups = len(cuts) + 1
+        if groups != len(category.values):
+            self._refuse(at, f"these limits make {groups} groups, and there are {len(category.values)} values")
+        return self._node(at, "cut", category, self._number(arguments[0]), constants=cuts)
+
     def _recoded(self, at: ast.expr, node: Node, values: tuple[str, ...]) -> Node:
+        """Convert a category to one with other `values`. A value that is not among them gets an index past the end."""
         indices = [values.index(each) if each in values else len(values) for each in node.type.values]
         return self._node(at, "recode", Type(Kind.CATEGORY, values), node, constants=indices)
 
@@ -257,9 +291,8 @@ class _Parser:
             case ast.Constant():
                 return self._node(at, "constant", Kind.NUMBER, constants=[self._constant(at, Type(Kind.NUMBER))])
             case ast.UnaryOp(ast.USub() | ast.UAdd() as sign, operand):
-                return self._node(
-                    at, "negative" if isinstance(sign, ast.USub) else "same", Kind.NUMBER, self._number(operand)
-                )
+                name = "negative" if isinstance(sign, ast.USub) else "same"
+                return self._node(at, name, Kind.NUMBER, self._number(operand))
             case ast.UnaryOp(ast.Not(), operand):
                 return self._node(at, "not", Kind.CONDITION, self._condition(operand))
             case ast.BoolOp(operator, parts):
@@ -276,33 +309,42 @@ class _Parser:
                 return self._node(at, "if", kind, self._condition(test), *branches)
             case ast.Call(ast.Name(name), arguments, []):
                 return self._call(at, name, arguments)
-        raise ExpressionError(self._text, self._span(at).start, _ADVICE.get(type(getattr(at, "op", at)), _ALLOWED))
+        construct = type(getattr(at, "op", at))
+        raise ExpressionError(self._text, self._span(at).start, _ADVICE.get(construct, _ALLOWED))
 
     def _column(self, at: ast.expr) -> Node:
-        if (name := self.source(at).removeprefix("`").removesuffix("`")) not in self._columns:
-            folded = {each.casefold(): each for each in self._columns}
-            meant = [folded[each] for each in difflib.get_close_matches(name.casefold(), folded, n=1)]
-            advice = "declare it in table.columns or earlier in derived, or put a category's value in quotes"
-            if meant:
-                advice = f"did you mean {meant[0] if meant[0].isidentifier() else f'`{meant[0]}`'}?"
-            self._refuse(at, f"there is no column {name!r}; {advice}")
+        name = self.source(at).removeprefix("`").removesuffix("`")
+        if name not in self._columns:
+            self._refuse(at, f"there is no column {name!r}; {self._advice_on_column(name)}")
         return Node("column", self._columns[name], name)
 
+    def _advice_on_column(self, name: str) -> str:
+        folded = {column.casefold(): column for column in self._columns}
+        matches = difflib.get_close_matches(name.casefold(), folded, n=1)
+        if not matches:
+            return "declare it in table.columns or earlier in derived, or put a category's value in quotes"
+        meant = folded[matches[0]]
+        spelling = meant if meant.isidentifier() else f"`{meant}`"
+        return f"did you mean {spelling}?"
+
     def _constant(self, at: ast.expr, like: Type) -> float:
-        """A literal as a value of this type."""
+        """Read a literal as a value of this type."""
         negative = isinstance(at, ast.UnaryOp) and isinstance(at.op, ast.USub)
         literal = at.operand if isinstance(at, ast.UnaryOp) and negative else at
         if not isinstance(literal, ast.Constant):
             self._refuse(at, "a constant is needed here")
-        if (value := literal.value) is None:
+        value = literal.value
+        if value is None:
             self._refuse(at, "write missing(COLUMN) to test for a missing value")
+        quoted = value if isinstance(value, str) and not negative else None
         if like.kind is Kind.CATEGORY:
-            if (text := value if isinstance(value, str) and not negative else self.source(at)) not in like.values:
+            text = self.source(at) if quoted is None else quoted
+            if text not in like.values:
                 self._refuse(at, f"{text!r} is none of the values {listed(map(repr, like.values), 10)}")
             return like.values.index(text)
         if like.kind is Kind.DATE:
             try:
-                return day_of(datetime.date.fromisoformat(value if isinstance(value, str) and not negative else ""))
+                return day_of(datetime.date.fromisoformat(quoted or ""))
             except ValueError:
                 self._refuse(at, "a date is needed, in quotes, such as '2020-12-31'")
         if not isinstance(value, int | float) or not abs(value) < 1e300:
@@ -310,7 +352,7 @@ class _Parser:
         return -float(value) if negative else float(value)
 
     def _alike(self, parts: Sequence[ast.expr]) -> tuple[Kind, list[Node]]:
-        """Parts that must all be numbers, or all be dates. Among dates, a text is a date."""
+        """Read parts that must all be numbers, or all be dates. Among dates, a text is a date."""
         allowed = (Kind.NUMBER, Kind.CONDITION, Kind.DATE, Kind.MISSING)
         nodes = {each: self.typed(each, *allowed) for each in parts if not _is_text(each)}
         kinds = {node.type.kind for node in nodes.values()} - {Kind.MISSING}
@@ -320,7 +362,8 @@ class _Parser:
                     nodes[each] = self._literal(each, Type(Kind.DATE))
             return Kind.DATE, [nodes[each] for each in parts]
         found = [nodes.get(each) or self._any(each) for each in parts]
-        return Kind.CONDITION if kinds == {Kind.CONDITION} else Kind.NUMBER, found
+        kind = Kind.CONDITION if kinds == {Kind.CONDITION} else Kind.NUMBER
+        return kind, found
 
     def _literal(self, at: ast.expr, like: Type) -> Node:
         if like.kind is Kind.DATE and not _is_text(at):
@@ -328,26 +371,36 @@ class _Parser:
         return self._node(at, "constant", like, constants=[self._constant(at, like)])
 
     def _arithmetic(self, at: ast.expr, operation: str, left: ast.expr, right: ast.expr) -> Node:
-        if operation not in "+-":
+        if operation not in ("+", "-"):
             return self._node(at, operation, Kind.NUMBER, self._number(left), self._number(right))
-        first, second = (
-            self._literal(each, Type(Kind.DATE))
-            if _is_text(each)
-            else self.typed(each, Kind.NUMBER, Kind.CONDITION, Kind.DATE)
-            for each in (left, right)
-        )
-        dates = (first.type.kind is Kind.DATE) + (second.type.kind is Kind.DATE) * (1 if operation == "+" else -1)
+        first = self._summand(left)
+        second = self._summand(right)
+        # With a subtracted date counted as -1, a total of 0 is a number, and a total of 1 is a date.
+        dates = int(first.type.kind is Kind.DATE)
+        if second.type.kind is Kind.DATE:
+            dates += 1 if operation == "+" else -1
         if dates not in (0, 1):
             self._refuse(at, "a date can be subtracted from a date, or be moved by a number of days")
         return self._node(at, operation, Kind.DATE if dates else Kind.NUMBER, first, second)
 
+    def _summand(self, at: ast.expr) -> Node:
+        if _is_text(at):
+            return self._literal(at, Type(Kind.DATE))
+        return self.typed(at, Kind.NUMBER, Kind.CONDITION, Kind.DATE)
+
+    def _membership(self, at: ast.expr, left: ast.expr, right: ast.expr) -> Node:
+        node = self._any(left)
+        items = right.elts if isinstance(right, ast.Tuple | ast.List | ast.Set) else [right]
+        constants = [self._constant(item, node.type) for item in items]
+        return self._node(at, "in", Kind.CONDITION, node, constants=constants)
+
     def _comparison(self, at: ast.expr, operator: ast.cmpop, left: ast.expr, right: ast.expr) -> Node:
-        if isinstance(operator, ast.In | ast.NotIn):
-            node = self._any(left)
-            items = right.elts if isinstance(right, ast.Tuple | ast.List | ast.Set) else [right]
-            found = self._node(at, "in", Kind.CONDITION, node, constants=[self._constant(i, node.type) for i in items])
-            return found if isinstance(operator, ast.In) else self._node(at, "not", Kind.CONDITION, found)
-        if (operation := _COMPARISONS.get(type(operator))) is None:
+        if isinstance(operator, ast.In):
+            return self._membership(at, left, right)
+        if isinstance(operator, ast.NotIn):
+            return self._node(at, "not", Kind.CONDITION, self._membership(at, left, right))
+        operation = _COMPARISONS.get(type(operator))
+        if operation is None:
             self._refuse(at, _ADVICE[type(operator)])
         nodes = {each: self._any(each) for each in (left, right) if not _is_text(each)}
         # The type of a column decides what a constant means.
@@ -373,8 +426,9 @@ class _Parser:
             if len(arguments) < 2:
                 self._refuse(at, f"{name} takes two or more values of one row; no function looks at other rows")
             kind, nodes = self._alike(arguments)
-            if fixed := [each for each, node in zip(arguments, nodes, strict=True) if not node.columns][1:]:
-                self._refuse(fixed[0], f"{name} takes one constant; write numbers without commas, as in 1000.5")
+            constants = [each for each, node in zip(arguments, nodes, strict=True) if not node.columns]
+            if len(constants) > 1:
+                self._refuse(constants[1], f"{name} takes one constant; write numbers without commas, as in 1000.5")
             return self._node(at, name, kind, *nodes)
         if len(arguments) != 1:
             self._refuse(at, f"{name} takes one argument")
@@ -385,19 +439,22 @@ class _Parser:
 
 def _ruled_out(condition: Node, *, holds: bool) -> _Values:
     """The values that a row cannot have if the condition holds, or if it does not."""
-    operation, arguments = condition.operation, condition.arguments
+    operation = condition.operation
+    arguments = condition.arguments
     if operation == "not":
         return _ruled_out(arguments[0], holds=not holds)
     if operation in ("and", "or"):
         first, *others = (_ruled_out(each, holds=holds) for each in arguments)
-        return first.union(*others) if holds == (operation == "and") else first.intersection(*others)
+        is_known_of_each_part = holds == (operation == "and")
+        return first.union(*others) if is_known_of_each_part else first.intersection(*others)
     columns = [each for each in arguments if each.operation != "constant"]
     if operation not in ("==", "!=", "in") or [each.operation for each in columns] != ["column"]:
         return frozenset()
     (column,) = columns
     named = {index for each in condition.walk() for index in each.constants}
-    is_named = holds == (operation != "!=")
-    return frozenset((column.text, value) for at, value in enumerate(column.type.values) if (at in named) != is_named)
+    has_named_value = holds == (operation != "!=")
+    excluded = [value for index, value in enumerate(column.type.values) if (index in named) != has_named_value]
+    return frozenset((column.text, value) for value in excluded)
 
 
 def _is_text(node: ast.expr) -> bool:

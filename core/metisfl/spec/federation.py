@@ -18,11 +18,12 @@ from metisfl.spec.aggregation import AggregationSpec
 from metisfl.spec.aggregation_rules import WithoutRounds
 from metisfl.spec.aggregators import ParentSpec
 from metisfl.spec.best import BestSpec, default_best
+from metisfl.spec.conditions import Json
 from metisfl.spec.constraint import BrokenConstraintsError
 from metisfl.spec.constraints import check
 from metisfl.spec.controller import ControllerSpec
 from metisfl.spec.derived import Derived, DerivedTable, Expression, Recipe
-from metisfl.spec.fields import SpecModel
+from metisfl.spec.fields import SpecModel, as_document
 from metisfl.spec.groups import LearnerGroup
 from metisfl.spec.initial_model import InitialModelSpec
 from metisfl.spec.kinds import Kind, kind_of
@@ -133,7 +134,8 @@ class FederationSpec(SpecModel):
     @property
     def derived_table(self) -> TableSpec | None:
         """The table as statistics, analyses and models see it."""
-        return recipe.resolved() if (recipe := self.recipe) else None
+        recipe = self.recipe
+        return recipe.resolved() if recipe else None
 
     @property
     def custom_analyses(self) -> list[str]:
@@ -142,9 +144,13 @@ class FederationSpec(SpecModel):
 
     @property
     def controller_entrypoints(self) -> list[str]:
-        """The user's classes that the controller imports. That of a group only adds up the answers to analyses."""
+        """The user's classes that the controller imports. The controller of a group needs no custom analyses, because
+        it only adds up their answers."""
         parts = (self.aggregation.custom, self.selection.custom)
-        return [*(part.entrypoint for part in parts if part), *([] if self.parent else self.custom_analyses)]
+        entrypoints = [part.entrypoint for part in parts if part]
+        if not self.parent:
+            entrypoints += self.custom_analyses
+        return entrypoints
 
     @property
     def kind(self) -> Kind:
@@ -246,22 +252,37 @@ class Federation(BaseModel):
 
     @model_validator(mode="after")
     def _rules_hold(self) -> Self:
-        check(document := self.model_dump(mode="json", by_alias=True, exclude_none=True))
-        spec, table = self.spec, self.spec.derived_table
+        document = as_document(self)
+        check(document)
+        # CEL rules cannot read expressions, or check analyses within their cost limit. The operator reports these.
+        table = self.spec.derived_table
         if isinstance(table, DerivedTable):
-            # CEL rules cannot read expressions. The operator reports these problems instead.
-            fields = table.model_dump(mode="json", by_alias=True, exclude_none=True, exclude={"recipe"})
-            others = {name: value for name, value in document["spec"].items() if name != "derived"}
-            check({"spec": {**others, "table": fields}}, TABLE_CONSTRAINTS)
-            problems = [*table.recipe.leaks()] if spec.kind.facts.has_model else []
-            if problems := [*problems, *(table.recipe.against_noise() if spec.noise.facts.at_learners else ())]:
-                raise BrokenConstraintsError(f"spec: {problem}" for problem in problems)
-        masked = spec.privacy is not None and spec.privacy.secure_aggregation is not None
-        if table and (problems := list(studies.problems(spec.analyses or (), table, masked=masked))):
-            raise BrokenConstraintsError(f"spec.analyses: {problem}" for problem in problems)
+            self._check_derived_table(table, document["spec"])
+        if table:
+            self._check_analyses(table)
         return self
+
+    def _check_derived_table(self, table: DerivedTable, spec_document: Json) -> None:
+        fields = table.model_dump(mode="json", by_alias=True, exclude_none=True, exclude={"recipe"})
+        others = {name: value for name, value in spec_document.items() if name != "derived"}
+        check({"spec": {**others, "table": fields}}, TABLE_CONSTRAINTS)
+        problems: list[str] = []
+        if self.spec.kind.facts.has_model:
+            problems += table.recipe.leaks()
+        if self.spec.noise.facts.at_learners:
+            problems += table.recipe.against_noise()
+        if problems:
+            raise BrokenConstraintsError(f"spec: {problem}" for problem in problems)
+
+    def _check_analyses(self, table: TableSpec) -> None:
+        privacy = self.spec.privacy
+        masked = privacy is not None and privacy.secure_aggregation is not None
+        problems = list(studies.problems(self.spec.analyses or (), table, masked=masked))
+        if problems:
+            raise BrokenConstraintsError(f"spec.analyses: {problem}" for problem in problems)
 
     @property
     def is_mock(self) -> bool:
         """Whether `metisfl run --mock` has invented its learners' rows."""
-        return MOCK_ANNOTATION in ((self.metadata.model_extra or {}).get("annotations") or {})
+        other_fields = self.metadata.model_extra or {}
+        return MOCK_ANNOTATION in (other_fields.get("annotations") or {})

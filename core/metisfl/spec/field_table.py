@@ -33,7 +33,7 @@ class InGroups(Enum):
     """Every group has the parent's value. The controller sends it to the aggregators of external sites."""
 
     INHERITED_WHOLE = auto()
-    """The same, as part of the object that contains the field. Sites know the setting by that object's path."""
+    """The field is inherited as part of the object that contains it. Sites know the setting by that object's path."""
 
     NOT_AT_SITES = auto()
     """Groups in the spec have the parent's value. An external site decides for itself, and never receives it."""
@@ -43,7 +43,7 @@ class InGroups(Enum):
     the parent's tasks."""
 
     REFUSED = auto()
-    """Only some values can be right with aggregators, and `spec.aggregators.CONDITIONS` refuses the others. The group
+    """Only some values can be right with aggregators, and `spec.aggregators.CONSTRAINTS` refuses the others. The group
     has the default."""
 
 
@@ -63,9 +63,17 @@ def _rows(parent: str, names: str, fixed: Fix, in_groups: InGroups, in_simulatio
     return [Row(f"{parent}.{name}", fixed, in_groups, in_simulations) for name in names.split()]
 
 
-NOTHING, VALUE, SECTION = Fix.NOTHING, Fix.VALUE, Fix.SECTION
-INHERITED, INHERITED_WHOLE, NOT_AT_SITES = InGroups.INHERITED, InGroups.INHERITED_WHOLE, InGroups.NOT_AT_SITES
-OWN, REFUSED, SIMULATED, IGNORED = InGroups.OWN, InGroups.REFUSED, InSimulations.SIMULATED, InSimulations.IGNORED
+# Short names, so that each row fits on a line.
+NOTHING = Fix.NOTHING
+VALUE = Fix.VALUE
+SECTION = Fix.SECTION
+INHERITED = InGroups.INHERITED
+INHERITED_WHOLE = InGroups.INHERITED_WHOLE
+NOT_AT_SITES = InGroups.NOT_AT_SITES
+OWN = InGroups.OWN
+REFUSED = InGroups.REFUSED
+SIMULATED = InSimulations.SIMULATED
+IGNORED = InSimulations.IGNORED
 
 NEEDS_A_RUN = "remove it, or use `metisfl run`"
 _NO_SWARM = "clients neither encrypt nor merge; without it, the model is the same up to rounding"

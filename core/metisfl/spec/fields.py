@@ -34,7 +34,7 @@ DECIMAL_PATTERNS = (
 )
 NAME_PATTERN = r"^[a-z0-9]([-a-z0-9]*[a-z0-9])?$"
 LABEL_VALUE_PATTERN = r"^([A-Za-z0-9]([-A-Za-z0-9_.]*[A-Za-z0-9])?)?$"
-# Of labels and annotations: a name of at most 63 characters, perhaps after a domain and a slash.
+# The key of a label or an annotation: a name of at most 63 characters, perhaps after a domain and a slash.
 LABEL_KEY_PATTERN = r"^([a-z0-9]([-a-z0-9.]*[a-z0-9])?/)?[A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?$"
 # The binary and decimal suffixes of resource.Quantity that make sense for storage.
 QUANTITY_PATTERN = r"^[0-9]{1,12}(\.[0-9]{1,3})?(k|M|G|T|P|Ki|Mi|Gi|Ti|Pi)?$"
@@ -78,10 +78,18 @@ class SpecModel(BaseModel):
     )
 
 
-_UNITS = {"": Decimal(1), "n": Decimal("1e-9"), "u": Decimal("1e-6"), "m": Decimal("1e-3")} | {
-    f"{prefix}{binary}": Decimal((1024 if binary else 1000) ** power)
-    for power, prefix in enumerate("KMGTPE", 1)
-    for binary in ("", "i")
+def as_document(model: BaseModel) -> dict[str, Any]:
+    """Convert a model to plain JSON as the API server has it: with keys in camelCase, and without null values."""
+    return model.model_dump(mode="json", by_alias=True, exclude_none=True)
+
+
+_UNITS = {
+    "": Decimal(1),
+    "n": Decimal("1e-9"),
+    "u": Decimal("1e-6"),
+    "m": Decimal("1e-3"),
+    **{prefix: Decimal(1000**power) for power, prefix in enumerate("KMGTPE", 1)},
+    **{f"{prefix}i": Decimal(1024**power) for power, prefix in enumerate("KMGTPE", 1)},
 }
 
 
@@ -91,7 +99,8 @@ def quantity_bytes(text: str) -> int:
     Also accepts the other forms in which API servers write quantities, such as '1e9' and '1074815565824m'.
     """
     number = text.rstrip("numkKMGTPEi")
-    return int(Decimal(number) * _UNITS[text[len(number) :].replace("k", "K")])
+    unit = text[len(number) :].replace("k", "K")
+    return int(Decimal(number) * _UNITS[unit])
 
 
 def decimal(text: str) -> Decimal:

@@ -9,6 +9,7 @@ from typing import Any
 
 from metisfl.host.urls import redacted
 from metisfl.spec.federation import FederationSpec
+from metisfl.spec.fields import as_document
 
 _SECRET = re.compile(
     r"(?i)(^|\.)env\.|\.parameters\..*(passw|passphrase|secret|credential|(api|access|private).?key|token$)"
@@ -17,7 +18,7 @@ _SECRET = re.compile(
 
 def flat_fields(spec: FederationSpec) -> dict[str, str]:
     """Values as text by their path, such as `learnerGroups.north.replicas`, with defaults."""
-    return dict(_leaves("", spec.model_dump(mode="json", by_alias=True, exclude_none=True)))
+    return dict(_leaves("", as_document(spec)))
 
 
 def shown_value(path: str, value: str) -> str:
@@ -28,13 +29,20 @@ def shown_value(path: str, value: str) -> str:
 
 def _leaves(path: str, value: Any) -> Iterator[tuple[str, str]]:
     if isinstance(value, list) and all(isinstance(entry, dict) for entry in value):
-        names = [str(entry.get("name", "")) for entry in value]
-        if all(names) and len(set(names)) == len(names):
-            value = {entry["name"]: {key: each for key, each in entry.items() if key != "name"} for entry in value}
-        else:
-            value = dict(enumerate(value))
+        value = _by_name_or_index(value)
     if isinstance(value, dict):
         for key, each in value.items():
             yield from _leaves(f"{path}.{key}" if path else key, each)
     else:
         yield path, value if isinstance(value, str) else json.dumps(value)
+
+
+def _by_name_or_index(entries: list[dict[str, Any]]) -> dict[Any, dict[str, Any]]:
+    """Key the objects of a list by their names if these are distinct, and otherwise by their indices."""
+    names = [str(entry.get("name", "")) for entry in entries]
+    if not all(names) or len(set(names)) != len(names):
+        return dict(enumerate(entries))
+    by_name = {}
+    for entry in entries:
+        by_name[entry["name"]] = {key: value for key, value in entry.items() if key != "name"}
+    return by_name

@@ -142,10 +142,14 @@ class LearnerGroup(PodOptions):
 _POD_FIELDS = ("image", "storage", *map(to_camel, PodOptions.model_fields))
 
 
+def _size(group: Json) -> int:
+    size: int = group.get("maxLearners", group.get("replicas", 1))
+    return size
+
+
 def sizes(spec: Json) -> list[int]:
     """Maximum number of learners in each group that trains."""
-    groups = (group for group in spec["learnerGroups"] if group.get("role") != Role.EVALUATOR)
-    return [group.get("maxLearners", group.get("replicas", 1)) for group in groups]
+    return [_size(group) for group in spec["learnerGroups"] if group.get("role") != Role.EVALUATOR]
 
 
 def total_size(spec: Json) -> int:
@@ -158,10 +162,10 @@ def only_evaluators(spec: Json) -> bool:
 
 
 def _members(spec: Json) -> int:
-    """Maximum number of learners that train or, in a federation of evaluators, of those."""
+    """Maximum number of learners that train or, if there are only evaluators, of the evaluators."""
     if not only_evaluators(spec):
         return total_size(spec)
-    return sum(group.get("maxLearners", group.get("replicas", 1)) for group in spec["learnerGroups"])
+    return sum(_size(group) for group in spec["learnerGroups"])
 
 
 def _has_work(spec: Json) -> bool:
@@ -184,8 +188,11 @@ def _external_groups_are_bounded(spec: Json) -> bool:
 
 
 def _external_groups_have_no_pods(spec: Json) -> bool:
-    external = (group for group in spec["learnerGroups"] if group.get("external", False))
-    return all(group.get("replicas", 1) == 1 and not any(map(group.get, _POD_FIELDS)) for group in external)
+    for group in spec["learnerGroups"]:
+        has_pod_fields = any(group.get(field) for field in _POD_FIELDS)
+        if group.get("external", False) and (group.get("replicas", 1) != 1 or has_pod_fields):
+            return False
+    return True
 
 
 def _group_names_differ(spec: Json) -> bool:

@@ -49,7 +49,7 @@ class Kind(Enum):
 
 
 def kind_of(analyses: Sized | None, statistics: str | None, *, evaluates_only: bool = False) -> Kind:
-    """From `spec.analyses` and `table.statistics`. The constraints allow only one kind at a time."""
+    """The kind that follows from `spec.analyses` and `table.statistics`. The constraints allow only one at a time."""
     if analyses:
         return Kind.ANALYSES
     if statistics == StatisticsMode.ONLY:

@@ -59,11 +59,11 @@ class FederationFile:
 
     @classmethod
     def read(cls, path: Path) -> FederationFile:
-        """Raises SpecError if the file is not text, and OSError if it cannot be read."""
+        """Read a file. Raises SpecError if it is not text, and OSError if it cannot be read."""
         return cls(read_yaml(path))
 
     def federation(self, overrides: Iterable[str] = ()) -> Federation:
-        """With `path=value` overrides applied. Numbers need no quotes. Raises SpecError."""
+        """The Federation, with `path=value` overrides applied. Numbers need no quotes. Raises SpecError."""
         return validate(Federation, self._document(overrides, Loader), needs_quotes=False)
 
     def checked(self) -> Federation:
@@ -98,7 +98,8 @@ class FederationFile:
         for document in parse_documents(self.text):
             if not isinstance(document, dict) or document.get("kind") != "ConfigMap":
                 continue
-            metadata, data = document.get("metadata"), document.get("data") or {}
+            metadata = document.get("metadata")
+            data = document.get("data") or {}
             if not isinstance(metadata, dict) or metadata.get("name") != config_map:
                 continue
             if not isinstance(data, dict) or not all(isinstance(text, str) for text in data.values()):
@@ -134,6 +135,8 @@ def _what_was_found(documents: list[Any]) -> str:
     kinds = [document.get("kind") for document in objects]
     if None in kinds and len(kinds) == 1:
         meant = closest("kind", (str(key) for key in objects[0]))
-        return f"; 'kind' is missing{f'; did you misspell it as {meant!r}?' if meant else ''}"
-    meant = f"; write it {KIND}" if closest(KIND, map(str, kinds)) else ""
-    return f"; kinds found: {', '.join(shown(kind) for kind in kinds)}{meant}"
+        if meant:
+            return f"; 'kind' is missing; did you misspell it as {meant!r}?"
+        return "; 'kind' is missing"
+    advice = f"; write it {KIND}" if closest(KIND, map(str, kinds)) else ""
+    return f"; kinds found: {', '.join(shown(kind) for kind in kinds)}{advice}"

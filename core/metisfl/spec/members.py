@@ -20,11 +20,12 @@ def only_for(
 ) -> Constraint:
     """Each of `members` of the object at `path` may only be set if the member `selector` has one of the given values.
 
-    `required`: and must then be set.
+    With `required`, the member must then be set.
     """
 
     def fits(member: str, values: str | tuple[str, ...]) -> Condition:
         chosen = equals(selector, values) if isinstance(values, str) else one_of(selector, values)
         return has(member).exactly_if(chosen) if required else has(member).implies(chosen)
 
-    return require(reduce(Condition.__and__, map(fits, members, members.values())), message, path)
+    conditions = [fits(member, values) for member, values in members.items()]
+    return require(reduce(Condition.__and__, conditions), message, path)

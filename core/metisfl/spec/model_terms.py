@@ -11,7 +11,8 @@ from typing import NamedTuple, TypeAlias
 from metisfl.spec.table import ColumnSpec
 
 _MAX_FACTORS = 3
-_FEWEST_KNOTS, _MOST_KNOTS = 3, 7
+_FEWEST_KNOTS = 3
+_MOST_KNOTS = 7
 _FACTOR = re.compile(
     r"\s*(?:spline\(\s*(?P<splined>`[^`]+`|[^,`]+?)\s*,(?P<knots>[^()]*)\)|(?P<plain>`[^`]+`|[^:`]+?))\s*(?::(?=.)|$)"
 )
@@ -25,22 +26,30 @@ class Factor(NamedTuple):
 
     def width(self, declared: Mapping[str, ColumnSpec]) -> int:
         """The number of its coefficients."""
-        return len(self.knots or declared[self.column].values or "01") - 1
+        if self.knots:
+            return len(self.knots) - 1
+        values = declared[self.column].values
+        return len(values) - 1 if values else 1
 
 
 Factors: TypeAlias = tuple[Factor, ...]
 
 
 def factors_of(term: str, names: Collection[str]) -> Factors:
-    """A term that is one of the declared `names`, or that has another form, is the name of one column."""
-    factors, position = [], 0
-    while term not in names and (match := _FACTOR.match(term, position)):
+    """Parse a term. One that is among the declared `names`, or that has another form, is the name of one column."""
+    if term in names:
+        return (Factor(term),)
+    factors = []
+    position = 0
+    while match := _FACTOR.match(term, position):
         try:
             knots = tuple(map(float, match["knots"].split(","))) if match["splined"] else ()
         except ValueError:
             break
-        factors.append(Factor((match["splined"] or match["plain"]).strip("`"), knots))
-        if (position := match.end()) == len(term):
+        column = match["splined"] or match["plain"]
+        factors.append(Factor(column.strip("`"), knots))
+        position = match.end()
+        if position == len(term):
             return tuple(factors)
     return (Factor(term),)
 
@@ -54,7 +63,7 @@ def width_of(factors: Factors, declared: Mapping[str, ColumnSpec]) -> int:
 
 
 def faults(terms: Sequence[str], declared: Mapping[str, ColumnSpec]) -> Iterator[str]:
-    """All columns of the terms must be declared."""
+    """Yield the problems of a regression's terms. All their columns must be in `declared`."""
     parsed = [factors_of(term, declared) for term in terms]
     seen = set[frozenset[str]]()
     for term, factors in zip(terms, parsed, strict=True):
@@ -75,10 +84,12 @@ def faults(terms: Sequence[str], declared: Mapping[str, ColumnSpec]) -> Iterator
 
 
 def _spline_faults(term: str, factor: Factor, column: ColumnSpec) -> Iterator[str]:
-    if not (knots := factor.knots):
+    knots = factor.knots
+    if not knots:
         return
     if not column.is_number:
         yield f"'{term}' needs a column of type Number, and '{column.name}' is a category"
-    ascend = all(abs(knot) < 1e20 for knot in knots) and all(b - a > 1e-20 for a, b in pairwise(knots))
-    if not (_FEWEST_KNOTS <= len(knots) <= _MOST_KNOTS and ascend):
+    are_finite = all(abs(knot) < 1e20 for knot in knots)
+    ascend = all(high - low > 1e-20 for low, high in pairwise(knots))
+    if not (_FEWEST_KNOTS <= len(knots) <= _MOST_KNOTS and are_finite and ascend):
         yield f"'{term}' needs {_FEWEST_KNOTS} to {_MOST_KNOTS} knots in ascending order"

@@ -57,7 +57,7 @@ def _similar_fields(schema: Any, key: str) -> list[str]:
 
 
 def _resembles(key: str, name: str) -> bool:
-    """Also accepts the initials of a name, such as lr for learningRate."""
+    """Whether a key may be meant as this name, also as its initials, such as lr for learningRate."""
     initials = name[0] + "".join(re.findall("[A-Z]", name)).lower()
     return key == initials or closest(key, [name]) is not None
 

@@ -28,7 +28,8 @@ SUFFICE = " && ".join(
 
 
 def per_group_suffices(spec: Json, needed: int) -> bool:
-    """False if selection PerGroup, with `overSelect`, takes fewer than `needed` learners even if all are ready."""
+    """Whether selection PerGroup, with `overSelect`, takes at least `needed` learners if all are ready. True for other
+    selections."""
     per_group = spec.get("selection", {}).get("perGroup")
     if per_group is None:
         return True

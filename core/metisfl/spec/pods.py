@@ -119,8 +119,12 @@ def pods_of(spec: Json) -> list[Json]:
     return [*spec["learnerGroups"], spec.get("controller", {})]
 
 
+def _variables(spec: Json) -> list[Json]:
+    return [variable for pod in pods_of(spec) for variable in pod.get("env", ())]
+
+
 def _no_own_variables(spec: Json) -> bool:
-    return not any(var["name"].startswith(PREFIX) for pod in pods_of(spec) for var in pod.get("env", ()))
+    return not any(variable["name"].startswith(PREFIX) for variable in _variables(spec))
 
 
 def _no_own_labels(spec: Json) -> bool:
@@ -128,25 +132,28 @@ def _no_own_labels(spec: Json) -> bool:
 
 
 def _label_keys(spec: Json) -> bool:
-    return all(
-        re.match(LABEL_KEY_PATTERN, key) for pod in pods_of(spec) for field in KEYED for key in pod.get(field, ())
-    )
+    keys = [key for pod in pods_of(spec) for field in KEYED for key in pod.get(field, ())]
+    return all(re.match(LABEL_KEY_PATTERN, key) for key in keys)
 
 
 def _one_value_each(spec: Json) -> bool:
-    return not any("value" in var and "valueFrom" in var for pod in pods_of(spec) for var in pod.get("env", ()))
+    return not any("value" in variable and "valueFrom" in variable for variable in _variables(spec))
 
 
 def _names_differ(spec: Json) -> bool:
-    names = [[var["name"] for var in pod.get("env", ())] for pod in pods_of(spec)]
-    return all(len(each) == len(set(each)) for each in names)
+    for pod in pods_of(spec):
+        names = [variable["name"] for variable in pod.get("env", ())]
+        if len(names) != len(set(names)):
+            return False
+    return True
 
 
 def _for_all_pods(field: str, holds: str) -> str:
     """A rule about one field, `{}` in `holds`, for all groups and the controller, where the field is set."""
 
     def rule(owner: str) -> str:
-        return f"(!has({owner}.{field}) || {holds.format(f'{owner}.{field}')})"
+        path = f"{owner}.{field}"
+        return f"(!has({path}) || {holds.format(path)})"
 
     return f"self.learnerGroups.all(g, {rule('g')}) && (!has(self.controller) || {rule('self.controller')})"
 

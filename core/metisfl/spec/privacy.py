@@ -15,9 +15,11 @@ from metisfl.spec.constraint import Constraint, Setting
 from metisfl.spec.fields import PositiveDecimalString, PositiveFraction, SpecModel
 from metisfl.spec.protocol import ASYNCHRONOUS, LATE_UPDATES
 from metisfl.spec.transport import CodecName
+from metisfl.text import alternatives
 
 MAX_LEARNERS = 1000
-"""With masks, the controller sends everybody's keys to everybody. With CKKS, larger sums would not be exact."""
+"""The most learners with secure aggregation. With masks, the controller sends everybody's keys to everybody. With CKKS,
+larger sums would not be exact."""
 
 
 class SecureAggregationType(StrEnum):
@@ -105,13 +107,15 @@ class DifferentialPrivacySpec(SpecModel):
 
     @property
     def colluders(self) -> int:
-        """0 if each learner adds the whole noise."""
+        """The number of colluders that shared noise withstands; 0 if each learner adds the whole noise."""
         return self.shared_noise.colluders if self.shared_noise else 0
 
     @property
     def private_evaluations(self) -> int:
-        """0 if metrics are exact."""
-        return (self.evaluated_versions or 1) if self.metrics is MetricsMode.PRIVATE else 0
+        """The number of versions that are evaluated with noise; 0 if metrics are exact."""
+        if self.metrics is not MetricsMode.PRIVATE:
+            return 0
+        return self.evaluated_versions or 1
 
 
 class PrivacySpec(SpecModel):
@@ -137,7 +141,7 @@ def _selection_suffices(spec: Json) -> bool:
 
 
 def _groups_suffice(spec: Json) -> bool:
-    """Updates are masked within groups, so each must be large enough."""
+    """Whether each group that trains has an aggregator with enough learners. Updates are masked within groups."""
     training = (group for group in spec["learnerGroups"] if group.get("role", "Learner") == "Learner")
     return all(group.get("aggregator", {"learners": 0})["learners"] >= _min_contributors(spec) for group in training)
 
@@ -174,7 +178,7 @@ CONSTRAINTS: tuple[Constraint, ...] = (
         ~LATE_UPDATES,
     ),
     _MASKS.requires(
-        f"aggregation.rule {', '.join(_MASKABLE[:-1])} or {_MASKABLE[-1]}",
+        f"aggregation.rule {alternatives(_MASKABLE)}",
         "other rules use single updates, and the controller learns only their sum",
         one_of("aggregation.rule", _MASKABLE),
     ),

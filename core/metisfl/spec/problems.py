@@ -76,7 +76,7 @@ def path_text(location: Iterable[str | int]) -> str:
             text += f"[{part}]"
         else:
             key = part if re.fullmatch(r"[\w$/-]+", part) else repr(part)
-            text += f".{key}" if text else key
+            text = f"{text}.{key}" if text else key
     return text or "(document)"
 
 
@@ -104,14 +104,16 @@ def closest(word: str, candidates: Iterable[str]) -> str | None:
 
 
 def _lines(detail: ErrorDetails, root: type[Any], document: object) -> list[str]:
-    kind, context, value = detail["type"], detail.get("ctx", {}), detail["input"]
+    kind = detail["type"]
+    context = detail.get("ctx", {})
+    value = detail["input"]
     location = tuple(part for part in detail["loc"] if part != "[key]")
     path = path_text(location)
     if kind == "value_error":
         cause = context.get("error")
-        return (
-            list(cause.problems) if isinstance(cause, BrokenConstraintsError) else [f"{path}: {cause or detail['msg']}"]
-        )
+        if isinstance(cause, BrokenConstraintsError):
+            return list(cause.problems)
+        return [f"{path}: {cause or detail['msg']}"]
     if kind == "json_invalid":
         return [f"{path}: cannot be read: {context.get('error', detail['msg'])}"]
     if kind == "extra_forbidden":
@@ -121,12 +123,17 @@ def _lines(detail: ErrorDetails, root: type[Any], document: object) -> list[str]
     if kind in ("enum", "literal_error"):
         return [f"{path}: {shown(value)} is not supported; allowed: {context['expected']}"]
     if kind == "string_pattern_mismatch":
-        wanted = _PATTERNS.get(context["pattern"], f"text that matches {context['pattern']}")
-        meant = suggest_entrypoint(value) if context["pattern"] == fields.ENTRYPOINT_PATTERN else None
-        return [f"{path}: {shown(value)} is not allowed; it must be {f'{meant!r}' if meant else wanted}"]
+        return [f"{path}: {shown(value)} is not allowed; it must be {_wanted_text(context['pattern'], value)}"]
     if kind in _WANTED_TYPES:
         return [f"{path}: {_wrong_type(kind, value, typed_at(document, location))}"]
     return [f"{path}: {_out_of_bounds(kind, context, value) or _other(detail)}"]
+
+
+def _wanted_text(pattern: str, value: str) -> str:
+    """Describe what a pattern requires, or quote the entrypoint that the user probably meant."""
+    if pattern == fields.ENTRYPOINT_PATTERN and (meant := suggest_entrypoint(value)):
+        return repr(meant)
+    return _PATTERNS.get(pattern, f"text that matches {pattern}")
 
 
 def _known_fields(location: tuple[int | str, ...], root: type[Any]) -> str:
@@ -144,17 +151,23 @@ def _other_parents(location: tuple[int | str, ...], root: type[Any], siblings: I
     *parent, key = location
     outer = [parent[:length] for length in range(len(parent))]
     inner = [[*parent, sibling, *index] for sibling in siblings for index in ((), (0,))]
-    found = (path for path in (*outer, *inner) if (model := model_at(root, path)) and key in keys_of(model))
-    return [path_text(path) if path else "the top level" for path in found]
+    parents = []
+    for path in (*outer, *inner):
+        model = model_at(root, path)
+        if model and key in keys_of(model):
+            parents.append(path_text(path) if path else "the top level")
+    return parents
 
 
 def _written_wrongly(wanted: str, found: object) -> str:
-    meant = closest(wanted, (str(key) for key in found)) if isinstance(found, Mapping) else None
+    if not isinstance(found, Mapping):
+        return ""
+    meant = closest(wanted, (str(key) for key in found))
     return f"; did you misspell it as '{meant}'?" if meant else ""
 
 
 def _wrong_type(kind: str, value: object, typed: str | None) -> str:
-    """`typed`: the value as it is written in the file, if it has no quotes there."""
+    """Describe a value of the wrong type. `typed`: the value as it is in the file, if it has no quotes there."""
     wanted = _WANTED_TYPES[kind]
     if isinstance(value, (Mapping, list)) or (value is None and not typed):
         text = f"{shown(value)} where {wanted} is needed"
@@ -166,7 +179,8 @@ def _wrong_type(kind: str, value: object, typed: str | None) -> str:
     if kind == "string_type" and isinstance(value, (bool, int, float)):
         return f'{text}; write it in quotes: "{_as_text(value)}"'
     if kind == "int_type" and isinstance(value, str) and type(number := kubectl_value(value)) is int:
-        return f"{text}; write it {'without quotes' if typed is None else 'in digits'}: {number}"
+        how = "without quotes" if typed is None else "in digits"
+        return f"{text}; write it {how}: {number}"
     return text
 
 
@@ -202,7 +216,7 @@ def _out_of_bounds(kind: str, context: Mapping[str, Any], value: object) -> str 
 
 
 def _length(value: object) -> int:
-    """pydantic counts the entries of a list, but not those of a mapping."""
+    """The number of entries. pydantic counts those of a list, but not those of a mapping."""
     return len(value) if isinstance(value, Sized) else 0
 
 

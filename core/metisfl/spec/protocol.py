@@ -20,7 +20,7 @@ class ProtocolType(StrEnum):
 
     @property
     def unit(self) -> str:
-        """What is counted. Each one creates a model version."""
+        """The word for what creates one model version, as messages count it."""
         return "version" if self is ProtocolType.ASYNCHRONOUS else "round"
 
 

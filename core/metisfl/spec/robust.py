@@ -26,14 +26,14 @@ class TrimmedMeanSpec(SpecModel):
 
 
 class KrumSpec(SpecModel):
-    """What Krum withstands."""
+    """How many attackers Krum withstands."""
 
     byzantine: _Byzantine = 1
     """Number of malicious learners per round to tolerate, f. A round needs 2·f + 3 updates."""
 
 
 class MultiKrumSpec(SpecModel):
-    """What MultiKrum withstands, and of how many updates it takes the mean."""
+    """How many attackers MultiKrum withstands, and how many updates it averages."""
 
     byzantine: _Byzantine = 1
     """Number of malicious learners per round to tolerate, f. A round needs 2·f + 3 updates."""
@@ -43,14 +43,14 @@ class MultiKrumSpec(SpecModel):
 
 
 class BulyanSpec(SpecModel):
-    """What Bulyan withstands."""
+    """How many attackers Bulyan withstands."""
 
     byzantine: _Byzantine = 1
     """Number of malicious learners per round to tolerate, f. A round needs 4·f + 3 updates."""
 
 
 class GeometricMedianSpec(SpecModel):
-    """How the geometric median is approached; iterations read no update."""
+    """How the geometric median is approximated. The iterations do not read the updates again."""
 
     iterations: _Iterations = 32
     """Number of iterations of Weiszfeld's algorithm."""
@@ -61,7 +61,7 @@ class GeometricMedianSpec(SpecModel):
 
 
 class CenteredClipSpec(SpecModel):
-    """How CenteredClip moves its centre; iterations read no update."""
+    """How CenteredClip moves its centre. The iterations do not read the updates again."""
 
     radius: PositiveDecimalString | None = None
     """Maximum L2 distance of an update from the centre. Updates that are farther away are clipped to it. By default,
@@ -73,7 +73,7 @@ class CenteredClipSpec(SpecModel):
 
 _UNWEIGHTED = rules_that(lambda rule: not rule.weighted)
 _ROBUST = tuple(sorted(rules_that(lambda rule: rule.robust), key=lambda name: name not in _UNWEIGHTED))
-"""Rules that ignore weights come first."""
+"""The names of the robust rules, with those that ignore weights first."""
 
 _PER_ATTACKER = {
     rule: (properties.member, properties.updates_per_attacker)
@@ -100,7 +100,7 @@ def _participants_suffice(spec: Json) -> bool:
 
 
 def _learners_needed() -> str:
-    """`Krum and MultiKrum need 2·byzantine + 3 learners in each round, and Bulyan 4·byzantine + 3`."""
+    """The text "Krum and MultiKrum need 2·byzantine + 3 learners in each round, and Bulyan 4·byzantine + 3"."""
     by_factor: dict[int, list[str]] = {}
     for rule, (_, factor) in _PER_ATTACKER.items():
         by_factor.setdefault(factor, []).append(rule)

@@ -103,7 +103,10 @@ class TlsSpec(SpecModel):
 
     def server_names(self, uid: str) -> list[str]:
         """All names for which that controller has a certificate: learners with an older bundle use the default name."""
-        return list(dict.fromkeys([self.server_name(uid), *([server_name(uid)] if self.host_name else [])]))
+        names = [self.server_name(uid)]
+        if self.host_name:
+            names.append(server_name(uid))
+        return list(dict.fromkeys(names))
 
 
 class ModelKeySecretRef(SpecModel):

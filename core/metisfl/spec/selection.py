@@ -37,7 +37,7 @@ class RandomSpec(SpecModel):
 
 
 class PoissonSpec(SpecModel):
-    """Each learner by itself, drawn in secret for each round."""
+    """Each learner is drawn independently and in secret for each round."""
 
     probability: PositiveFraction
     """Probability with which a ready learner takes part in a round. Above 0 and at most 1, as a decimal string."""
@@ -48,14 +48,14 @@ class PoissonSpec(SpecModel):
 
 
 class RoundRobinSpec(SpecModel):
-    """Everybody in turn."""
+    """The learners take part in turn."""
 
     learners: _Learners
     """Number of learners per round. Those that have waited longest since their last round are selected."""
 
 
 class PowerOfChoiceSpec(SpecModel):
-    """Learners with the highest loss, of some that are drawn by the size of their data."""
+    """Candidates are drawn by the size of their data, and those with the highest loss take part."""
 
     candidates: _Learners
     """Number of candidates to draw. Must not be less than learners."""
@@ -72,7 +72,7 @@ class PowerOfChoiceSpec(SpecModel):
 
 
 class PerGroupSpec(SpecModel):
-    """As many of each learner group."""
+    """The same number of learners takes part from each learner group."""
 
     learners: _Learners
     """Number of learners to select from each group, in turn. From a smaller group, all learners are selected."""

@@ -52,7 +52,8 @@ class ServerOptimizerSpec(SpecModel):
 
     @property
     def learning_rate_or_default(self) -> float:
-        return float(self.learning_rate or (1 if self.type is ServerOptimizerType.MOMENTUM else "0.1"))
+        default = "1" if self.type is ServerOptimizerType.MOMENTUM else "0.1"
+        return float(self.learning_rate or default)
 
     @property
     def momentum_or_default(self) -> float:
@@ -87,11 +88,11 @@ NO_OPTIMIZER = equals("aggregation.serverOptimizer.type", ServerOptimizerType.NO
 PLAIN_STEP = equals("serverOptimizer.type", ServerOptimizerType.NONE) & ~has("clipNorm")
 """A condition on `spec.aggregation`: the rule's result is the next model."""
 
-CONSTRAINTS: tuple[Constraint, ...] = tuple(
-    only_for(
-        ("spec", "aggregation", "serverOptimizer"),
-        {parameter: types},
-        f"{parameter} is for {'type' if len(types) == 1 else 'types'} {', '.join(types)} only",
-    )
-    for parameter, types in _TAKERS.items()
-)
+
+def _only_for_types(parameter: str, types: tuple[str, ...]) -> Constraint:
+    noun = "type" if len(types) == 1 else "types"
+    message = f"{parameter} is for {noun} {', '.join(types)} only"
+    return only_for(("spec", "aggregation", "serverOptimizer"), {parameter: types}, message)
+
+
+CONSTRAINTS: tuple[Constraint, ...] = tuple(_only_for_types(parameter, types) for parameter, types in _TAKERS.items())

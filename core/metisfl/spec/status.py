@@ -118,7 +118,7 @@ class MetricStatus(StatusModel):
 
     @model_serializer(mode="wrap")
     def _without_null(self, serialise: SerializerFunctionWrapHandler) -> Any:
-        """In a merge patch, null only removes a field outside of lists."""
+        """Leave out null values, because in a merge patch, null only removes a field outside of lists."""
         return {name: value for name, value in serialise(self).items() if value is not None}
 
 

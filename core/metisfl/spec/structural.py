@@ -48,10 +48,13 @@ class _Described(GenerateJsonSchema):
     """
 
     def model_schema(self, schema: ModelSchema) -> JsonSchemaValue:
-        result, model = super().model_schema(schema), schema["cls"]
-        for parent in reversed(model.__mro__[: model.__mro__.index(BaseModel)]):
+        result = super().model_schema(schema)
+        model = schema["cls"]
+        own_classes = model.__mro__[: model.__mro__.index(BaseModel)]
+        for parent in reversed(own_classes):
             for name, text in _attribute_docstrings(parent):
-                result["properties"][model.model_fields[name].alias or name]["description"] = text
+                key = model.model_fields[name].alias or name
+                result["properties"][key]["description"] = text
         return result
 
 
@@ -101,7 +104,8 @@ class _Rewriter:
                 result["enum"] = [value]
             case "exclusiveMinimum" | "exclusiveMaximum":
                 bound = keyword.removeprefix("exclusive").lower()
-                result[bound], result[keyword] = value, True
+                result[bound] = value
+                result[keyword] = True
             case "default":
                 if (default := _without_empty_values(value)) is not None:
                     result["default"] = default
@@ -153,7 +157,8 @@ def _without_empty_values(value: Any) -> Any:
     """A default value without nulls, which the API server refuses, and without empty members; None if nothing is
     left."""
     if isinstance(value, dict):
-        kept = {key: found for key, child in value.items() if (found := _without_empty_values(child)) is not None}
+        cleaned = {key: _without_empty_values(child) for key, child in value.items()}
+        kept = {key: child for key, child in cleaned.items() if child is not None}
         return kept or None
     if isinstance(value, list):
         return [_without_empty_values(child) for child in value] or None

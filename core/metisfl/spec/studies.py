@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from decimal import Decimal
-from itertools import takewhile
 from typing import Annotated
 
 from pydantic import Field, TypeAdapter
@@ -34,7 +33,7 @@ Analyses = Annotated[
 
 
 def analyses_json(analyses: Sequence[AnalysisSpec] | None) -> str:
-    """As in JoinResponse; empty if there are none."""
+    """The analyses as the JSON text in JoinResponse; empty if there are none."""
     entries = [entry.model_dump_json(by_alias=True, exclude_none=True) for entry in analyses or ()]
     return f"[{','.join(entries)}]" if entries else ""
 
@@ -45,9 +44,12 @@ def read_analyses(text: str) -> list[AnalysisSpec]:
 
 
 def problems(analyses: Sequence[AnalysisSpec], table: TableSpec, *, masked: bool = False) -> Iterator[str]:
-    """What CEL rules cannot check within the API server's cost limit. The operator reports it instead."""
+    """Yield the problems of analyses that CEL rules cannot check within the API server's cost limit. The operator
+    reports them instead."""
     names = [entry.name for entry in analyses]
-    yield from (f"two analyses are named '{name}'" for name in dict.fromkeys(names) if names.count(name) > 1)
+    for name in dict.fromkeys(names):
+        if names.count(name) > 1:
+            yield f"two analyses are named '{name}'"
     for entry in analyses:
         yield from entry.problems(table)
         yield from weights_problems(entry, analyses, masked=masked)
@@ -56,14 +58,21 @@ def problems(analyses: Sequence[AnalysisSpec], table: TableSpec, *, masked: bool
 
 def propensity_model(entry: AnalysisSpec, analyses: Sequence[AnalysisSpec]) -> AnalysisSpec | None:
     """The earlier analysis that the entry's weights name."""
-    earlier = takewhile(lambda each: each.name != entry.name, analyses)
-    return next((each for each in earlier if entry.weights and each.name == entry.weights.from_), None)
+    if entry.weights is None:
+        return None
+    for earlier in analyses:
+        if earlier.name == entry.name:
+            break
+        if earlier.name == entry.weights.from_:
+            return earlier
+    return None
 
 
 def weights_problems(entry: AnalysisSpec, analyses: Sequence[AnalysisSpec], *, masked: bool) -> Iterator[str]:
     if entry.weights is None:
         return
-    model, start = propensity_model(entry, analyses), f"analysis '{entry.name}': weights.from"
+    model = propensity_model(entry, analyses)
+    start = f"analysis '{entry.name}': weights.from"
     if model is None or model.type is not AnalysisType.GLM or model.family is not Family.BINOMIAL:
         yield f"{start} must name an earlier Glm with family Binomial, and '{entry.weights.from_}' is not one"
     elif model.weights is not None:
@@ -78,7 +87,8 @@ def weights_problems(entry: AnalysisSpec, analyses: Sequence[AnalysisSpec], *, m
 
 
 def unequal_times(analyses: Sequence[AnalysisSpec], table: TableSpec) -> Iterator[str]:
-    """Each result keeps its own times `minCount` events apart, but not from those of another result."""
+    """Yield a problem for survival curves of one column at different times. Each result keeps its own times `minCount`
+    events apart, but not from those of another result."""
     first: dict[str | None, AnalysisSpec] = {}
     for entry in analyses:
         if entry.type is AnalysisType.KAPLAN_MEIER and table.min_count > 1:

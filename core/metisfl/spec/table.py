@@ -113,9 +113,11 @@ class ColumnSpec(SpecModel):
     def _is_consistent(self) -> Self:
         if self.min is not None and self.max is not None and Decimal(self.min) >= Decimal(self.max):
             raise ValueError(f"column '{self.name}': min must be less than max")
-        if twice := _repeated([value.strip() for value in self.values or ()]):
+        twice = _repeated([value.strip() for value in self.values or ()])
+        if twice:
             raise ValueError(f"column '{self.name}' has the value '{twice[0]}' twice")
-        if unknown := [value for value in self.value_labels or () if value not in (self.values or ())]:
+        unknown = [value for value in self.value_labels or () if value not in (self.values or ())]
+        if unknown:
             raise ValueError(f"column '{self.name}': valueLabels has '{unknown[0]}', which is not one of its values")
         return self
 
@@ -199,11 +201,13 @@ class TableSpec(SpecModel):
     @model_validator(mode="after")
     def _is_consistent(self) -> Self:
         # As CEL rules, these would exceed the API server's cost limit. The operator reports them instead.
-        if twice := _repeated([comparable(column.name) for column in self.columns]):
+        names = [comparable(column.name) for column in self.columns]
+        if twice := _repeated(names):
             raise ValueError(f"two columns are named '{twice[0]}'; case and surrounding spaces do not matter")
-        if self.person is not None and comparable(self.person) in (comparable(each.name) for each in self.columns):
+        if self.person is not None and comparable(self.person) in names:
             raise ValueError(f"person '{self.person}' is one of the columns, whose values leave the site")
-        if (count := sum(len(column.values or ()) for column in self.columns)) > MAX_VALUES_IN_ALL:
+        count = sum(len(column.values or ()) for column in self.columns)
+        if count > MAX_VALUES_IN_ALL:
             raise ValueError(f"the columns have {count} values in all, and at most {MAX_VALUES_IN_ALL} are allowed")
         return self
 
@@ -215,9 +219,11 @@ def _repeated(names: list[str]) -> list[str]:
 def _fields_fit_type(column: Json) -> bool:
     if column["type"] == ColumnType.NUMBER:
         return "values" not in column
-    return (
-        ("values" in column) == (column["type"] == ColumnType.CATEGORY) and "min" not in column and "max" not in column
-    )
+    if "min" in column or "max" in column:
+        return False
+    if column["type"] == ColumnType.CATEGORY:
+        return "values" in column
+    return "values" not in column
 
 
 def _has_target(table: Json) -> bool:
@@ -226,7 +232,8 @@ def _has_target(table: Json) -> bool:
 
 def _is_survival(table: Json) -> bool:
     columns = {column["name"]: column for column in table["columns"]}
-    time, event = columns.get(table.get("target")), columns.get(table["event"])
+    time = columns.get(table.get("target"))
+    event = columns.get(table["event"])
     if time is None or event is None or time is event:
         return False
     return "values" not in time and ("values" not in event or len(event["values"]) == 2)
@@ -234,8 +241,11 @@ def _is_survival(table: Json) -> bool:
 
 def _has_bounds(table: Json) -> bool:
     outcomes = (table.get("target"), table.get("event"))
-    numbers = (c for c in table["columns"] if c["type"] == ColumnType.NUMBER and c["name"] not in outcomes)
-    return all(column.get("auxiliary") or ("min" in column and "max" in column) for column in numbers)
+    for column in table["columns"]:
+        is_input = column["name"] not in outcomes and not column.get("auxiliary")
+        if is_input and column["type"] == ColumnType.NUMBER and not ("min" in column and "max" in column):
+            return False
+    return True
 
 
 _HAS_BOUNDS = twins(

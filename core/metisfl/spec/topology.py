@@ -18,7 +18,7 @@ from metisfl.spec.server_optimizer import NO_OPTIMIZER
 from metisfl.spec.transport import FLOAT32
 
 MAX_LEARNERS = 1000
-"""One learner downloads the updates of all others, one after the other."""
+"""The most learners in a swarm. One learner downloads the updates of all others, one after the other."""
 
 
 class TopologyType(StrEnum):

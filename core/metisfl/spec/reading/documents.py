@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from pathlib import Path
 from typing import Any, cast
 
@@ -86,7 +86,11 @@ def misread_keys(value: Any, path: tuple[str | int, ...] = ()) -> Iterator[str]:
         for key, typed in value.typed_keys:
             if typed != _key(key):
                 yield f'{path_text(path)}: the key {typed} is read as {_key(key)}; write it in quotes: "{typed}"'
-    entries = value.items() if isinstance(value, dict) else enumerate(value) if isinstance(value, list) else ()
+    entries: Iterable[tuple[Any, Any]] = ()
+    if isinstance(value, dict):
+        entries = value.items()
+    elif isinstance(value, list):
+        entries = enumerate(value)
     for key, entry in entries:
         yield from misread_keys(entry, (*path, key if isinstance(key, int) else _key(key)))
 
@@ -149,15 +153,19 @@ def _syntax_problem(error: yaml.MarkedYAMLError, text: str) -> str:
 
 
 def _indentation_advice(error: yaml.MarkedYAMLError, text: str) -> str:
-    """Names the key of the line, but not its value, which may be a secret. Empty if the problem is another one."""
-    problem, lines = str(error.problem), text.splitlines()
-    if error.problem_mark is None or not problem.startswith(("expected <block end>", "mapping values are not")):
+    """Advice on a line's indentation; empty if the problem is another one. It names the line's key, but not its value,
+    which may be a secret."""
+    mark = error.problem_mark
+    if mark is None or not str(error.problem).startswith(("expected <block end>", "mapping values are not")):
         return ""
-    found = re.match(r"( *)((- +)?[\w.-]+:)", "".join(lines[error.problem_mark.line :][:1]))
-    if found is None or error.problem_mark.column >= found.end():
+    lines = text.splitlines()
+    line = lines[mark.line] if mark.line < len(lines) else ""
+    found = re.match(r"(?P<indent> *)(?P<key>(- +)?[\w.-]+:)", line)
+    if found is None or mark.column >= found.end():
         return ""
+    spaces = plural(len(found["indent"]), "space")
     return (
-        f"; check the indentation of `{found[2]}` ({plural(len(found[1]), 'space')}) and of the line above it: "
+        f"; check the indentation of `{found['key']}` ({spaces}) and of the line above it: "
         "fields of the same parent must begin in the same column"
     )
 

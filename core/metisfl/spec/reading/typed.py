@@ -7,24 +7,27 @@ from typing import Any
 
 
 class TypedMapping(dict[Any, Any]):
-    """`typed`: text of values without quotes, by key. `typed_keys`: each key without quotes, with its text."""
+    """A mapping from a YAML file. `typed` has the text of its values without quotes, by key. `typed_keys` has each key
+    without quotes, with its text."""
 
     typed: Mapping[Any, str] = {}
     typed_keys: Sequence[tuple[Any, str]] = ()
 
 
 class TypedList(list[Any]):
-    """`typed`: text of values without quotes, by index."""
+    """A list from a YAML file. `typed` has the text of its values without quotes, by index."""
 
     typed: Mapping[Any, str] = {}
 
 
 def typed_at(document: object, path: Iterable[str | int]) -> str | None:
     """The text of the value at `path`; None if it has quotes, or if the document is not from a file."""
-    holder, value = None, document
+    holder = None
+    value = document
     for part in path:
+        holder = value
         try:
-            holder, value = value, value[part]  # type: ignore[index]
+            value = holder[part]  # type: ignore[index]
         except (KeyError, IndexError, TypeError):
             return None
     return holder.typed.get(part) if isinstance(holder, (TypedMapping, TypedList)) else None

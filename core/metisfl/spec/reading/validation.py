@@ -33,16 +33,21 @@ def validate(model: type[M], document: Mapping[str, Any], *, needs_quotes: bool)
         try:
             return model.model_validate_json(json.dumps(values), strict=True, by_alias=True, by_name=False)
         except ValidationError as error:
-            texts = {each["loc"]: text for each in error.errors() if (text := _text_for(each, document))}
+            texts = {}
+            for problem in error.errors():
+                if text := _text_for(problem, document):
+                    texts[problem["loc"]] = text
             if needs_quotes or not texts:
                 raise SpecError(problems_of(error, model, document)) from error
         for (*parents, key), text in texts.items():
-            reduce(getitem, parents, values)[key] = text
+            holder = reduce(getitem, parents, values)
+            holder[key] = text
 
 
 def _text_for(problem: ErrorDetails, document: Mapping[str, Any]) -> str | None:
     """The text that the refused value stands for, if there is one."""
-    value, pattern = problem["input"], problem.get("ctx", {}).get("pattern")
+    value = problem["input"]
+    pattern = problem.get("ctx", {}).get("pattern")
     if problem["type"] == "string_type" and isinstance(value, int | float):
         return typed_at(document, problem["loc"])
     if pattern in DECIMAL_PATTERNS and _WITH_POINT.fullmatch(value):

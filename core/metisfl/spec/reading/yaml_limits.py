@@ -22,7 +22,7 @@ TOO_DEEP = f"nested more than {MAX_DEPTH} levels deep"
 
 
 def check_limits(text: str) -> None:
-    """Raises SpecError. Syntax errors are left to the loader."""
+    """Raise SpecError if the text is too large or too deep. Syntax errors are left to the loader."""
     # libyaml takes a second if the loader takes a minute, but it stops at some text that the loader accepts.
     for parser in (getattr(yaml, "CSafeLoader", yaml.SafeLoader), yaml.SafeLoader):
         with suppress(yaml.YAMLError, UnicodeError):
@@ -45,7 +45,8 @@ def _count(events: Iterable[yaml.Event]) -> None:
             if isinstance(event, yaml.ScalarEvent):
                 sizes[event.anchor] = (1, len(event.value))
             more_values, more_characters = sizes.get(event.anchor, (1, 0))
-            values, characters = values + more_values, characters + more_characters
+            values += more_values
+            characters += more_characters
         elif isinstance(event, yaml.CollectionStartEvent):
             opened.append((event.anchor, values, characters))
             values += 1

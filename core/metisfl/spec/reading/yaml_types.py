@@ -16,12 +16,15 @@ _TAGS = {str: "str", bool: "bool", int: "int", float: "float", type(None): "null
 _TEXT = (f"{STANDARD_TAG}timestamp", f"{STANDARD_TAG}value")
 
 
+def _without_text_tags(resolvers: list[tuple[str, Any]]) -> list[tuple[str, Any]]:
+    return [(tag, pattern) for tag, pattern in resolvers if tag not in _TEXT]
+
+
 class Loader(yaml.SafeLoader):
     """Reads values like Python, except that dates and `=` are strings."""
 
     yaml_implicit_resolvers = {
-        first: [(tag, pattern) for tag, pattern in resolvers if tag not in _TEXT]
-        for first, resolvers in yaml.SafeLoader.yaml_implicit_resolvers.items()
+        first: _without_text_tags(resolvers) for first, resolvers in yaml.SafeLoader.yaml_implicit_resolvers.items()
     }
 
 
@@ -30,7 +33,9 @@ class KubectlLoader(Loader):
 
     def resolve(self, kind: type[yaml.Node], value: Any, implicit: Any) -> str:
         found: str = super().resolve(kind, value, implicit)  # type: ignore[no-untyped-call]
-        return _kubectl_tag(value) if _is_typed(kind, implicit) and found != f"{STANDARD_TAG}merge" else found
+        if _is_typed(kind, implicit) and found != f"{STANDARD_TAG}merge":
+            return _kubectl_tag(value)
+        return found
 
 
 class Dumper(yaml.SafeDumper):
@@ -38,7 +43,9 @@ class Dumper(yaml.SafeDumper):
 
     def resolve(self, kind: type[yaml.Node], value: Any, implicit: Any) -> str:
         found: str = super().resolve(kind, value, implicit)  # type: ignore[no-untyped-call]
-        return _kubectl_tag(value) if _is_typed(kind, implicit) and found == f"{STANDARD_TAG}str" else found
+        if _is_typed(kind, implicit) and found == f"{STANDARD_TAG}str":
+            return _kubectl_tag(value)
+        return found
 
 
 def _kubectl_tag(text: str) -> str:
