@@ -18,8 +18,8 @@ _INSTALLED = ("site-packages", "dist-packages")
 
 @dataclass(frozen=True)
 class Code:
-    """`sha256` is empty if the entrypoint has no readable Python file. `files`: by their names, such as
-    `nets/small.py`."""
+    """The code behind an entrypoint. `sha256` is empty if it has no readable Python file. `files` are by their names,
+    such as `nets/small.py`."""
 
     sha256: str
     files: Mapping[str, Path]
@@ -50,11 +50,13 @@ def _sources(root: Path, first: str) -> dict[str, bytes]:
         name = str(_file_of(root, first))
         return {name: _read(root / name)}
     sources: dict[str, bytes] = {}
-    pending, seen = [first], set()
+    pending = [first]
+    seen = set()
     while pending:
         module = pending.pop()
         top = module.partition(".")[0]
-        if not module or module in seen or top in _OWN_PACKAGES or (root.name in _INSTALLED and top != package):
+        is_library = top in _OWN_PACKAGES or (root.name in _INSTALLED and top != package)
+        if not module or module in seen or is_library:
             continue
         seen.add(module)
         pending.append(module.rpartition(".")[0])
@@ -84,7 +86,9 @@ def _imported(source: bytes, package: list[str]) -> Iterator[str]:
             case ast.Import(names=names):
                 yield from (alias.name for alias in names)
             case ast.ImportFrom(module=module, names=names, level=level):
-                base = [*(package[: len(package) - level + 1] if level else []), *([module] if module else [])]
+                base = package[: len(package) - level + 1] if level else []
+                if module:
+                    base = [*base, module]
                 yield from (".".join([*base, alias.name]) for alias in names)
             case ast.Call(
                 func=ast.Name(id="import_module") | ast.Attribute(attr="import_module"),

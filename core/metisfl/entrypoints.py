@@ -49,7 +49,8 @@ class ClassKind(Generic[T]):
     component: str
 
     def load(self, entrypoint: str, where: str = "") -> type[T]:
-        """`where`: replaces the advice on where a missing module must be. Raises CodeError."""
+        """Import the class of an entrypoint, and check it. `where` replaces the advice on where a missing module must
+        be. Raises CodeError."""
         module_name, _, class_name = entrypoint.partition(":")
         module = self._import(entrypoint, module_name, where)
         found = getattr(module, class_name, None)
@@ -107,7 +108,9 @@ def explain(error: BaseException) -> str:
     """An exception in one line: its type, its message, and the line of the user's code that raised it."""
     text = f"{type(error).__name__}: {error}" if str(error) else type(error).__name__
     where = location(traceback.extract_tb(error.__traceback__))
-    return (f"{text} ({where})" if where else text) + _missing_backend(error)
+    if where:
+        text += f" ({where})"
+    return text + _missing_backend(error)
 
 
 def location(frames: Iterable[traceback.FrameSummary]) -> str:
@@ -124,13 +127,19 @@ def location(frames: Iterable[traceback.FrameSummary]) -> str:
 def users_frames(frames: Iterable[traceback.FrameSummary]) -> list[traceback.FrameSummary]:
     """The frames that belong neither to this project nor to an installed library."""
     own = _outside_this_project(frames)
-    return [f for f in own if "site-packages" not in f.filename and not f.filename.startswith(_LIBRARIES)]
+    return [
+        frame for frame in own if "site-packages" not in frame.filename and not frame.filename.startswith(_LIBRARIES)
+    ]
 
 
 def _outside_this_project(frames: Iterable[traceback.FrameSummary]) -> list[traceback.FrameSummary]:
     packages = tuple(f"{sys.modules[name].__path__[0]}{os.sep}" for name in _PACKAGES if name in sys.modules)
-    frames = [frame for frame in frames if not frame.filename.startswith(INTERMEDIARIES)]
-    return [f for f in frames if not f.filename.startswith(packages) or "examples" in Path(f.filename).parts]
+    outside = []
+    for frame in frames:
+        is_ours = frame.filename.startswith(packages) and "examples" not in Path(frame.filename).parts
+        if not is_ours and not frame.filename.startswith(INTERMEDIARIES):
+            outside.append(frame)
+    return outside
 
 
 def _missing_backend(error: BaseException) -> str:

@@ -26,12 +26,14 @@ class ExitStatus(IntEnum):
     def __new__(cls, status: int, meaning: str = "", reason: str = "Crashed", temporary: bool = False) -> Self:
         member = int.__new__(cls, status)
         member._value_ = status
-        member.meaning, member.reason, member.temporary = meaning, reason, temporary
+        member.meaning = meaning
+        member.reason = reason
+        member.temporary = temporary
         return member
 
     @classmethod
     def _missing_(cls, value: object) -> Self:
-        """Libraries and users' code can end a process with any status."""
+        """Treat any other status as UNEXPECTED. Libraries and users' code can end a process with any status."""
         return cls["UNEXPECTED"]
 
 

@@ -50,8 +50,8 @@ the same."""
 
 
 def _keep_unsent_tensors(database: sqlite3.Connection) -> None:
-    """`unsent`: a message UnsentTensors and the file that belongs to it. `published`: the file of each version with all
-    tensors."""
+    """Add two tables. `unsent` has a message UnsentTensors and the file that belongs to it. `published` has the file of
+    each version with all tensors."""
     database.execute(
         "CREATE TABLE unsent (id INTEGER PRIMARY KEY CHECK (id = 1), description BLOB NOT NULL, "
         "frozen_sha256 TEXT, frozen_bytes INTEGER)"
@@ -95,13 +95,14 @@ def newest_state() -> int:
 
 
 def check_state(database: sqlite3.Connection) -> None:
-    """Raises NewerFormatError."""
-    if (found := state_format(database)) > newest_state():
+    """Raise NewerFormatError if this release cannot read the state's format."""
+    found = state_format(database)
+    if found > newest_state():
         raise NewerFormatError(found, newest_state(), _release(database))
 
 
 def state_format(database: sqlite3.Connection) -> int:
-    """The first release stored no number."""
+    """The format of a state directory's database. The first release stored no number."""
     number: int = database.execute("PRAGMA user_version").fetchone()[0]
     return number or FIRST_STATE
 
@@ -123,7 +124,8 @@ def _release(database: sqlite3.Connection) -> str:
 
 def migrate_bundle(document: Document) -> None:
     """Migrate a bundle to the newest format, in place. Other documents stay unchanged. Raises NewerFormatError."""
-    known, found = [FIRST_BUNDLE, *BUNDLE], document.setdefault("apiVersion", FIRST_BUNDLE)
+    known = [FIRST_BUNDLE, *BUNDLE]
+    found = document.setdefault("apiVersion", FIRST_BUNDLE)
     if found not in known:
         if str(found).startswith("metisfl.dev/"):
             raise NewerFormatError(found, known[-1])

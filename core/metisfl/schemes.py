@@ -11,7 +11,7 @@ from enum import StrEnum
 
 
 class Scheme(StrEnum):
-    """The values of schemes that encrypt are sent in Join, and stored in model files."""
+    """How updates are hidden. The values of schemes that encrypt are sent in Join, and stored in model files."""
 
     CLEAR = "Clear"
     MASKS = "Masks"
@@ -33,12 +33,14 @@ class Scheme(StrEnum):
 
 @dataclass(frozen=True)
 class Facts:
-    """`setting` chooses the scheme, and `label` names it in a summary. `capability`: the name of what learners must
-    announce, from `metisfl.wire.capabilities`."""
+    """What other code needs to know about a scheme."""
 
     setting: str = ""
+    """The setting that chooses the scheme, for messages."""
     label: str = ""
+    """The scheme's name in a summary."""
     capability: str = ""
+    """The name of the capability that learners must announce, from `metisfl.wire.capabilities`."""
     masked: bool = False
     """Updates are masked integers, of which the controller can read only the sum."""
     encrypted: bool = False
@@ -53,7 +55,23 @@ class Facts:
 
 FACTS = {
     Scheme.CLEAR: Facts(),
-    Scheme.MASKS: Facts("privacy.secureAggregation is set", "secure aggregation", "SecureAggregation", masked=True),
-    Scheme.SWARM: Facts("topology.type is Swarm", "swarm", "Swarm", encrypted=True, learners_merge=True),
-    Scheme.CKKS: Facts("privacy.secureAggregation.type is Ckks", "encrypted with CKKS", "Ckks", encrypted=True),
+    Scheme.MASKS: Facts(
+        setting="privacy.secureAggregation is set",
+        label="secure aggregation",
+        capability="SecureAggregation",
+        masked=True,
+    ),
+    Scheme.SWARM: Facts(
+        setting="topology.type is Swarm",
+        label="swarm",
+        capability="Swarm",
+        encrypted=True,
+        learners_merge=True,
+    ),
+    Scheme.CKKS: Facts(
+        setting="privacy.secureAggregation.type is Ckks",
+        label="encrypted with CKKS",
+        capability="Ckks",
+        encrypted=True,
+    ),
 }

@@ -18,8 +18,9 @@ from metisfl.variables import LearnerVariable
 ENTRYPOINT = "metisfl_learner.script.learner:ScriptLearner"
 """The class that runs a command."""
 
-CANCEL_SECONDS, SAVE_SECONDS = 1800.0, 600.0
-"""The defaults of the parameters cancelSeconds and saveSeconds."""
+# The defaults of the parameters cancelSeconds and saveSeconds.
+CANCEL_SECONDS = 1800.0
+SAVE_SECONDS = 600.0
 
 PUBLISH_FACTOR = 2
 """A script has cancelSeconds to finish a cancelled task, and the same again to restart for the published model."""
@@ -41,12 +42,13 @@ class Command:
     """The program and its arguments. No shell reads them."""
 
     folder: Path = Path()
-    """Where it runs."""
+    """The folder in which the command runs."""
 
     @classmethod
     def of_environment(cls, environment: Mapping[str, str]) -> Command | None:
-        """None if there is none. Raises ValueError."""
-        if not (text := environment.get(LearnerVariable.COMMAND)):
+        """The command in a learner's environment; None if there is none. Raises ValueError."""
+        text = environment.get(LearnerVariable.COMMAND)
+        if not text:
             return None
         try:
             arguments = json.loads(text)
@@ -62,6 +64,6 @@ class Command:
         return {LearnerVariable.COMMAND: text, LearnerVariable.COMMAND_DIR: str(self.folder)}
 
     def local_variables(self, around: Mapping[str, str]) -> dict[str, str]:
-        """For a command in a Federation file, whose `python` is that of this process, as it is in a pod."""
+        """The variables for a command in a Federation file. Its `python` is that of this process, as it is in a pod."""
         path = os.pathsep.join([str(Path(sys.executable).parent), *os.get_exec_path(around)])
         return self.variables() | {"PATH": path}

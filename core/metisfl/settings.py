@@ -46,7 +46,7 @@ class SettingsReader:
         return self._environment.get(name, "")
 
     def parsed(self, name: str, default: T, parse: Callable[[str], T], expected: str) -> T:
-        """`parse` raises ValueError for an invalid value, or SettingsError if it has a more exact message."""
+        """Read a variable with `parse`, which raises ValueError, or SettingsError if it has a more exact message."""
         text = self.text(name)
         try:
             return parse(text) if text else default
@@ -63,7 +63,8 @@ class SettingsReader:
         return self.parsed(name, "", lambda text: _matching(pattern, text), expected)
 
     def path(self, name: str) -> Path | None:
-        return Path(text) if (text := self.text(name)) else None
+        text = self.text(name)
+        return Path(text) if text else None
 
     def one_of(self, name: str, default: str, *allowed: str) -> str:
         return self.parsed(name, default, lambda text: allowed[allowed.index(text)], f"one of {', '.join(allowed)}")
@@ -72,7 +73,9 @@ class SettingsReader:
         return self.one_of(name, str(default).lower(), "true", "false") == "true"
 
     def integer(self, name: str, minimum: int, maximum: int = _MAX_INTEGER) -> int | None:
-        expected = f"a number from {minimum}" + (f" to {maximum}" if maximum < _MAX_INTEGER else "")
+        expected = f"a number from {minimum}"
+        if maximum < _MAX_INTEGER:
+            expected += f" to {maximum}"
         return self.parsed(name, None, lambda text: parse_integer(text, minimum, maximum), expected)
 
     def seconds(self, name: str, default: float) -> float:
@@ -88,7 +91,7 @@ class SettingsReader:
 
 
 def parse_integer(text: str, minimum: int, maximum: int) -> int:
-    """Raises ValueError unless the text consists of ASCII digits and is within the limits."""
+    """Parse a whole number. Raises ValueError unless the text consists of ASCII digits and is within the limits."""
     number = int(_matching(r"[0-9]+", text))
     if not minimum <= number <= maximum:
         raise ValueError(text)

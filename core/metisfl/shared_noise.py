@@ -35,7 +35,7 @@ from metisfl.secure_aggregation.errors import SecureAggregationError
 from metisfl.secure_aggregation.quantisation import SUM_BITS
 
 DEVIATION = 4
-"""Of a share's noise, in integers. Rounding then adds 0.26 % to the deviation of a sum."""
+"""The standard deviation of a share's noise, in integers. Rounding then adds 0.26 % to the deviation of a sum."""
 
 _TAIL = 40
 """No sample and no noise exceeds its expectation by this many deviations."""
@@ -75,8 +75,8 @@ class SharedStep:
         return self.learning_rate * clip_norm / (self.levels * self.sampling_rate)
 
     def deviation(self, needed: float) -> float:
-        """Of the noise of a learner that needs the noise multiplier `needed`, in integers. It cannot rely on others to
-        add more than their shares, so it adds all the variance that is missing."""
+        """The standard deviation, in integers, for a learner that needs the noise multiplier `needed`. It cannot rely
+        on others to add more than their shares, so it adds all the variance that is missing."""
         missing = max(0.0, (needed / self.noise_multiplier) ** 2 - 1)
         return DEVIATION * math.sqrt(1 + self.shares * missing)
 
@@ -96,7 +96,7 @@ class SharedStep:
 
     @property
     def cost_without_masks(self) -> Divergences:
-        """For whoever reads a single share."""
+        """The privacy loss of one step towards somebody who reads a single share."""
         return divergences(self.sampling_rate, self.noise_multiplier / math.sqrt(self.shares), 1)
 
 

@@ -40,14 +40,17 @@ _ADVICE = (
 
 
 def prepare(source: Path, files: Path, packages: Path) -> str | None:
-    """Returns what went wrong, if the requirements could not be installed."""
+    """Unpack the project, and install its requirements. Returns what went wrong if they could not be installed."""
     with zipfile.ZipFile(source / ARCHIVE) as archive:
         archive.extractall(files)
     if not (source / REQUIREMENTS).exists():
         return None
     python = _create_environment(packages)
     pins = dict(line.split("==") for line in (source / CONSTRAINTS).read_text(encoding="utf-8").split())
-    in_image = {name: found for name in pins if (found := _installed_version(name))}
+    in_image = {}
+    for name in pins:
+        if installed := _installed_version(name):
+            in_image[name] = installed
     # The image's versions are preferred, so that NumPy or PyTorch are not downloaded again as somebody's dependency.
     error = _install(python, source / REQUIREMENTS, pins | in_image, files)
     if in_image and "ResolutionImpossible" in error:
@@ -62,13 +65,14 @@ def pip(python: str) -> list[str]:
     if find_spec("pip"):
         return [python, "-P", "-m", "pip"]
     folders = (Path(sysconfig.get_path("stdlib"), "ensurepip", "_bundled"), sysconfig.get_config_var("WHEEL_PKG_DIR"))
-    for wheel in (each for folder in folders if folder for each in Path(folder).glob("pip-*.whl")):
-        return [python, "-P", str(wheel / "pip")]
+    wheels = [wheel for folder in folders if folder for wheel in Path(folder).glob("pip-*.whl")]
+    if wheels:
+        return [python, "-P", str(wheels[0] / "pip")]
     raise ModuleNotFoundError("this environment has no pip; add it with `uv pip install pip`")
 
 
 def _create_environment(folder: Path) -> Path:
-    """Returns its Python."""
+    """Create a virtual environment that also sees the image's packages, and return the path of its Python."""
     venv.create(folder, symlinks=True)
     library = Path(sysconfig.get_path("purelib", "venv", {"base": str(folder)}))
     lines = (f"import site; site.addsitedir({path!r})\n" for path in site.getsitepackages())
@@ -77,7 +81,7 @@ def _create_environment(folder: Path) -> Path:
 
 
 def _install(python: Path, requirements: Path, pins: Mapping[str, str], folder: Path) -> str:
-    """Returns pip's errors; empty if it has succeeded."""
+    """Install the requirements with these pins. Returns pip's errors; empty if it has succeeded."""
     constraints = python.parents[1] / CONSTRAINTS
     constraints.write_text("".join(f"{name}=={pin}\n" for name, pin in pins.items()), encoding="utf-8")
     options = ["--no-input", "--no-cache-dir", "--disable-pip-version-check", "--no-warn-script-location"]

@@ -21,7 +21,8 @@ def token_headers(token: str | None) -> dict[str, str]:
 
 def page_address(http_address: str, token: str | None) -> str:
     """The web page of a controller. Browsers do not send the part after `#`, so no log or proxy sees the token."""
-    return f"http://{http_address}/" + (f"#{urlencode({'token': token})}" if token else "")
+    fragment = f"#{urlencode({'token': token})}" if token else ""
+    return f"http://{http_address}/{fragment}"
 
 
 _THIS_MACHINE = ("127.0.0.1", "localhost", "[::1]")

@@ -137,7 +137,7 @@ _Sites: TypeAlias = Annotated[
 
 
 class ColumnLabel(_Document):
-    """As declared in spec.table."""
+    """How a column and its values are labelled, as declared in spec.table."""
 
     label: str | None = None
     unit: str | None = None
@@ -256,7 +256,7 @@ class HazardsTest(_Document):
 
 
 class RegressionResult(_ResultOfEvents):
-    """Of Glm and Cox. `terms` is empty if no model was fitted."""
+    """The result of a Glm or Cox analysis. `terms` is empty if no model was fitted."""
 
     type: Literal["Glm", "Cox"]
     method: str = Field(description="For a caption, such as 'Cox regression, stratified by site'")
@@ -275,7 +275,7 @@ class RegressionResult(_ResultOfEvents):
     deviance: TeamValue | None = None
     iterations: Setting = 0
     predictor: SkipJsonSchema[list[TeamValue]] = Field(default=[], exclude=True, repr=False)
-    """Only at the controller, for weights: all coefficients of a logistic model that does not show all of them."""
+    """All coefficients of a logistic model that does not show all of them. They stay at the controller, for weights."""
 
     @property
     def has_estimates(self) -> bool:
@@ -413,7 +413,7 @@ class LogRankTest(_Document):
 
 
 class SurvivalResult(_ResultOfEvents):
-    """Of KaplanMeier."""
+    """The result of a KaplanMeier analysis."""
 
     type: Literal["KaplanMeier"] = "KaplanMeier"
     time: str
@@ -429,7 +429,7 @@ class SurvivalResult(_ResultOfEvents):
     stratified_log_rank: LogRankTest | None = Field(default=None, description="With the sites as strata")
     rounded_rows: Count | None = Field(default=None, description="Replaces rows if a group is too small to be shown")
     pooled_survival: SkipJsonSchema[list[TeamValue]] = Field(default=[], exclude=True, repr=False)
-    """Only at the controller, for later Cox models: a rounded curve of all groups, unless a group is withheld."""
+    """A rounded curve of all groups, unless a group is withheld. It stays at the controller, for later Cox models."""
 
     @property
     def has_estimates(self) -> bool:
@@ -437,7 +437,7 @@ class SurvivalResult(_ResultOfEvents):
 
 
 class TreesResult(_ResultOfEvents):
-    """Of BoostedTrees. `rows` are the training rows."""
+    """The result of a BoostedTrees analysis. `rows` are the training rows."""
 
     type: Literal["BoostedTrees"] = "BoostedTrees"
     outcome: str
@@ -473,13 +473,12 @@ class AnalysesDocument(RootModel[dict[str, Annotated[AnalysisResult, Field(discr
     """The results by the names of the analyses, in the order of the spec."""
 
     def without_models(self) -> AnalysesDocument:
-        """For the web page, which does not show the trees themselves. They can take megabytes."""
-        return AnalysesDocument(
-            {
-                name: result.model_copy(update={"model": None}) if isinstance(result, TreesResult) else result
-                for name, result in self.root.items()
-            }
-        )
+        """The results without the trees themselves, which can take megabytes, and which the web page does not show."""
+        results = dict(self.root)
+        for name, result in self.root.items():
+            if isinstance(result, TreesResult):
+                results[name] = result.model_copy(update={"model": None})
+        return AnalysesDocument(results)
 
     def without_estimates(self) -> list[str]:
         """The names of the analyses whose result only says why it has no model, curve or table."""

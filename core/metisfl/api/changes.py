@@ -85,8 +85,12 @@ class RoundSummary(CommittedRound):
 
     @classmethod
     def of(cls, document: RoundDocument) -> RoundSummary:
-        counts = {"participants": len(document.participants), "contributors": len(document.contributors)}
-        return cls(**(dict(document) | counts | {"lost": document.lost[:MAX_LOST_NAMES]}))
+        shortened = {
+            "participants": len(document.participants),
+            "contributors": len(document.contributors),
+            "lost": document.lost[:MAX_LOST_NAMES],
+        }
+        return cls(**(dict(document) | shortened))
 
 
 class ChangesDocument(_Document):

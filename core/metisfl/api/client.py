@@ -41,11 +41,12 @@ def read_token(file: Path) -> str:
 
 @dataclass(frozen=True)
 class ControllerClient(Generic[R]):
-    """All methods raise the errors of `transport`, and those that return documents also DocumentError."""
+    """A client of one controller. All methods raise the errors of `transport`, and those that return documents also
+    raise DocumentError."""
 
     transport: Callable[[Request], R]
     token: Callable[[], str | None]
-    """Called for each request, because the token can be replaced while a controller runs."""
+    """Returns the API token. It is called for each request, because the token can change while a controller runs."""
 
     # ---- status and history
 
@@ -65,7 +66,7 @@ class ControllerClient(Generic[R]):
         return self._read(Request("GET", "/v1/activities", {"limit": MAX_ACTIVITIES}), list[ActivityDocument])
 
     def statistics(self) -> StatisticsDocument:
-        """Of `spec.table`. Raises StatusError if there are none."""
+        """The statistics of `spec.table`. Raises StatusError if there are none."""
         return self._read(Request("GET", "/v1/statistics"), StatisticsDocument)
 
     def analyses(self) -> AnalysesDocument:
@@ -74,7 +75,8 @@ class ControllerClient(Generic[R]):
 
     def open_events(self, last_id: str) -> R:
         """Server-sent events after the one with this id, if one is given."""
-        return self._open(Request("GET", "/v1/events", headers={"Last-Event-ID": last_id} if last_id else {}))
+        headers = {"Last-Event-ID": last_id} if last_id else {}
+        return self._open(Request("GET", "/v1/events", headers=headers))
 
     # ---- models
 
@@ -84,11 +86,12 @@ class ControllerClient(Generic[R]):
     def open_model(self, version: Version | None = None, *, sent_only: bool = False) -> R:
         """A version as a safetensors file; by default the final one, or else the newest. `sent_only`: only the
         tensors that are sent in every round are needed."""
-        path = f"/v1/models/{'latest' if version is None else version}"
-        return self._open(Request("GET", path, {"sentOnly": "true"} if sent_only else {}))
+        name = "latest" if version is None else version
+        query = {"sentOnly": "true"} if sent_only else {}
+        return self._open(Request("GET", f"/v1/models/{name}", query))
 
     def save_model(self, target: Path, version: Version | None = None) -> int:
-        """Save and verify that file. Returns its size in bytes. Also raises DownloadError and OSError."""
+        """Save a version as a file, and verify it. Returns its size in bytes. Also raises DownloadError and OSError."""
         with self.open_model(version) as response:
             return save(response.chunks(), target, response.headers.get(SHA256_HEADER))
 
@@ -135,7 +138,7 @@ class ControllerClient(Generic[R]):
         return self._send(Request("POST", "/v1/sums", headers=_JSON, body=question.encode()))
 
     def sum_of_analysis(self, question: str) -> bytes:
-        """The same for a question of `metisfl.analyses.sums`."""
+        """The group's sum for a question of `metisfl.analyses.sums`; empty while it is being collected."""
         return self._send(Request("POST", "/v1/analyses/sums", headers=_JSON, body=question.encode()))
 
     def replace_statistics(self, statistics: str) -> None:
@@ -147,7 +150,8 @@ class ControllerClient(Generic[R]):
         self._send_json("POST", "/v1/federation/end", request.model_dump(by_alias=True))
 
     def _open(self, request: Request) -> R:
-        return self.transport(replace(request, headers={**request.headers, **token_headers(self.token())}))
+        headers = {**request.headers, **token_headers(self.token())}
+        return self.transport(replace(request, headers=headers))
 
     def _send(self, request: Request) -> bytes:
         with self._open(request) as response:

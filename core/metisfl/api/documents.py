@@ -46,7 +46,7 @@ class LearnerState(StrEnum):
 
 
 def _is_unset(value: object) -> bool:
-    """For a field that is left out instead of null, so that documents without the feature stay as they were."""
+    """Whether to leave out an optional field instead of writing null, so that documents without it stay unchanged."""
     return value is None
 
 
@@ -238,9 +238,14 @@ class WarningDocument(_Document):
     last_round: int = Field(default=0, description="The latest of these rounds")
 
     def __str__(self) -> str:
-        rounds = f"{self.rounds} rounds" if self.rounds > 1 else f"round {self.last_round}"
-        where = ", ".join(filter(None, [self.learner, rounds if self.rounds and self.last_round else ""]))
-        return f"{self.reason}{f' ({where})' if where else ''}: {self.message}"
+        where = []
+        if self.learner:
+            where.append(self.learner)
+        if self.rounds and self.last_round:
+            where.append(f"{self.rounds} rounds" if self.rounds > 1 else f"round {self.last_round}")
+        if not where:
+            return f"{self.reason}: {self.message}"
+        return f"{self.reason} ({', '.join(where)}): {self.message}"
 
 
 class PrivacyDocument(_Document):
@@ -262,8 +267,10 @@ class PrivacyDocument(_Document):
 
     @property
     def scope(self) -> str:
-        """Empty from the controllers of earlier releases."""
-        scope = f"covers {', '.join(self.covers)}; not {', '.join(self.not_covered)}" if self.covers else ""
+        """What ε covers, and what it does not, in words. Empty if the controller is of an earlier release."""
+        scope = ""
+        if self.covers:
+            scope = f"covers {', '.join(self.covers)}; not {', '.join(self.not_covered)}"
         if self.colluders:
             scope += f"; ε rests on the masks, with at most {plural(self.colluders, 'colluding learner')}"
         if self.epsilon_without_masks is not None:
@@ -272,7 +279,9 @@ class PrivacyDocument(_Document):
 
     def __str__(self) -> str:
         spent = f"{self.epsilon:.3g} of {self.budget:g} for each {self.unit.lower()}, with δ {self.delta:g}"
-        return f"ε at least {spent}; the total is unknown: {self.unknown}" if self.unknown else f"ε {spent}"
+        if self.unknown:
+            return f"ε at least {spent}; the total is unknown: {self.unknown}"
+        return f"ε {spent}"
 
 
 class FederationDocument(_Document):
@@ -416,8 +425,8 @@ class UpdateDocument(_Document):
 
 
 MAX_ACTIVITIES = 20_000
-"""Changes of activity that a controller remembers, of all learners together: about 4 MiB. With 200 learners, 20
-rounds."""
+"""The number of changes of activity that a controller remembers, of all learners together. They take about 4 MiB, and
+cover 20 rounds of 200 learners."""
 
 
 class ActivityDocument(_Document):

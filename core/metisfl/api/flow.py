@@ -5,9 +5,7 @@ from __future__ import annotations
 from pydantic import Field
 
 from metisfl.api.documents import _Document
-from metisfl.api.kinds import (
-    Count,
-)
+from metisfl.api.kinds import Count
 
 
 class Exclusion(_Document):
@@ -21,6 +19,8 @@ class Exclusion(_Document):
 
     @property
     def reason(self) -> str:
-        return ", or ".join(
-            [*(f"not ({each})" for each in self.criteria), *["a missing value in a criterion"] * self.undecided]
-        )
+        """Why the rows were excluded, in words."""
+        reasons = [f"not ({criterion})" for criterion in self.criteria]
+        if self.undecided:
+            reasons.append("a missing value in a criterion")
+        return ", or ".join(reasons)

@@ -7,6 +7,8 @@ from typing import Annotated, TypeAlias
 
 
 class Kind(Enum):
+    """What happens to a number when a result is prepared for publication."""
+
     SETTING = auto()
     """It tells nothing about a person, as with a chosen time or the number of sites. It stays as it is."""
 

@@ -23,7 +23,7 @@ class RoundRequest(_Document):
     """A round for a given model. What concerns training has the meaning of the same fields in a learner's task."""
 
     id: Annotated[str, Field(min_length=1, max_length=200)]
-    """The same request may be sent again, for example after a restart: its round goes on, or its result is kept."""
+    """Identifies the request. If it is sent again, as after a restart, its round goes on, or its result is kept."""
 
     train: bool = True
     """Train from the model and aggregate, or only evaluate it."""
@@ -38,7 +38,7 @@ class RoundRequest(_Document):
     """How much longer a round without a quorum at its deadline may take. It closes as soon as it has one."""
 
     round: Annotated[int, Field(ge=0)] = 0
-    """The parent's."""
+    """The number of the parent's round."""
 
     epochs: Annotated[int, Field(ge=1)] = 1
     steps: Annotated[int, Field(ge=0)] = 0
@@ -113,7 +113,10 @@ class TensorsDocument(_Document):
     @property
     def sent_as(self) -> dict[str, str]:
         """For each tensor that is not frozen, in the learners' order, the name under which it is sent."""
-        names = self.declared or [*self.sent, *(name for name, first in self.ties.items() if first in self.sent)]
+        names = self.declared
+        if not names:
+            tied = [name for name, first in self.ties.items() if first in self.sent]
+            names = [*self.sent, *tied]
         return {name: self.ties.get(name, name) for name in names}
 
 

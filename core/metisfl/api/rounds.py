@@ -41,20 +41,24 @@ class RoundLog:
         rounds that were read before are kept."""
         if self._as_of is None or _progress(document) != _progress(self._as_of):
             kept = self._rounds[: self._unchanged(document)]
-            self._rounds = kept + read_rounds(read, kept[-1].number if kept else 0)
+            last_kept = kept[-1].number if kept else 0
+            self._rounds = kept + read_rounds(read, after=last_kept)
             self._as_of = document
         return self._rounds
 
     def _unchanged(self, document: FederationDocument) -> int:
         """Number of rounds that are not read again. Each one costs the controller time for each of its learners."""
-        before, known = self._as_of, min(len(self._rounds), document.committed_rounds)
+        before = self._as_of
+        known = min(len(self._rounds), document.committed_rounds)
         old = max(0, known - RECENT)
         if before is None or document.evaluator_metrics or document.committed_rounds < before.committed_rounds:
             return old
         if document.metrics == before.metrics:
             return known
+        if not before.metrics:
+            return old
         # Learners evaluate one version after the other.
-        first = min(metric.version for metric in (*before.metrics, *document.metrics)) if before.metrics else 0
+        first = min(metric.version for metric in (*before.metrics, *document.metrics))
         return max(old, min(known, first - 1))
 
     @property

@@ -6,12 +6,7 @@ from pydantic import Field
 
 from metisfl.api.documents import _Document
 from metisfl.api.flow import Exclusion
-from metisfl.api.kinds import (
-    Coarse,
-    Count,
-    Estimate,
-    Setting,
-)
+from metisfl.api.kinds import Coarse, Count, Estimate, Setting
 
 
 class Bin(_Document):

@@ -30,7 +30,7 @@ class StatusError(ControllerApiError):
 
 @dataclass(frozen=True)
 class Request:
-    """`path` begins with a slash."""
+    """A request to a controller. `path` begins with a slash."""
 
     method: str
     path: str

@@ -78,9 +78,8 @@ def _refuse_programs(database: sqlite3.Connection) -> None:
     for kind, name, statement in database.execute("SELECT type, name, sql FROM sqlite_master"):
         virtual = str(statement or "").lstrip().upper().startswith("CREATE VIRTUAL")
         if kind not in ("table", "index") or virtual:
-            raise ArchiveError(
-                f"{HISTORY} contains {'virtual ' if virtual else ''}{kind} {name!r}, which no export does"
-            )
+            what = f"virtual {kind}" if virtual else kind
+            raise ArchiveError(f"{HISTORY} contains {what} {name!r}, which no export does")
 
 
 def _named(database: sqlite3.Connection) -> Iterator[tuple[str, str]]:

@@ -19,7 +19,7 @@ MAX_MANIFEST_BYTES = 4 << 20
 _FormatNumber = Annotated[int, Field(ge=FIRST_STATE)]
 _Count = Annotated[int, Field(ge=0, lt=1 << 60)]
 FROZEN_FILE = "frozen.safetensors"
-"""In `MODELS`: the tensors that never change, which all versions share."""
+"""The file in `MODELS` with the tensors that never change, which all versions share."""
 
 _MemberName = Annotated[
     str, StringConstraints(pattern=r"^(history\.sqlite|models/(v[0-9]{6,12}(-rule)?|frozen)\.safetensors)$")
@@ -72,7 +72,7 @@ class Manifest(_Document):
 
     @property
     def content(self) -> str:
-        """For messages, such as `version 3`."""
+        """What the archive holds, for messages, such as `version 3`."""
         return "the results" if self.version is None else f"version {self.version}"
 
     @model_validator(mode="after")
@@ -84,7 +84,7 @@ class Manifest(_Document):
 
     @classmethod
     def parse(cls, text: bytes) -> Manifest:
-        """Raises ArchiveError, with different messages for an archive of a newer format and a damaged one."""
+        """Read a manifest. Raises ArchiveError, with different messages for a newer format and for damage."""
         try:
             found = _Format.model_validate_json(text)
             if found.format > newest_state():

@@ -62,7 +62,8 @@ def read_statistics(path: Path) -> StatisticsDocument | None:
 @contextmanager
 def _verified(path: Path) -> Iterator[tuple[Manifest, str, Path]]:
     with path.open("rb") as file, tempfile.TemporaryDirectory() as folder:
-        hashed, history = _Hashed(file), Path(folder) / HISTORY
+        hashed = _Hashed(file)
+        history = Path(folder) / HISTORY
         manifest = _read(hashed, lambda member: history.open("xb") if member.name == HISTORY else None)
         check_history(history, manifest)
         yield manifest, hashed.digest, history
@@ -77,7 +78,8 @@ def unpack(source: Source, directory: Path, sha256: str | None = None) -> Manife
     """
     if (directory / HISTORY).exists() or (directory / MODELS).exists():
         raise ArchiveError(f"{directory} already contains the state of a federation")
-    unfinished, hashed = directory / UNFINISHED, _Hashed(source)
+    unfinished = directory / UNFINISHED
+    hashed = _Hashed(source)
     shutil.rmtree(unfinished, ignore_errors=True)
     (unfinished / MODELS).mkdir(parents=True)
     try:
@@ -122,8 +124,8 @@ class _Hashed:
             size -= len(part)
         return b"".join(parts)
 
-    def nothing(self, size: int) -> None:
-        """Skip padding. Raises ArchiveError if it is not zero."""
+    def skip_padding(self, size: int) -> None:
+        """Read `size` bytes. Raises ArchiveError unless they are all zero."""
         if any(self.exactly(size)):
             raise ArchiveError(_MORE)
 
@@ -137,13 +139,13 @@ def _read(source: _Hashed, target: Callable[[Member], BinaryIO | None]) -> Manif
     if size > MAX_MANIFEST_BYTES:
         raise ArchiveError(f"its manifest has {size} bytes; at most {MAX_MANIFEST_BYTES} are allowed")
     manifest = Manifest.parse(source.exactly(size))
-    source.nothing(padded(size) - size)
+    source.skip_padding(padded(size) - size)
     for member in manifest.members:
         if _header(source, member.name) != member.bytes:
             raise ArchiveError(f"the size of {member.name} differs from the manifest")
         _copy(source, member, target(member))
-        source.nothing(padded(member.bytes) - member.bytes)
-    source.nothing(2 * tarfile.BLOCKSIZE)
+        source.skip_padding(padded(member.bytes) - member.bytes)
+    source.skip_padding(2 * tarfile.BLOCKSIZE)
     if not source.at_end():
         raise ArchiveError(_MORE)
     return manifest
@@ -162,7 +164,9 @@ def _header(source: _Hashed, name: str) -> int:
 
 
 def _copy(source: _Hashed, member: Member, file: BinaryIO | None) -> None:
-    digest, left = hashlib.sha256(), member.bytes
+    """Read a member's content and check its digest. If there is a `file`, write the content to it, and close it."""
+    digest = hashlib.sha256()
+    left = member.bytes
     with ExitStack() as closing:
         if file is not None:
             closing.enter_context(file)

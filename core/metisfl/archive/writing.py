@@ -8,6 +8,7 @@ from collections.abc import Iterator, Sequence
 from typing import BinaryIO
 
 from metisfl.archive.manifest import MANIFEST, ArchiveError, Manifest
+from metisfl.arithmetic import ceil_div
 
 PIECE_BYTES = 1 << 20
 
@@ -23,7 +24,8 @@ def write(manifest: Manifest, files: Sequence[BinaryIO]) -> Iterator[bytes]:
 
     Raises ArchiveError if a file is shorter than the manifest says, and OSError if it cannot be read.
     """
-    text, moment = _text(manifest), int(manifest.created.timestamp())
+    text = _text(manifest)
+    moment = int(manifest.created.timestamp())
     yield _header(MANIFEST, len(text), moment)
     yield from _content(MANIFEST, io.BytesIO(text), len(text))
     for member, file in zip(manifest.members, files, strict=True):
@@ -34,7 +36,7 @@ def write(manifest: Manifest, files: Sequence[BinaryIO]) -> Iterator[bytes]:
 
 def padded(size: int) -> int:
     """Size of a member's content with padding, as tar files consist of blocks."""
-    return -(-size // tarfile.BLOCKSIZE) * tarfile.BLOCKSIZE
+    return ceil_div(size, tarfile.BLOCKSIZE) * tarfile.BLOCKSIZE
 
 
 def _text(manifest: Manifest) -> bytes:
@@ -44,7 +46,9 @@ def _text(manifest: Manifest) -> bytes:
 
 def _header(name: str, size: int, moment: int) -> bytes:
     info = tarfile.TarInfo(name)
-    info.size, info.mtime, info.mode = size, moment, 0o600
+    info.size = size
+    info.mtime = moment
+    info.mode = 0o600
     # The GNU format stores sizes of 8 GiB and more in a single header.
     return info.tobuf(tarfile.GNU_FORMAT, "ascii", "strict")
 

@@ -13,7 +13,7 @@ _RECENT_ROUNDS = 10
 
 _OVERDUE_FACTOR = 3
 _OVERDUE_MARGIN = timedelta(seconds=5)
-"""A round is overdue if it takes this much longer than that many usual ones."""
+"""A round is overdue if it takes longer than _OVERDUE_FACTOR usual rounds plus this margin."""
 
 
 def time_left(
@@ -28,9 +28,10 @@ def time_left(
     # Times may be secret.
     if recent and not waits and document.max_rounds and recent[-1].ended_at > recent[0].started_at:
         pace = _pace(recent)
-        running = now - recent[-1].ended_at if document.round else timedelta()
+        since_last_round = now - recent[-1].ended_at
+        running = since_last_round if document.round else timedelta()
         remaining = document.max_rounds - document.committed_rounds
-        if now - recent[-1].ended_at <= _overdue(pace):
+        if since_last_round <= _overdue(pace):
             bounds.append(max(pace * remaining - min(running, pace), timedelta()))
     if max_seconds is not None and document.start_time is not None:
         bounds.append(max(document.start_time + timedelta(seconds=max_seconds) - now, timedelta()))
@@ -41,7 +42,8 @@ def _pace(rounds: Sequence[RoundDocument]) -> timedelta:
     """The mean time from the end of one round to the next, without rounds that were overdue, as when a site pauses."""
     ends = [rounds[0].started_at, *(each.ended_at for each in rounds)]
     times = [later - earlier for earlier, later in pairwise(ends)]
-    usual = [each for each in times if each <= _overdue(sorted(times)[(len(times) - 1) // 2])]
+    median = sorted(times)[(len(times) - 1) // 2]
+    usual = [each for each in times if each <= _overdue(median)]
     return sum(usual, timedelta()) / len(usual)
 
 

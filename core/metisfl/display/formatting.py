@@ -14,7 +14,7 @@ from metisfl.text import plural
 
 
 def duration(span: timedelta) -> str:
-    """`0.4 s`, `28 s`, `3 min 20 s`, `2 h 5 min`."""
+    """Format a duration, as in `0.4 s`, `28 s`, `3 min 20 s` or `2 h 5 min`."""
     exact = max(span.total_seconds(), 0.0)
     if 0.05 <= exact < 9.95:
         return f"{exact:.1f} s"
@@ -30,11 +30,13 @@ def duration(span: timedelta) -> str:
 
 def training_time(document: FederationDocument, now: datetime) -> timedelta:
     """The time that terminal, web page and report show: from the beginning of the first round to the end, or to now."""
-    return (document.completion_time or now) - document.start_time if document.start_time else timedelta()
+    if not document.start_time:
+        return timedelta()
+    return (document.completion_time or now) - document.start_time
 
 
 def size(count: int) -> str:
-    """`812 B`, `14.2 KiB`, `3.0 GiB`."""
+    """Format a number of bytes, as in `812 B`, `14.2 KiB` or `3.0 GiB`."""
     amount = float(count)
     for unit in ("B", "KiB", "MiB", "GiB"):
         if amount < 1024:
@@ -44,7 +46,7 @@ def size(count: int) -> str:
 
 
 def number(value: float) -> str:
-    """Four significant digits."""
+    """Format a number with four significant digits."""
     return f"{value:.4g}"
 
 
@@ -55,11 +57,13 @@ def activity_name(activity: str) -> str:
 
 def state_name(learner: LearnerDocument) -> str:
     """What a learner does or why it does nothing, as on the web page."""
-    return activity_name(learner.activity) if learner.state in ("", LearnerState.WORKING) else learner.state.lower()
+    if learner.state in ("", LearnerState.WORKING):
+        return activity_name(learner.activity)
+    return learner.state.lower()
 
 
 def has_problem(learner: LearnerDocument) -> bool:
-    """A site that loads its data, or has decided not to take part, has none."""
+    """Whether a learner is lost or has a message. A site that loads its data, or has declined, has no problem."""
     is_lost = learner.state == LearnerState.LOST if learner.state else not learner.connected
     return is_lost or bool(learner.message)
 
@@ -75,30 +79,33 @@ def evaluators_name(name: str) -> str:
 
 
 def best_text(best: BestVersion) -> str:
-    """`version 3, loss 0.41`."""
-    return f"version {best.version}, {_of(MetricSource(best.source), best.metric)} {number(best.value)}"
+    """Describe the best version, as in `version 3, loss 0.41`."""
+    name = _metric_name(MetricSource(best.source), best.metric)
+    return f"version {best.version}, {name} {number(best.value)}"
 
 
 def goal(federation: Federation) -> str:
     """When this federation ends, as text."""
-    termination, parent = federation.spec.termination, federation.spec.parent
-    if parent is not None:
-        return f"until federation {parent.federation} ends"
-    if not (facts := federation.spec.kind.facts).has_rounds:
-        return facts.goal.format(analyses=", ".join(entry.name for entry in federation.spec.analyses or ()))
-    parts = [f"at most {plural(termination.max_rounds, federation.spec.protocol.type.unit)}"]
+    spec = federation.spec
+    if spec.parent is not None:
+        return f"until federation {spec.parent.federation} ends"
+    facts = spec.kind.facts
+    if not facts.has_rounds:
+        return facts.goal.format(analyses=", ".join(entry.name for entry in spec.analyses or ()))
+    termination = spec.termination
+    parts = [f"at most {plural(termination.max_rounds, spec.protocol.type.unit)}"]
     if termination.max_duration_seconds is not None:
         parts.append(f"at most {duration(timedelta(seconds=termination.max_duration_seconds))}")
     if target := termination.target_metric:
         bound = f"≥ {target.at_least}" if target.at_least is not None else f"≤ {target.at_most}"
-        parts.append(f"until {_of(target.source, target.name)} {bound}{_often(target.patience)}")
+        parts.append(f"until {_metric_name(target.source, target.name)} {bound}{_often(target.patience)}")
     if plateau := termination.plateau:
-        name, versions = _of(plateau.source, plateau.metric), plural(plateau.rounds, "version")
-        parts.append(f"until {name} has not improved for {versions}")
+        name = _metric_name(plateau.source, plateau.metric)
+        parts.append(f"until {name} has not improved for {plural(plateau.rounds, 'version')}")
     return ", ".join(parts)
 
 
-def _of(source: MetricSource, name: str) -> str:
+def _metric_name(source: MetricSource, name: str) -> str:
     return evaluators_name(name) if source is MetricSource.EVALUATORS else name
 
 
@@ -107,8 +114,8 @@ def _often(patience: int) -> str:
 
 
 def shape(federation: Federation, simulated_clients: int | None = None) -> str:
-    """`4 learners in 2 groups, 1 evaluator, Synchronous, FedAvg`, and settings that differ from the defaults, such as
-    the codec: `Int8 with Zstd`."""
+    """Summarise a federation, as in `4 learners in 2 groups, 1 evaluator, Synchronous, FedAvg`. Settings that differ
+    from the defaults follow, such as the codec: `Int8 with Zstd`."""
     spec = federation.spec
     if spec.evaluates_only:
         evaluators = plural(sum(group.size for group in spec.evaluator_groups), "evaluator")

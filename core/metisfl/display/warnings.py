@@ -13,10 +13,11 @@ def warning_lines(warnings: Iterable[WarningDocument]) -> list[str]:
     learners: dict[WarningDocument, list[str]] = {}
     for warning in warnings:
         learners.setdefault(warning.model_copy(update={"learner": ""}), []).append(warning.learner)
-    return [
-        str(warning.model_copy(update={"learner": ", ".join(filter(None, sorted(names)))}))
-        for warning, names in learners.items()
-    ]
+    lines = []
+    for warning, names in learners.items():
+        named = ", ".join(name for name in sorted(names) if name)
+        lines.append(str(warning.model_copy(update={"learner": named})))
+    return lines
 
 
 def during_run(warnings: Iterable[WarningDocument]) -> list[WarningDocument]:
@@ -48,7 +49,7 @@ class NewWarnings:
         return (warning.reason, warning.learner) in self._shown
 
     def lines(self, warnings: Iterable[WarningDocument]) -> list[str]:
-        """A message that was shown for one learner is not repeated for another."""
+        """The lines for new warnings, which then count as shown. A message is not repeated for another learner."""
         known = {(each.reason, each.message) for each in self.shown}
         new = [each for each in warnings if not self.has_shown(each)]
         self._shown |= {(each.reason, each.learner): each for each in new}

@@ -28,7 +28,7 @@ class ExtensionError(ValueError):
 
 
 def load(kind: ClassKind[E], spec: CustomSpec) -> type[E]:
-    """Raises ExtensionError."""
+    """Import the class of a rule or selection. Raises ExtensionError."""
     try:
         found = kind.load(spec.entrypoint)
     except CodeError as error:
@@ -83,7 +83,7 @@ def described(instance: Extension, method: str) -> str:
 
 @cache
 def _digest(found: type) -> str:
-    """Cached, because the file may be changed after it was imported. Empty if the class has no file."""
+    """The SHA-256 of a class's file; empty if it has none. It is cached, because the file may change after import."""
     try:
         return hashlib.sha256(Path(inspect.getfile(found)).read_bytes()).hexdigest()
     except (OSError, TypeError):

@@ -33,17 +33,20 @@ def selected(policy: Selection, candidates: Sequence[Candidate], count: int) -> 
 
 
 def _write(result: object, model: Weights, out: Weights) -> None:
-    """Raises ValueError."""
+    """Check a rule's result against `model`, and write it to `out`. Raises ValueError."""
     if not isinstance(result, Mapping):
         raise ValueError(f"returned {type(result).__name__}; it must return a dictionary of arrays, like `model`")
-    if unknown := [name for name in result if name not in model]:
+    unknown = [name for name in result if name not in model]
+    if unknown:
         raise ValueError(f"returned tensor '{unknown[0]}', which is not in `model`")
     for name, given in model.items():
         if name not in result:
             raise ValueError(f"returned no tensor '{name}'")
-        values, target = np.asarray(result[name]), out[name]
+        values = np.asarray(result[name])
+        target = out[name]
         if values.shape != given.shape or not is_float(values.dtype):
-            found, expected = f"{values.dtype}{list(values.shape)}", f"{given.dtype}{list(given.shape)}"
+            found = f"{values.dtype}{list(values.shape)}"
+            expected = f"{given.dtype}{list(given.shape)}"
             raise ValueError(f"returned tensor '{name}' as {found}, expected {expected}")
         with np.errstate(over="ignore", under="ignore", invalid="ignore"):
             target[...] = values
@@ -52,7 +55,7 @@ def _write(result: object, model: Weights, out: Weights) -> None:
 
 
 def _check_state(state: object) -> None:
-    """Raises ValueError."""
+    """Raise ValueError unless a rule's state is a dictionary of numbers and arrays, which can be stored."""
     if not isinstance(state, Mapping):
         raise ValueError(f"set self.state to {type(state).__name__}; it must be a dictionary")
     for name, value in state.items():
@@ -65,18 +68,23 @@ def _check_state(state: object) -> None:
 
 
 def _listed(result: Iterable[Candidate]) -> list[Candidate]:
-    """A generator runs the user's code only now. `_problem` reports results of other types."""
+    """Collect a selection's result, which runs the user's code if it is a generator. `_problem` reports other types."""
     return list(result) if isinstance(result, Iterable) else [result]
 
 
 def _problem(chosen: Sequence[object], candidates: Sequence[Candidate], count: int) -> str | None:
-    known, names = {candidate.learner for candidate in candidates}, Counter[str]()
+    """What is wrong with a selection's result; None if nothing is."""
+    known = {candidate.learner for candidate in candidates}
+    names: Counter[str] = Counter()
     for each in chosen:
         if not isinstance(each, Candidate):
             return f"{each!r:.80}; it must return a list with items of `candidates`"
         if each.learner not in known:
             return f"{each.learner}, which is not one of the candidates"
         names[each.learner] += 1
-    if repeated := [name for name, times in names.items() if times > 1]:
+    repeated = [name for name, times in names.items() if times > 1]
+    if repeated:
         return f"{repeated[0]} more than once"
-    return None if len(chosen) == count else f"{len(chosen)} of the candidates, but count is {count}"
+    if len(chosen) != count:
+        return f"{len(chosen)} of the candidates, but count is {count}"
+    return None

@@ -9,14 +9,14 @@ from collections import deque
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from numbers import Number
-from types import CodeType
+from types import CodeType, FunctionType
 
 import numpy as np
 
 from metisfl.extensions.interfaces import Extension
 
 _DATA = (dict, list, set, deque, tuple, str, bytearray, Number, np.ndarray, np.random.Generator, type(None))
-"""Global variables of other types, such as loggers and clients, may change without affecting a result."""
+"""The types of global variables that are watched. Others, such as loggers, may change without affecting a result."""
 
 
 @contextmanager
@@ -24,7 +24,8 @@ def watching_shared_state(kind: type[Extension], warn: Callable[[str], None]) ->
     """Warns if the block changes attributes of the class, or global variables that its methods name."""
     before = _fingerprints(kind)
     yield
-    if changed := sorted(name for name, value in _fingerprints(kind).items() if before.get(name) != value):
+    changed = sorted(name for name, value in _fingerprints(kind).items() if before.get(name) != value)
+    if changed:
         warn(
             f"{kind.__name__} changes {', '.join(changed)}, which a restart of the controller or --resume loses; "
             "only what a rule keeps in self.state is stored"
@@ -42,10 +43,16 @@ def _shared(kind: type[Extension]) -> Iterator[tuple[str, object]]:
         for name, value in vars(owner).items():
             function = getattr(value, "__func__", value)
             if inspect.isfunction(function):
-                used = ((each, function.__globals__.get(each, function)) for each in _names(function.__code__))
-                yield from ((f"the global variable {each}", found) for each, found in used if isinstance(found, _DATA))
+                yield from _global_data(function)
             elif not name.startswith(("__", "_abc_")):
                 yield f"the class attribute {name}", value
+
+
+def _global_data(function: FunctionType) -> Iterator[tuple[str, object]]:
+    variables = function.__globals__
+    for name in _names(function.__code__):
+        if name in variables and isinstance(variables[name], _DATA):
+            yield f"the global variable {name}", variables[name]
 
 
 def _names(code: CodeType) -> Iterator[str]:
@@ -56,9 +63,11 @@ def _names(code: CodeType) -> Iterator[str]:
 
 
 def _fingerprint(value: object) -> bytes:
-    """Of the content, without a copy of large arrays. Of the identity, if the content cannot be read."""
+    """A digest of a value's content, made without copying large arrays. If the value cannot be pickled, its identity
+    and length are used instead."""
     digest = hashlib.sha256()
     with suppress(Exception):
         digest.update(pickle.dumps(value, protocol=5, buffer_callback=lambda buffer: digest.update(buffer.raw())))
         return digest.digest()
-    return str((id(value), len(value) if isinstance(value, dict | list | set) else 0)).encode()
+    length = len(value) if isinstance(value, dict | list | set) else 0
+    return str((id(value), length)).encode()

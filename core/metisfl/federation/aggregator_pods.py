@@ -12,7 +12,7 @@ from metisfl.spec.pods import PodOptions
 
 _PLACEMENT = {"node_selector", "affinity", "tolerations"}
 _BASIC_RESOURCES = ("cpu", "memory", "ephemeral-storage")
-"""An aggregator does not train, so it must not occupy a GPU of its group."""
+"""The resources that an aggregator takes from its group. It does not train, so it must not occupy a GPU."""
 
 
 def pod_settings(group: LearnerGroup, controller: ControllerSpec) -> Settings:
@@ -20,7 +20,8 @@ def pod_settings(group: LearnerGroup, controller: ControllerSpec) -> Settings:
     aggregator = group.aggregator
     assert aggregator is not None
     # Taken together, because one part's node selector and another's affinity could contradict each other.
-    placed: PodOptions = group if any(getattr(group, name) for name in _PLACEMENT) else controller
+    group_is_placed = any(getattr(group, name) for name in _PLACEMENT)
+    placed: PodOptions = group if group_is_placed else controller
     secrets = group.image_pull_secrets if aggregator.image_pull_secrets is None else aggregator.image_pull_secrets
     names = dict.fromkeys(secret.name for secret in (*controller.image_pull_secrets, *secrets))
     fields = {
@@ -35,9 +36,11 @@ def pod_settings(group: LearnerGroup, controller: ControllerSpec) -> Settings:
 
 
 def _basic(resources: dict[str, Any] | None) -> dict[str, Any] | None:
-    kept = {
-        kind: {name: amount for name, amount in amounts.items() if name in _BASIC_RESOURCES}
-        for kind, amounts in (resources or {}).items()
-        if isinstance(amounts, dict)
-    }
-    return {kind: amounts for kind, amounts in kept.items() if amounts} or None
+    """The requests and limits of _BASIC_RESOURCES; None if there are none."""
+    kept = {}
+    for kind, amounts in (resources or {}).items():
+        if isinstance(amounts, dict):
+            basic = {name: amount for name, amount in amounts.items() if name in _BASIC_RESOURCES}
+            if basic:
+                kept[kind] = basic
+    return kept or None

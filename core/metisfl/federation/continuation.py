@@ -24,7 +24,8 @@ def continues(reason: str, rounds: int, before: TerminationSpec, after: Terminat
     if rounds >= after.max_rounds or reason in _FINAL:
         return False
     if limit := _LIMITS.get(reason):
-        old, new = getattr(before, limit), getattr(after, limit)
+        old = getattr(before, limit)
+        new = getattr(after, limit)
         return old is not None and (new is None or new > old)
     if criterion := _CRITERIA.get(reason):
         return bool(getattr(before, criterion) != getattr(after, criterion))

@@ -30,7 +30,7 @@ def new_request(federation: Mapping[str, Any], now: datetime) -> dict[str, str]:
 
 
 def _age(federation: Mapping[str, Any], now: datetime) -> timedelta:
-    """A value that is not a time with a time zone counts as no request."""
+    """How long ago the controller was requested. A value that is not a time with a time zone counts as no request."""
     text = federation.get("metadata", {}).get("annotations", {}).get(ANNOTATION, "")
     try:
         return now - datetime.fromisoformat(text)

@@ -30,7 +30,8 @@ def has_earlier_defaults(history: sqlite3.Connection) -> bool:
 
 
 def began_with_earlier_defaults(history: Path) -> bool:
-    """The same for a history's file. False if there is none, or if it is damaged, which the controller reports."""
+    """Whether the run in this history file has begun with the earlier defaults. False if there is no such file, or if
+    it is damaged, which the controller reports."""
     uri = f"{history.absolute().as_uri()}?mode=ro"
     with suppress(sqlite3.Error, ValueError), closing(sqlite3.connect(uri, uri=True)) as database:
         return has_earlier_defaults(database)

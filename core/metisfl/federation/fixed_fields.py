@@ -39,67 +39,82 @@ def fixed_values(federation: Federation) -> FixedValues:
     spec["privacy"] = spec["privacy"] or PrivacySpec().model_dump(by_alias=True)
     # Only the names of files, because folders can move, and URLs can have signatures, which are secret and expire.
     initial = spec["initialModel"]
-    initial["file"] = initial["file"] and PurePosixPath(initial["file"]).name
-    initial["url"] = initial["url"] and PurePosixPath(urlsplit(initial["url"]).path).name
-    return {
-        ".".join(path): fixed.fixed_part(value)
-        for fixed in FIXED
-        if fixed.field not in _WITHOUT_EFFECT_ON_TRAINING
-        for path, value in _values_at(spec, (*fixed.path[1:], fixed.field))
-    }
+    if initial["file"]:
+        initial["file"] = PurePosixPath(initial["file"]).name
+    if initial["url"]:
+        initial["url"] = PurePosixPath(urlsplit(initial["url"]).path).name
+    values = {}
+    for fixed in FIXED:
+        if fixed.field not in _WITHOUT_EFFECT_ON_TRAINING:
+            path_below_spec = (*fixed.path[1:], fixed.field)
+            for path, value in _values_at(spec, path_below_spec):
+                values[".".join(path)] = fixed.fixed_part(value)
+    return values
 
 
 def check_resumed(stored: FixedValues, federation: Federation, *, has_model: bool) -> list[str]:
-    """The same federation starts again. Returns the changes to warn of. Raises FixedFieldsError.
+    """Check that the same federation may start again. Returns the changes to warn of. Raises FixedFieldsError.
 
     Until there is a model, fields may change, so that a wrong entrypoint can be corrected. Those of an aggregator's
     group are derived from its parent's, and follow them. Neither may lose a protection.
     """
-    now, stored = fixed_values(federation), _with_later_fields(stored)
+    now = fixed_values(federation)
+    stored = _with_later_fields(stored)
     if _unit(stored) and _unit(now):  # Earlier releases did not record this field, and `_changes` would ignore it.
         noise = {"sharedNoise": None, **stored["privacy"]["differentialPrivacy"]}
         stored = {**stored, "privacy": {**stored["privacy"], "differentialPrivacy": noise}}
     changes = list(_changes(_with_buffer_size(stored), _with_buffer_size(now)))
     derived = federation.spec.parent is not None
-    if _lost_protection(stored, federation) or (changes and has_model and not derived):
+    if _lost_protection(stored, now) or (changes and has_model and not derived):
         raise FixedFieldsError(f"fixed fields have changed: {'; '.join(changes)}")
     return [] if derived else changes
 
 
 def check_adopted(stored: FixedValues, federation: Federation) -> list[str]:
-    """Another federation continues from an archive or a claim, and may choose other values. Returns the changes to warn
-    of. Raises FixedFieldsError if it would lose a protection."""
-    if stored and (before := _encryption(stored)) != (now := _encryption(fixed_values(federation))):
+    """Check that another federation, which may choose other values, may continue from an archive or a claim. Returns
+    the changes to warn of. Raises FixedFieldsError if it would lose a protection."""
+    now = fixed_values(federation)
+    if stored and _encryption(stored) != _encryption(now):
         raise FixedFieldsError(
-            f"it was trained with {before}, and this federation has {now}: set the earlier value, or start a new "
-            "federation with the model as its initialModel, after `metisfl model decrypt` if it is encrypted"
+            f"it was trained with {_encryption(stored)}, and this federation has {_encryption(now)}: set the earlier "
+            "value, or start a new federation with the model as its initialModel, after `metisfl model decrypt` if it "
+            "is encrypted"
         )
-    if lost := _lost_protection(stored, federation):
+    if lost := _lost_protection(stored, now):
         raise FixedFieldsError(
             f"it was trained with privacy.{lost}, which this federation does not set: set it, or, to train "
             f"without {_PROTECTIONS[lost]}, start a new federation with the model as its initialModel"
         )
-    if (unit := _unit(stored)) not in (None, _unit(fixed_values(federation))):
+    _check_budgets_add_up(stored, now)
+    relevant = {path: value for path, value in _with_later_fields(stored).items() if path != "initialModel"}
+    return list(_changes(_with_buffer_size(relevant), _with_buffer_size(now)))
+
+
+def _check_budgets_add_up(stored: FixedValues, now: FixedValues) -> None:
+    """Raise FixedFieldsError if the ε that was spent so far means something else than that of the new federation."""
+    unit = _unit(stored)
+    if unit is None:
+        return
+    if unit != _unit(now):
         raise FixedFieldsError(
             f"it was trained with privacy.differentialPrivacy.unit {unit}, and budgets of different units do not add "
             "up: set that unit, or start a new federation with the model as its initialModel"
         )
-    if unit is not None and (shared := _shared_noise(stored)) != _shared_noise(fixed_values(federation)):
+    shared = _shared_noise(stored)
+    if shared != _shared_noise(now):
         raise FixedFieldsError(
             f"it was trained with privacy.differentialPrivacy.sharedNoise {_shown(shared)}, and one ε cannot rest on "
             "different assumptions: keep that setting, or start a new federation with the model as its initialModel"
         )
-    if unit == PrivacyUnit.PERSON and (column := _person(stored)) != _person(fixed_values(federation)):
+    if unit == PrivacyUnit.PERSON and (column := _person(stored)) != _person(now):
         raise FixedFieldsError(
             f"it was trained with unit Person and table.person {_shown(column)}, and budgets of different persons do "
             "not add up: set that value, or start a new federation with the model as its initialModel"
         )
-    relevant = {path: value for path, value in _with_later_fields(stored).items() if path != "initialModel"}
-    return list(_changes(_with_buffer_size(relevant), _with_buffer_size(fixed_values(federation))))
 
 
 def read_fixed_values(history: sqlite3.Connection) -> FixedValues:
-    """Empty for a history of a release that did not record them. Raises sqlite3.Error and ValueError."""
+    """The values that a history has recorded; empty if its release did not. Raises sqlite3.Error and ValueError."""
     if history.execute("SELECT 1 FROM sqlite_master WHERE name = 'fixed_fields'").fetchone() is None:
         return {}
     return {path: json.loads(str(value)) for path, value in history.execute("SELECT path, value FROM fixed_fields")}
@@ -113,31 +128,33 @@ def write_fixed_values(history: sqlite3.Connection, values: FixedValues) -> None
 
 
 def _with_later_fields(stored: FixedValues) -> FixedValues:
-    """Earlier releases did not have these fields, and `_changes` ignores fields that were not recorded."""
-    return stored and {"derived": None, "where": None, "training.seed": None, **stored}
+    """Add the fields that earlier releases did not have as not set, because `_changes` ignores unrecorded fields."""
+    if not stored:
+        return stored
+    return {"derived": None, "where": None, "training.seed": None, **stored}
 
 
 def _with_buffer_size(values: FixedValues) -> FixedValues:
-    """A spec without `protocol.asynchronous` has the same buffer size as one that only sets its other fields."""
+    """Fill in the default buffer size, which a spec without `protocol.asynchronous` has too."""
     if values.get("protocol.type") != ProtocolType.ASYNCHRONOUS:
         return values
     return {**values, _BUFFER_SIZE: values.get(_BUFFER_SIZE) or AsynchronousSpec().buffer_size}
 
 
-def _lost_protection(stored: FixedValues, federation: Federation) -> str | None:
+def _lost_protection(stored: FixedValues, now: FixedValues) -> str | None:
     """A field of `privacy` that was set, and is not any more."""
-    now = fixed_values(federation)
     return next((name for name in _PROTECTIONS if _has(name, stored) and not _has(name, now)), None)
 
 
 def _encryption(values: FixedValues) -> str:
     """The setting that determines the form of stored versions."""
-    if (
-        _has("secureAggregation", values)
-        and values["privacy"]["secureAggregation"].get("type") == SecureAggregationType.CKKS
-    ):
-        return "privacy.secureAggregation.type Ckks"
-    return "topology.type Swarm" if values.get("topology.type") == TopologyType.SWARM else "no encryption"
+    if _has("secureAggregation", values):
+        secure_aggregation = values["privacy"]["secureAggregation"]
+        if secure_aggregation.get("type") == SecureAggregationType.CKKS:
+            return "privacy.secureAggregation.type Ckks"
+    if values.get("topology.type") == TopologyType.SWARM:
+        return "topology.type Swarm"
+    return "no encryption"
 
 
 def _unit(values: FixedValues) -> str | None:
@@ -172,27 +189,39 @@ def _values_at(value: Any, rest: tuple[str, ...], path: tuple[str, ...] = ()) ->
 
 
 def _changes(old: FixedValues, new: FixedValues, prefix: str = "") -> Iterator[str]:
-    """Keys on only one side are no change: they belong to added or removed groups, or to another release."""
-    for key in filter(old.__contains__, new):
-        if isinstance(old[key], dict) and isinstance(new[key], dict):
-            yield from _changes(old[key], new[key], f"{prefix}{key}.")
-        elif _without_unset(old[key]) == _without_unset(new[key]):
+    """Describe each value that differs. Keys on only one side are no change: they belong to added or removed groups, or
+    to another release."""
+    for key, after in new.items():
+        if key not in old:
             continue
-        elif prefix + key == "analyses" and old[key] and new[key]:
+        before = old[key]
+        path = prefix + key
+        if isinstance(before, dict) and isinstance(after, dict):
+            yield from _changes(before, after, f"{path}.")
+        elif _without_unset(before) == _without_unset(after):
+            continue
+        elif path == "analyses" and before and after:
             yield "analyses have changed, so the results of all of them are computed again"
-        elif prefix + key == "table.columns":
-            before, after = ({each["name"]: _without_unset(each) for each in side[key]} for side in (old, new))
-            names = [repr(name) for name in before | after if before.get(name) != after.get(name)]
-            yield f"table.columns differ in {listed(names) if names else 'their order'}"
+        elif path == "table.columns":
+            yield f"table.columns differ in {_changed_columns(before, after)}"
         else:
-            yield f"{prefix}{key} was {_shown(old[key])} and is now {_shown(new[key])}"
+            yield f"{path} was {_shown(before)} and is now {_shown(after)}"
+
+
+def _changed_columns(old: list[dict[str, Any]], new: list[dict[str, Any]]) -> str:
+    before = {column["name"]: _without_unset(column) for column in old}
+    after = {column["name"]: _without_unset(column) for column in new}
+    names = [repr(name) for name in before | after if before.get(name) != after.get(name)]
+    return listed(names) if names else "their order"
 
 
 def _without_unset(value: Any) -> Any:
-    """The entries of a list, such as columns, gain optional fields from one release to the next."""
+    """Drop null fields at any depth, because entries of lists, such as columns, gain optional fields over time."""
     if isinstance(value, dict):
         return {key: _without_unset(each) for key, each in value.items() if each is not None}
-    return list(map(_without_unset, value)) if isinstance(value, list) else value
+    if isinstance(value, list):
+        return [_without_unset(each) for each in value]
+    return value
 
 
 def _shown(value: object) -> str:

@@ -29,7 +29,7 @@ class GroupTerms(BaseModel):
     """The federations that the parent continues, from an archive or their volume."""
 
     parameters: dict[str, str]
-    """The federation's, overridden by the site's."""
+    """The federation's parameters, overridden by the site's."""
 
     settings: dict[str, Any]
     """The inherited fields of the spec, by path."""
@@ -40,7 +40,8 @@ class GroupTerms(BaseModel):
     @field_validator("settings")
     @classmethod
     def _only_inherited_fields(cls, settings: dict[str, Any]) -> dict[str, Any]:
-        """A parent must not configure a site's code or files, and an unknown setting must not be dropped."""
+        """Refuse settings that groups do not inherit. A parent must not configure a site's code or files, and an
+        unknown setting must not be dropped."""
         if unknown := sorted(settings.keys() - SENT_TO_SITES):
             raise ValueError(f"this release cannot apply {', '.join(unknown)} to a group")
         SecureAggregationSpec.model_validate(settings.get(MASKS, {}))
@@ -74,7 +75,7 @@ class GroupTerms(BaseModel):
 
     @classmethod
     def saved(cls, state_dir: Path) -> Self | None:
-        """None if no terms were saved there that this release can read. Raises OSError."""
+        """The terms that were saved in a state directory; None if this release can read none there. Raises OSError."""
         try:
             return cls.model_validate_json((state_dir / _FILE).read_bytes())
         except (FileNotFoundError, ValueError):

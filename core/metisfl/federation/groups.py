@@ -1,4 +1,4 @@
-"""An aggregator: to its parent a learner, to the learners of its group the controller.
+"""Derives the federations behind aggregators, which are learners to their parents and controllers to their groups.
 
 The group is a federation of its own, with `spec.parent`. Its controller makes a round when the aggregator gives it the
 parent's model, and the aggregator sends the mean as its update (`metisfl_learner.aggregator.learner`).
@@ -22,7 +22,7 @@ LEARNERS = "learners"
 """The learner group of an aggregator's federation."""
 
 AGGREGATORS = "groups"
-"""Its name if the members are further aggregators."""
+"""The name of that learner group if its members are further aggregators."""
 
 
 def groups_of(federation: Federation, plan: PartitionPlan, *, on_one_machine: bool = False) -> dict[str, Federation]:
@@ -73,29 +73,29 @@ def derive_group(
 
 
 def _group_of(federation: Federation, group: LearnerGroup, parent: ParentSpec) -> Federation:
-    name, spec = federation.metadata.name, federation.spec
-    own: dict[str, Any] = {"security.tls.mode": (TlsMode.AUTO if spec.security.tls.enabled else TlsMode.DISABLED).value}
+    spec = federation.spec
+    tls_mode = TlsMode.AUTO if spec.security.tls.enabled else TlsMode.DISABLED
+    own: dict[str, Any] = {"security.tls.mode": tls_mode.value}
     if spec.privacy is not None:
         # The field is immutable, so existing groups must keep it even if it is empty.
         own["privacy"] = {}
     return derive_group(
-        group_name(name, group.name, parent.ordinal),
-        parent,
-        {**own, **inherited_settings(spec, at_site=False), **pod_settings(group, spec.controller)},
-        [_members(group)],
-        {**spec.learner.parameters, **group.parameters},
+        name=group_name(federation.metadata.name, group.name, parent.ordinal),
+        parent=parent,
+        settings={**own, **inherited_settings(spec, at_site=False), **pod_settings(group, spec.controller)},
+        members=[_members(group)],
+        parameters={**spec.learner.parameters, **group.parameters},
     )
 
 
 def _members(group: LearnerGroup) -> LearnerGroup:
     """The next level behind one aggregator of this learner group. Their pods have the group's options."""
-    assert group.aggregator is not None
-    learners, levels = group.aggregator.learners, group.aggregator.levels
-    return group.model_copy(
-        update={
-            "name": AGGREGATORS if levels else LEARNERS,
-            "replicas": levels[0] if levels else learners,
-            "aggregator": group.aggregator.model_copy(update={"levels": levels[1:]}) if levels else None,
-            "parameters": {},
-        }
-    )
+    aggregator = group.aggregator
+    assert aggregator is not None
+    fields: dict[str, Any]
+    if aggregator.levels:
+        below = aggregator.model_copy(update={"levels": aggregator.levels[1:]})
+        fields = {"name": AGGREGATORS, "replicas": aggregator.levels[0], "aggregator": below}
+    else:
+        fields = {"name": LEARNERS, "replicas": aggregator.learners, "aggregator": None}
+    return group.model_copy(update={**fields, "parameters": {}})

@@ -8,17 +8,20 @@ from metisfl.spec.privacy import PrivacyUnit
 
 
 def guarantee_text(spec: FederationSpec) -> str:
-    """One line; empty without differential privacy."""
-    if (found := guarantee_of(spec)) is None:
+    """The guarantee as one line of text; empty without differential privacy."""
+    found = guarantee_of(spec)
+    if found is None:
         return ""
     return f"ε at most {found.budget:g} for each {found.unit.lower()}, with δ {found.delta:g}; {found.scope}"
 
 
 def guarantee_of(spec: FederationSpec) -> PrivacyDocument | None:
     """The guarantee before anything is spent; None without differential privacy."""
-    if (privacy := spec.differential_privacy) is None:
+    privacy = spec.differential_privacy
+    if privacy is None:
         return None
-    covers, not_covered = ["models"], []
+    covers = ["models"]
+    not_covered = []
     if spec.noise.facts.at_controller:
         not_covered.append("the updates that the controller reads")
     else:

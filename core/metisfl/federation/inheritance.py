@@ -31,9 +31,14 @@ def inherited_settings(spec: FederationSpec, *, at_site: bool) -> Settings:
     if spec.table is not None:
         spec = spec.model_copy(update={"table": spec.table.for_sites()})
     document = spec.model_dump(mode="json", by_alias=True, exclude_none=True, exclude_defaults=True)
-    paths = SENT_TO_SITES + (() if at_site else _NOT_AT_SITES)
-    settings = {path: value for path in paths if (value := _value_at(document, path)) is not None}
-    if isinstance(protocol := spec.protocol.member, AsynchronousSpec):
+    paths = SENT_TO_SITES if at_site else SENT_TO_SITES + _NOT_AT_SITES
+    settings = {}
+    for path in paths:
+        value = _value_at(document, path)
+        if value is not None:
+            settings[path] = value
+    protocol = spec.protocol.member
+    if isinstance(protocol, AsynchronousSpec):
         # A group always has rounds. Like its parent, it must be able to continue with a single learner.
         settings |= {_QUORUM: 1, _DEADLINE: protocol.round_deadline_seconds}
     return settings

@@ -6,11 +6,12 @@ from metisfl.spec import API_GROUP, Federation
 
 LABEL_FEDERATION = f"{API_GROUP}/federation"
 LABEL_QUEUE = "kueue.x-k8s.io/queue-name"
-"""On a Federation: the LocalQueue of Kueue in which it waits."""
+"""The label of a Federation that names the LocalQueue of Kueue in which it waits."""
 PLAN_ANNOTATION = f"{API_GROUP}/partition-plan"
-"""On the claim of the controller's volume: the partition plan."""
+"""The annotation with the partition plan, on the claim of the controller's volume."""
 RESTORED_ANNOTATION = f"{API_GROUP}/original-uid"
-"""On objects that were taken over after a restore: the UID that the federation's certificates and volumes name."""
+"""The annotation on objects that were taken over after a restore, with the UID that their certificates and volumes
+name."""
 
 MODEL_KEY_ENTRY = "key"
 

@@ -19,7 +19,7 @@ _BLOCK_SEPARATOR = "+"
 """Separates a group's name, which cannot contain it, from the ordinal of the first learner in an additional block."""
 
 EARLIER_PLAN = "earlier-partitions.json"
-"""In the state directory of a local run whose release recorded no plan: the one with which that release ran."""
+"""The file in the state directory of a local run whose release recorded no plan. It has the plan of that release."""
 
 _Count = Annotated[int, Field(ge=0, lt=1 << 60)]
 
@@ -29,7 +29,8 @@ class PlanError(ValueError):
 
 
 class PartitionPlan(BaseModel):
-    """Count and offsets are fixed when a federation is created. Later, blocks can only be added or extended."""
+    """Which partitions of the data each group has. Count and offsets are fixed when a federation is created. Later,
+    blocks can only be added or extended."""
 
     model_config = ConfigDict(frozen=True, extra="forbid")
 
@@ -54,9 +55,9 @@ class PartitionPlan(BaseModel):
         own = cls(count=spec.partition_count, offsets={}, sizes={}).extended(spec.training_groups)
         if spec.parent is None:
             return own
-        index, count = spec.parent.partition.index, spec.parent.partition.count
-        offsets = {name: offset + index * own.count for name, offset in own.offsets.items()}
-        return own.model_copy(update={"count": own.count * count, "offsets": offsets})
+        share = spec.parent.partition
+        offsets = {name: offset + share.index * own.count for name, offset in own.offsets.items()}
+        return own.model_copy(update={"count": own.count * share.count, "offsets": offsets})
 
     # ---- who has which share
 
@@ -97,8 +98,8 @@ class PartitionPlan(BaseModel):
         if not blocks:
             return None
         offset, name = max(blocks)
-        group, _, first = name.partition(_BLOCK_SEPARATOR)
-        return f"{group}-{int(first or 0) + index - offset}"
+        group, first = _parse_block(name)
+        return f"{group}-{first + index - offset}"
 
     def extended(self, groups: Iterable[LearnerGroup]) -> Self:
         """Add partitions for groups that are new or have grown, as far as there are any left."""
@@ -109,24 +110,31 @@ class PartitionPlan(BaseModel):
 
     def used_by(self, learners: Mapping[str, int]) -> Self:
         """The plan with block sizes for groups that have, or had, the given numbers of learners."""
-        sizes = {
-            block: max(0, min(learners.get(group, 0) - int(first or 0), self._end(offset) - offset))
-            for block, offset in self.offsets.items()
-            for group, _, first in [block.partition(_BLOCK_SEPARATOR)]
-        }
+        sizes = {}
+        for name, offset in self.offsets.items():
+            group, first = _parse_block(name)
+            room = self._end(offset) - offset
+            sizes[name] = max(0, min(learners.get(group, 0) - first, room))
         return self.model_copy(update={"sizes": sizes})
 
     def _blocks(self, group: str) -> list[tuple[int, int]]:
         """First ordinal and offset of each block of a group, in order."""
-        named = (name.partition(_BLOCK_SEPARATOR) for name in self.offsets)
-        return sorted((int(first or 0), self.offsets[of + plus + first]) for of, plus, first in named if of == group)
+        blocks = []
+        for name, offset in self.offsets.items():
+            if _group_of_block(name) == group:
+                _, first = _parse_block(name)
+                blocks.append((first, offset))
+        return sorted(blocks)
 
     def _end(self, offset: int) -> int:
         """The end of the block that begins at this partition."""
         return min((other for other in self.offsets.values() if other > offset), default=self.count)
 
     def _with_room(self, group: str, wanted: int) -> Self:
-        plan, name, first = self, group, 0
+        """The plan with partitions for `wanted` learners of a group, as far as there are any left."""
+        plan = self
+        name = group
+        first = 0
         while True:
             offset = plan.offsets.get(name, plan._first_free)
             room = plan._end(offset) - offset
@@ -134,7 +142,8 @@ class PartitionPlan(BaseModel):
             if name not in plan.offsets and size <= 0:
                 return plan
             size = max(size, plan.sizes.get(name, 0))
-            offsets, sizes = {**plan.offsets, name: offset}, {**plan.sizes, name: size}
+            offsets = {**plan.offsets, name: offset}
+            sizes = {**plan.sizes, name: size}
             plan = plan.model_copy(update={"offsets": offsets, "sizes": sizes})
             first += size
             name = f"{group}{_BLOCK_SEPARATOR}{first}"
@@ -162,14 +171,23 @@ class PartitionPlan(BaseModel):
         found = _ControllerFile.model_validate_json(text)
         plan = cls(count=found.count, offsets=found.offsets, sizes=dict.fromkeys(found.offsets, 0))
         # It does not say which partitions are in use, so treat all as used.
-        return plan.used_by({name.partition(_BLOCK_SEPARATOR)[0]: plan.count for name in plan.offsets})
+        return plan.used_by({_group_of_block(name): plan.count for name in plan.offsets})
 
     def for_controller(self) -> dict[str, Any]:
         """Content of METISFL_PARTITION_PLAN: `{"count": 4, "offsets": {"silo-a": 0, "silo-b": 2}}`."""
-        further = True if any(_BLOCK_SEPARATOR in name for name in self.offsets) else None
-        return _ControllerFile(count=self.count, offsets=self.offsets, further_blocks=further).model_dump(
-            exclude_none=True
-        )
+        has_further_blocks = any(_BLOCK_SEPARATOR in name for name in self.offsets)
+        file = _ControllerFile(count=self.count, offsets=self.offsets, further_blocks=has_further_blocks or None)
+        return file.model_dump(exclude_none=True)
+
+
+def _group_of_block(name: str) -> str:
+    return name.partition(_BLOCK_SEPARATOR)[0]
+
+
+def _parse_block(name: str) -> tuple[str, int]:
+    """The group in a block's name, and the ordinal of the block's first learner."""
+    group, _, first = name.partition(_BLOCK_SEPARATOR)
+    return group, int(first or 0)
 
 
 class _ControllerFile(BaseModel):

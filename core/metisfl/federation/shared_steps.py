@@ -12,10 +12,19 @@ def shared_step(
     spec: FederationSpec, examples: int, number: int, spent: Divergences, order: float | None = None
 ) -> SharedStep:
     """The step of round `number`. `examples`: those that are sampled. `spent`, `order`: as in `Budget`."""
-    privacy, masks = spec.differential_privacy, spec.secure_aggregation
+    privacy = spec.differential_privacy
+    masks = spec.secure_aggregation
     assert privacy is not None
     assert masks is not None
-    rate, rounds = min(1.0, spec.training.batch_size / max(1, examples)), max(spec.termination.max_rounds, number)
+    rate = min(1.0, spec.training.batch_size / max(1, examples))
+    rounds = max(spec.termination.max_rounds, number)
     budget = Budget(float(privacy.epsilon), float(privacy.delta), spent, order)
-    noise = float(privacy.noise_multiplier or 0) or planned_noise(budget, rate, rounds - number + 1, rounds)
-    return SharedStep(rate, noise, masks.min_contributors - privacy.colluders, float(spec.training.learning_rate))
+    noise = float(privacy.noise_multiplier or 0)
+    if not noise:
+        noise = planned_noise(budget, rate, rounds_left=rounds - number + 1, rounds=rounds)
+    return SharedStep(
+        sampling_rate=rate,
+        noise_multiplier=noise,
+        shares=masks.min_contributors - privacy.colluders,
+        learning_rate=float(spec.training.learning_rate),
+    )

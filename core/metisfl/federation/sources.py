@@ -43,9 +43,7 @@ class Sources:
         groups = [group for group in spec.training_groups if group.name in plan.offsets]
         self._groups = {group.name: group for group in sorted(groups, key=lambda group: plan.offsets[group.name])}
         self._locations = {group.name: _locations(spec, group, on_one_machine) for group in groups}
-        self._blocks = {
-            group.name: {name: self._block(group, name) for name in self._locations[group.name]} for group in groups
-        }
+        self._blocks = {group.name: self._blocks_of(group) for group in groups}
 
     def partitions(self, group: str, ordinal: int) -> dict[str, PartitionSpec]:
         """Return a learner's partition of each source, by the parameter's name or UNNAMED. Sources for which this is
@@ -104,6 +102,9 @@ class Sources:
                 return True
         return False
 
+    def _blocks_of(self, group: LearnerGroup) -> dict[str, Block | None]:
+        return {name: self._block(group, name) for name in self._locations[group.name]}
+
     def _block(self, group: LearnerGroup, name: str) -> Block | None:
         """Return the group's partitions of the source that the parameter `name` gives it."""
         location = self._locations[group.name][name]
@@ -159,11 +160,11 @@ def _location(path: str, group: LearnerGroup, mounts: Mapping[str, Mapping[str, 
 def _volume(group: LearnerGroup, mount: Mapping[str, Any]) -> dict[str, Any]:
     """Return the mounted volume without the fields that do not affect its content."""
     volume = next((each for each in group.volumes if each.get("name") == mount.get("name")), {})
-    return {
-        kind: {field: value for field, value in fields.items() if field != "readOnly"}
-        for kind, fields in volume.items()
-        if isinstance(fields, dict)
-    }
+    content = {}
+    for kind, fields in volume.items():
+        if isinstance(fields, dict):
+            content[kind] = {field: value for field, value in fields.items() if field != "readOnly"}
+    return content
 
 
 def division_text(division: Division) -> str:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import hashlib
 import math
+from collections.abc import Iterator
 from pathlib import PurePosixPath
 from posixpath import normpath
 
@@ -39,6 +40,9 @@ from metisfl.wire.codecs import Codec
 from metisfl.wire.compression import Compression
 from metisfl.wire.training import TrainingSettings
 from metisfl.wire.transport import Transport
+
+_CREATE_WITHOUT_IT = "create the federation without it"
+_LEAVE_OUT = "leave this learner out"
 
 
 def transport_of(spec: FederationSpec) -> Transport:
@@ -102,7 +106,8 @@ def secure_aggregation_of(spec: FederationSpec) -> pb.SecureAggregation | None:
 
 def table_of(spec: FederationSpec) -> str:
     """`spec.table` with `derived` and `where`, as JSON; empty if it is not set."""
-    return recipe.declaration() if (recipe := spec.recipe) else ""
+    recipe = spec.recipe
+    return recipe.declaration() if recipe else ""
 
 
 def trained_on(spec: FederationSpec, evaluators: str) -> dict[str, bool]:
@@ -114,25 +119,38 @@ def trained_on(spec: FederationSpec, evaluators: str) -> dict[str, bool]:
     own = next((group for group in spec.learner_groups if group.name == evaluators and group.evaluates_only), None)
     if spec.table is None or own is None:
         return {}
-    theirs = [
-        (normpath(value), not (own.external or group.external) and _volumes(group) == _volumes(own))
-        for group in spec.training_groups
-        for value in {**spec.learner.parameters, **group.parameters}.values()
-    ]
-    paths = set(map(normpath, {**spec.learner.parameters, **own.parameters}.values()))
-    shared = {path for path in paths if (path, True) in theirs}
-    unclear = {path for path in paths if any(_overlap(path, other) for other, _ in theirs)}
-    return {path: path in shared for path in shared | (paths - unclear)}
+    learners_paths = set()
+    on_same_volumes = set()
+    for group in spec.training_groups:
+        paths = _paths(spec, group)
+        learners_paths |= paths
+        if not (own.external or group.external) and _volumes(group) == _volumes(own):
+            on_same_volumes |= paths
+    trained = {}
+    for path in _paths(spec, own):
+        if path in on_same_volumes:
+            trained[path] = True
+        elif not any(_overlap(path, other) for other in learners_paths):
+            trained[path] = False
+    return trained
+
+
+def _paths(spec: FederationSpec, group: LearnerGroup) -> set[str]:
+    """The values of a group's parameters, as normalised paths."""
+    parameters = {**spec.learner.parameters, **group.parameters}
+    return {normpath(value) for value in parameters.values()}
 
 
 def sharing_a_table(spec: FederationSpec) -> list[str]:
     """The groups in which a learner has the same parameter `data`, on the same volumes, as another learner."""
-    readers = [
-        (group.name, (normpath(path), _volumes(group)))
-        for group in spec.learner_groups
-        if (path := {**spec.learner.parameters, **group.parameters}.get("data"))
-        for _ in range(min(group.pods * _learners_of_each(group), 2))
-    ]
+    readers = []
+    for group in spec.learner_groups:
+        path = {**spec.learner.parameters, **group.parameters}.get("data")
+        if path:
+            table = (normpath(path), _volumes(group))
+            # Two learners are enough to show that a group shares its table within itself.
+            learners = min(group.pods * _learners_of_each(group), 2)
+            readers += [(group.name, table)] * learners
     tables = [table for _, table in readers]
     return list(dict.fromkeys(name for name, table in readers if tables.count(table) > 1))
 
@@ -197,46 +215,65 @@ def _only_averages(spec: FederationSpec) -> bool:
 
 def required_capabilities(spec: FederationSpec) -> tuple[Need, ...]:
     """Capabilities that learners must have. Learners without them are refused when they join."""
-    needs = []
+    return (*_training_needs(spec), *_table_needs(spec), *_privacy_needs(spec))
+
+
+def _training_needs(spec: FederationSpec) -> Iterator[Need]:
     if spec.analyses is not None:
-        needs.append(Need(ANALYSES, "spec.analyses is set", "leave this learner out"))
+        yield Need(ANALYSES, "spec.analyses is set", _LEAVE_OUT)
     if float(spec.training.proximal_mu):
-        needs.append(Need(PROXIMAL_TERM, f"training.proximalMu is {spec.training.proximal_mu}", "set proximalMu to 0"))
+        yield Need(PROXIMAL_TERM, f"training.proximalMu is {spec.training.proximal_mu}", "set proximalMu to 0")
     if spec.protocol.synchronous_or_default.overlap:
-        needs.append(Need(OVERLAP, "protocol.synchronous.overlap is true", "set it to false"))
+        yield Need(OVERLAP, "protocol.synchronous.overlap is true", "set it to false")
     if spec.aggregation.properties.control_variates:
-        needs.append(Need(CONTROL_VARIATES, f"aggregation.rule is {spec.aggregation.rule}", "choose another rule"))
-    if capability := next((each for each in KNOWN if each.name == spec.scheme.facts.capability), None):
-        needs.append(Need(capability, spec.scheme.facts.setting, "create the federation without it"))
+        yield Need(CONTROL_VARIATES, f"aggregation.rule is {spec.aggregation.rule}", "choose another rule")
+    scheme = spec.scheme.facts
+    for capability in KNOWN:
+        if capability.name == scheme.capability:
+            yield Need(capability, scheme.setting, _CREATE_WITHOUT_IT)
     if transport_of(spec).packs:
         reason = f"transport.codec is {spec.transport.codec} with masks"
-        needs.append(Need(PACKED_MASKS, reason, "create the federation with codec Float32"))
-    if spec.table is not None:
-        needs.append(Need(TABLES, "spec.table is set", "create the federation without it"))
-    if spec.table is not None and spec.table.person is not None:
-        needs.append(Need(STABLE_SPLIT, "table.person is set", "create the federation without it"))
-    if spec.table is not None and spec.table.analysed_rows is not None:
-        needs.append(Need(ANALYSED_ROWS, "table.analysedRows is set", "create the federation without it"))
-    if ((recipe := spec.recipe) and not recipe.is_plain) or any(each.where for each in spec.analyses or ()):
+        yield Need(PACKED_MASKS, reason, "create the federation with codec Float32")
+
+
+def _table_needs(spec: FederationSpec) -> Iterator[Need]:
+    table = spec.table
+    if table is None:
+        return
+    yield Need(TABLES, "spec.table is set", _CREATE_WITHOUT_IT)
+    if table.person is not None:
+        yield Need(STABLE_SPLIT, "table.person is set", _CREATE_WITHOUT_IT)
+    if table.analysed_rows is not None:
+        yield Need(ANALYSED_ROWS, "table.analysedRows is set", _CREATE_WITHOUT_IT)
+    yield from _expression_and_model_needs(spec)
+    if table.event is not None:
+        yield Need(VALIDATION, "table.event is set", _CREATE_WITHOUT_IT)
+    if spec.evaluates_only:
+        yield Need(VALIDATION, "evaluators alone evaluate a model on spec.table", "leave this site out")
+    if table.is_private:
+        yield Need(PRIVATE_STATISTICS, "table.statistics is Private", "create the federation with Disabled")
+
+
+def _expression_and_model_needs(spec: FederationSpec) -> Iterator[Need]:
+    recipe = spec.recipe
+    assert recipe is not None, "the spec has a table"
+    analyses = spec.analyses or ()
+    if not recipe.is_plain or any(entry.where for entry in analyses):
         reason = "the spec has where, derived, or a column that is a date, auxiliary or optional"
-        needs.append(Need(EXPRESSIONS, reason, "leave this learner out"))
-    for entry in spec.analyses or ():
-        if (table := spec.derived_table) is not None and (option := entry.further_option(table)):
-            needs.append(Need(FURTHER_MODELS, f"analysis {entry.name} has {option}", "leave this learner out"))
-    if spec.table is not None and spec.table.event is not None:
-        needs.append(Need(VALIDATION, "table.event is set", "create the federation without it"))
-    if spec.table is not None and spec.evaluates_only:
-        needs.append(Need(VALIDATION, "evaluators alone evaluate a model on spec.table", "leave this site out"))
-    if spec.table is not None and spec.table.is_private:
-        needs.append(Need(PRIVATE_STATISTICS, "table.statistics is Private", "create the federation with Disabled"))
-    if (budget := differential_privacy_of(spec.differential_privacy)) is not None:
-        if budget.persons:
-            needs.append(Need(PERSONS, "privacy.differentialPrivacy.unit is Person", "choose another unit"))
-        if budget.private_evaluations:
-            needs.append(Need(PRIVATE_METRICS, "differentialPrivacy.metrics is Private", "set it to Exact"))
-        needs.append(Need(PRIVATE_TRAINING, "privacy.differentialPrivacy is set", "create the federation without it"))
-        if budget.colluders:
-            needs.append(
-                Need(SHARED_NOISE, "differentialPrivacy.sharedNoise is set", "create the federation without it")
-            )
-    return tuple(needs)
+        yield Need(EXPRESSIONS, reason, _LEAVE_OUT)
+    for entry in analyses:
+        if option := entry.further_option(recipe.resolved()):
+            yield Need(FURTHER_MODELS, f"analysis {entry.name} has {option}", _LEAVE_OUT)
+
+
+def _privacy_needs(spec: FederationSpec) -> Iterator[Need]:
+    budget = differential_privacy_of(spec.differential_privacy)
+    if budget is None:
+        return
+    if budget.persons:
+        yield Need(PERSONS, "privacy.differentialPrivacy.unit is Person", "choose another unit")
+    if budget.private_evaluations:
+        yield Need(PRIVATE_METRICS, "differentialPrivacy.metrics is Private", "set it to Exact")
+    yield Need(PRIVATE_TRAINING, "privacy.differentialPrivacy is set", _CREATE_WITHOUT_IT)
+    if budget.colluders:
+        yield Need(SHARED_NOISE, "differentialPrivacy.sharedNoise is set", _CREATE_WITHOUT_IT)

@@ -32,7 +32,8 @@ def user_cache(name: str, environment: Mapping[str, str]) -> Path:
         path.mkdir(mode=0o700, exist_ok=True)
         # In a sticky folder, such as /tmp, others can add entries, but cannot replace ours.
         sticky = path != folder and path.stat().st_mode & stat.S_ISVTX
-        require_own(path, forbidden=0 if sticky else stat.S_IWOTH | _shared_group_bit(path))
+        forbidden = 0 if sticky else stat.S_IWOTH | _shared_group_bit(path)
+        require_own(path, forbidden)
     if not os.access(folder, os.W_OK):
         raise PermissionError(f"{folder} is read-only")
     return folder

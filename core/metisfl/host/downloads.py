@@ -22,7 +22,8 @@ def save(chunks: Iterable[bytes], target: Path, sha256: str | None) -> int:
     Raises DownloadError if the SHA-256 differs from `sha256`, unless that is None, and OSError if the file cannot be
     written. `target` is then unchanged.
     """
-    digest, size = hashlib.sha256(), 0
+    digest = hashlib.sha256()
+    size = 0
     with replacing(target) as file:
         for chunk in chunks:
             file.write(chunk)

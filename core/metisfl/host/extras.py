@@ -22,8 +22,8 @@ CLUSTER = ("kubernetes", "packaging", "pathspec")
 
 
 def lacking(extra: str, *modules: str) -> str | None:
-    """`requires …, which is not installed; run …` if a module of an extra is missing. Controllers and learners
-    need Unix, so on Windows their extras are always lacking."""
+    """Say what to install if a module of an extra is missing, as `requires …, which is not installed; run …`; None if
+    all are there. Controllers and learners need Unix, so on Windows their extras are always lacking."""
     if extra in ("local", "learner") and on_windows():
         return NEEDS_UNIX
     missing = [module for module in modules if find_spec(module) is None]

@@ -10,7 +10,8 @@ from pathlib import Path
 VISIBLE_GPUS = "CUDA_VISIBLE_DEVICES"
 
 SHARING_VARIABLES = {"XLA_PYTHON_CLIENT_PREALLOCATE": "false", "TF_FORCE_GPU_ALLOW_GROWTH": "true"}
-"""Without these, the first process of JAX takes 75 % of a GPU's memory, and that of TensorFlow nearly all."""
+"""The variables that let processes share a GPU. Without them, the first process of JAX takes 75 % of its memory,
+and that of TensorFlow nearly all."""
 
 _ROOT = Path("/")
 
@@ -27,7 +28,10 @@ def visible_gpus(environment: Mapping[str, str]) -> list[str]:
 
 @cache
 def _count_devices(root: Path) -> int:
-    """Cached, because a simulation asks for each task."""
+    """The number of NVIDIA's GPUs. It is cached, because a simulation asks for each task."""
     # WSL has one device file for the GPUs of all makers, and this library if one is NVIDIA's.
     in_wsl = (root / "dev/dxg").exists() and (root / "usr/lib/wsl/lib/libcuda.so.1").exists()
-    return len(list(root.glob("dev/nvidia[0-9]*"))) or int(in_wsl)
+    devices = list(root.glob("dev/nvidia[0-9]*"))
+    if devices:
+        return len(devices)
+    return 1 if in_wsl else 0

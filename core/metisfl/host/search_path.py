@@ -19,12 +19,17 @@ def python_path(folders: Iterable[Path], inherited: str | None, entrypoint: str)
     """PYTHONPATH for a learner whose code is in `folders`, followed by the previous value of PYTHONPATH."""
     folders = list(folders)
     # Python imports some of its modules before the learner can put the standard library first.
-    first = _standard_library() if any(map(_shadows, folders)) and not _is_standard(entrypoint) else []
-    return os.pathsep.join([*first, *map(str, folders), *filter(None, [inherited])])
+    entries = []
+    if any(map(_shadows, folders)) and not _is_standard(entrypoint):
+        entries += _standard_library()
+    entries += [str(folder) for folder in folders]
+    if inherited:
+        entries.append(inherited)
+    return os.pathsep.join(entries)
 
 
 def put_standard_library_first(entrypoint: str) -> None:
-    """For learners whose PYTHONPATH was set by others, as in a pod."""
+    """Move the standard library to the front of `sys.path`, for learners whose PYTHONPATH was set by others."""
     if not _is_standard(entrypoint):
         standard = _standard_library()
         sys.path[:] = [*standard, *(entry for entry in sys.path if entry not in standard)]

@@ -10,4 +10,10 @@ _URL = re.compile(r"""://([^\s/?#]*@)?([^\s?]*)(\?\S*[^\s'"])?""")
 
 def redacted(text: str) -> str:
     """`text` with `…` for the credentials and the query of each URL. A presigned URL has its signature in the query."""
-    return _URL.sub(lambda url: f"://{'…@' if url[1] else ''}{url[2]}{'?…' if url[3] else ''}", text)
+    return _URL.sub(_without_secrets, text)
+
+
+def _without_secrets(url: re.Match[str]) -> str:
+    credentials = "…@" if url[1] else ""
+    query = "?…" if url[3] else ""
+    return f"://{credentials}{url[2]}{query}"

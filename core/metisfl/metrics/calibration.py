@@ -24,7 +24,7 @@ _EDGES = np.linspace(0, 1, BINS + 1)[1:-1]
 
 
 def sums_of(targets: NDArray[np.int64], risks: NDArray[np.float64]) -> _Sums:
-    """As in scikit-learn's `calibration_curve`, a bin includes its upper edge. NaN if a risk is."""
+    """The sums of one label; NaN if a risk is. As in scikit-learn's `calibration_curve`, a bin has its upper edge."""
     bins = np.searchsorted(_EDGES, risks)
     return np.concatenate([np.bincount(bins, each, BINS) for each in (np.ones(len(risks)), risks, targets)])
 
@@ -45,18 +45,32 @@ def merged(sums: _Sums, min_count: int) -> _Sums | None:
     """
     result = np.zeros((3, BINS, sums.shape[1]))
     for label, bins in enumerate(sums.reshape(3, BINS, -1).transpose(2, 1, 0)):
-        groups = [each for each in bins if each[0]]
-        while small := [index for index, group in enumerate(groups) if _is_small(group, min_count)]:
-            if len(groups) == 1:
-                return None
-            one = min(small, key=lambda index: groups[index][0])
-            neighbours = (index for index in (one - 1, one + 1) if 0 <= index < len(groups))
-            first = min(one, min(neighbours, key=lambda index: groups[index][0]))
-            groups[first : first + 2] = [groups[first] + groups[first + 1]]
+        groups = _without_small_groups([each for each in bins if each[0]], min_count)
+        if groups is None:
+            return None
         for group in groups:
             # A mean of risks on an edge may be rounded to just above it.
             result[:, np.searchsorted(_EDGES, group[1] / group[0] - 1e-9), label] += group
     return result.reshape(sums.shape)
+
+
+def _without_small_groups(groups: list[_Sums], min_count: int) -> list[_Sums] | None:
+    """Merge the smallest of the small groups with its smaller neighbour until none is small; None if that fails."""
+    groups = list(groups)
+
+    def examples(index: int) -> float:
+        return float(groups[index][0])
+
+    while True:
+        small = [index for index, group in enumerate(groups) if _is_small(group, min_count)]
+        if not small:
+            return groups
+        if len(groups) == 1:
+            return None
+        smallest = min(small, key=examples)
+        neighbours = [index for index in (smallest - 1, smallest + 1) if 0 <= index < len(groups)]
+        first = min(smallest, min(neighbours, key=examples))
+        groups[first : first + 2] = [groups[first] + groups[first + 1]]
 
 
 def hides_error(exact: _Sums, sent: _Sums) -> bool:

@@ -34,7 +34,7 @@ class PooledMetric:
     """A row of the table `POOLED_METRICS`."""
 
     rows: int | None
-    """None: as many as there are columns."""
+    """The number of rows in the sums; None for as many as there are columns."""
 
     value: Callable[[Sums], Any] | None
     """The metric from its sums; None if it is not a single number."""
@@ -53,7 +53,8 @@ class PooledMetric:
 
 
 def _macro_average(numerators: Sums, denominators: Sums, counts: Sums) -> float:
-    """As in scikit-learn, 0 / 0 is 0, and classes that are neither a target nor predicted do not count."""
+    """The mean of the classes' ratios. As in scikit-learn, 0 / 0 is 0, and classes that are neither a target nor
+    predicted do not count."""
     ratios = np.divide(numerators, denominators, out=np.zeros_like(numerators), where=denominators > 0)
     return float(ratios.sum() / max(1, np.count_nonzero(counts.any(axis=0))))
 
@@ -79,7 +80,7 @@ def _rmse(sums: Sums) -> float:
 
 
 def _r2(sums: Sums) -> float:
-    """As in scikit-learn, constant targets give 1 if the predictions are exact, and 0 otherwise."""
+    """The mean R² of the outputs. As in scikit-learn, constant targets give 1 for exact predictions, and else 0."""
     count, squared_errors, _, squared_deviations = sums
     scores = np.where(squared_deviations > 0, 1 - squared_errors / squared_deviations, squared_errors == 0)
     return float(scores.mean()) if count.min() > 1 else math.nan
@@ -89,7 +90,8 @@ def _add_moments(one: Sums, other: Sums) -> Sums:
     """The pairwise update of Chan, Golub and LeVeque. Plain sums of squares would lose the variance of large targets,
     such as timestamps."""
     total = one + other
-    share, difference = other[0] / np.maximum(total[0], 1), other[2] - one[2]
+    share = other[0] / np.maximum(total[0], 1)
+    difference = other[2] - one[2]
     total[2] = one[2] + difference * share
     total[3] += difference**2 * one[0] * share
     return total
@@ -106,8 +108,11 @@ def _c_index(sums: Sums) -> float:
 
 
 def _of_enough_events(sums: Sums, min_count: int) -> Sums | None:
-    """The pairs of a single event would tell the rank of its time. The number of events itself stays at the site."""
-    return None if 0 < sums[2].sum() < min_count else sums * [[1], [1], [0]]
+    """The sums of the c-index that a site may send; None with few events, whose pairs would tell the ranks of their
+    times. The number of events itself stays at the site."""
+    if 0 < sums[2].sum() < min_count:
+        return None
+    return sums * [[1], [1], [0]]
 
 
 POOLED_METRICS: Mapping[str, PooledMetric] = {
@@ -156,7 +161,8 @@ def sums_of(name: str, values: Any) -> Sums:
 def scaled_sums(name: str, values: Any, factor: float) -> Sums:
     """The sums if each example counted `factor` times. Raises as `sums_of` does."""
     sums = sums_of(name, values)
-    sums[~np.isin(np.arange(len(sums)), POOLED_METRICS[name].mean_rows)] *= factor
+    is_mean = np.isin(np.arange(len(sums)), POOLED_METRICS[name].mean_rows)
+    sums[~is_mean] *= factor
     return sums
 
 
@@ -171,6 +177,9 @@ def total_of(name: str, parts: Sequence[Sums]) -> Sums | None:
 
 def values_of(sums: Mapping[str, Sums]) -> dict[str, float]:
     """The metrics that are single numbers, and finite for these sums."""
+    values = {}
     with np.errstate(all="ignore"):
-        values = {name: float(value(each)) for name, each in sums.items() if (value := POOLED_METRICS[name].value)}
+        for name, metric_sums in sums.items():
+            if compute := POOLED_METRICS[name].value:
+                values[name] = float(compute(metric_sums))
     return {name: value for name, value in values.items() if math.isfinite(value)}

@@ -23,13 +23,13 @@ PREDICTIONS = "predictions"
 """The pooled metric under which a learner returns `Predictions`. They are never sent."""
 
 METRICS = ("accuracy", "auc", "confusion_matrix")
-"""Those that follow from the histogram."""
+"""The metrics that follow from the histogram."""
 
 BINS = 16
-"""With more, the noise would outweigh the counts."""
+"""The number of bins of scores for each class. With more, the noise would outweigh the counts."""
 
 MAX_CLASSES = 90
-"""So that the sums of a confusion matrix fit into a message."""
+"""The most classes with which the sums of a confusion matrix fit into a message."""
 
 MAX_ERROR = 0.05
 """A metric with a larger standard error is not shown."""
@@ -55,20 +55,28 @@ class Predictions:
         """The exact counts as multiples of 1 / SCALE, which must not leave the site. `persons`: identifies the person
         of each example, whose examples then share one count. Raises ValueError unless each example has one class."""
         has_scores = self.classes == 2 and bool(self.scores)
-        targets, outputs = np.hstack((self.scores if has_scores else self.decisions) or [np.zeros((2, 0))])
+        batches = self.scores if has_scores else self.decisions
+        targets, outputs = np.hstack(batches or [np.zeros((2, 0))])
         if len(targets) != examples:
             raise ValueError("the model must predict one class for each held-out example")
         if self.classes > MAX_CLASSES:
             raise ValueError(f"the model may have at most {MAX_CLASSES} classes, and has {self.classes}")
-        # NaN is sorted into the last bin. An error would be an exact answer about one example.
-        columns, width = (_EDGES.searchsorted(outputs), BINS) if has_scores else (outputs, self.classes)
+        if has_scores:
+            # NaN is sorted into the last bin. An error would be an exact answer about one example.
+            columns = _EDGES.searchsorted(outputs)
+            width = BINS
+        else:
+            columns = outputs
+            width = self.classes
         cells = (targets * width + columns).astype(np.int64)
-        return list(map(int, np.bincount(cells, shares_of(examples, persons)[1], self.classes * width)))
+        _, shares = shares_of(examples, persons)
+        return [int(count) for count in np.bincount(cells, weights=shares, minlength=self.classes * width)]
 
 
 @dataclass(frozen=True)
 class Estimate:
-    """`error`: the standard error that the noise and the bins cause, without that of sampling the held-out rows."""
+    """A private metric. `error` is the standard error that the noise and the bins cause, without that of sampling the
+    held-out rows."""
 
     value: float
     error: float
@@ -85,13 +93,18 @@ class NoisyCounts:
         counts, variances = sums
         self._has_scores = len(counts) == 2 * BINS
         self._classes = 2 if self._has_scores else math.isqrt(len(counts))
-        self._units, self._variance = max(units, 1), float(variances.max())
-        # What the counts have too much in all is noise.
-        self._counts = (counts - (counts.sum() - units) / len(counts)).reshape(self._classes, -1)
+        self._units = max(units, 1)
+        self._variance = float(variances.max())
+        # The exact total is known, so any surplus is noise, and is removed from all cells alike.
+        surplus = (counts.sum() - units) / len(counts)
+        self._counts = (counts - surplus).reshape(self._classes, -1)
 
     def estimates(self) -> dict[str, Estimate]:
         """The metrics that are single numbers, also those that must not be shown."""
-        return {"accuracy": self._accuracy()} | ({"auc": self._auc()} if self._has_scores else {})
+        estimates = {"accuracy": self._accuracy()}
+        if self._has_scores:
+            estimates["auc"] = self._auc()
+        return estimates
 
     def confusion_matrix(self) -> tuple[list[list[int]], float]:
         """The counts, and the standard error of each."""
@@ -102,7 +115,7 @@ class NoisyCounts:
         return np.asarray(self._counts.reshape(self._classes, self._classes, -1).sum(axis=2))
 
     def _error_of(self, cells: int) -> float:
-        """Of the sum of so many cells."""
+        """The standard error of the sum of so many cells."""
         return math.sqrt(self._variance * cells * (1 - cells / self._counts.size))
 
     def _accuracy(self) -> Estimate:
@@ -110,12 +123,13 @@ class NoisyCounts:
         return Estimate(_fraction(np.trace(self._matrix()) / self._units), error / self._units)
 
     def _auc(self) -> Estimate:
-        """The error of the noise follows from the derivatives of the AUC by the counts."""
+        """Estimate the AUC. The error of the noise follows from the derivatives of the AUC by the counts."""
         sizes = self._counts.sum(axis=1)
         if sizes.min() <= 2 * self._error_of(BINS):
             return Estimate(0.5, 0.5)
         negative, positive = self._counts / sizes[:, None]
-        below, above = negative.cumsum() - negative / 2, 1 - positive.cumsum() + positive / 2
+        below = negative.cumsum() - negative / 2
+        above = 1 - positive.cumsum() + positive / 2
         auc = float(positive @ below)
         slopes = np.concatenate([(above - auc) / sizes[0], (below - auc) / sizes[1]])
         of_bins = _ORDER_IN_BIN * float((negative * positive) @ (negative + positive)) / 2

@@ -13,11 +13,11 @@ from numpy.typing import NDArray
 BINS = 1024
 
 _LARGEST_LOGIT = 1e6
-"""Linear models that are trained with large steps have logits in the thousands."""
+"""The largest logit with a bin of its own. Linear models that take large steps have logits in the thousands."""
 
 
 def histograms_of(targets: NDArray[np.int64], logits: NDArray[np.float64]) -> NDArray[np.float64]:
-    """Shape (2 · BINS,): the counts of the targets that are 0, and then of those that are 1. NaN if a logit is."""
+    """The histogram of the targets that are 0, and then of those that are 1: shape (2 · BINS,). NaN if a logit is."""
     if np.isnan(logits).any():
         return np.full(2 * BINS, np.nan)
     positions = (_compressed(logits) / _compressed(_LARGEST_LOGIT) + 1) * (BINS / 2)
@@ -31,19 +31,28 @@ def area(histograms: NDArray[np.float64]) -> float:
     negative, positive = np.split(histograms, 2)
     pairs = negative.sum(axis=0) * positive.sum(axis=0)
     ordered = (positive * (negative.cumsum(axis=0) - negative / 2)).sum(axis=0)
-    return float((ordered[pairs > 0] / pairs[pairs > 0]).mean()) if (pairs > 0).any() else float("nan")
+    has_both = pairs > 0
+    if not has_both.any():
+        return float("nan")
+    return float((ordered[has_both] / pairs[has_both]).mean())
 
 
 def curve(histograms: NDArray[np.float64], points: int = 101) -> NDArray[Any] | None:
     """The true positive rate at evenly spaced false positive rates from 0 to 1, averaged over the same columns; None
     if there is none."""
-    negative, positive = (np.cumsum(np.pad(each[::-1], ((1, 0), (0, 0))), axis=0) for each in np.split(histograms, 2))
+    negative, positive = (_at_or_above(each) for each in np.split(histograms, 2))
     rates = [
         np.interp(np.linspace(0, 1, points), false / false[-1], true / true[-1])
         for false, true in zip(negative.T, positive.T, strict=True)
         if false[-1] and true[-1]
     ]
     return np.asarray(np.mean(rates, axis=0)) if rates else None
+
+
+def _at_or_above(histograms: NDArray[np.float64]) -> NDArray[np.float64]:
+    """For each threshold from the highest down, the number of examples at or above it. The first row is 0."""
+    descending = np.pad(histograms[::-1], ((1, 0), (0, 0)))
+    return np.cumsum(descending, axis=0)
 
 
 def _compressed(logits: Any) -> Any:

@@ -29,7 +29,7 @@ _MODULES = (
     *("sites", "timeline", "learners", "models", "rounds"),
     *("sections", "connection", "main"),
 )
-"""Each module only imports from those before it."""
+"""The modules of the live page's script. Each only imports from those before it."""
 
 _COMPARISON_MODULES = ("format", "elements", "series", "charts", "table", "comparison")
 _PUBLICATION_MODULES = (
@@ -89,8 +89,9 @@ def _page(
 
 @cache
 def _policy(connect: str, modules: tuple[str, ...]) -> str:
-    """Only allows what the page itself contains."""
-    style, script = _digest(_asset("page.css")), _digest(joined(*modules))
+    """The Content-Security-Policy, which only allows what the page itself contains."""
+    style = _digest(_asset("page.css"))
+    script = _digest(joined(*modules))
     return (
         f"default-src 'none'; script-src '{script}'; style-src '{style}'; img-src data:; connect-src {connect}; "
         "base-uri 'none'; form-action 'none'"

@@ -15,7 +15,7 @@ class Point(BaseModel):
 
 
 class Comparison(BaseModel):
-    """Each list has an entry for each run."""
+    """The runs that are compared. Each list has an entry for each run."""
 
     runs: list[str]
     settings: dict[str, list[str]]
@@ -23,4 +23,4 @@ class Comparison(BaseModel):
 
     results: dict[str, list[str]]
     curves: dict[str, list[list[Point]]]
-    """By the name of the metric."""
+    """The points of each run, by the name of the metric."""

@@ -7,19 +7,24 @@ from metisfl.display.formatting import goal, shape
 from metisfl.host.urls import redacted
 from metisfl.spec import Federation
 from metisfl.spec.reading.documents import yaml_text
+from metisfl.spec.termination import TargetMetricSpec
 
 
 def settings_document(federation: Federation) -> SettingsDocument:
-    termination = federation.spec.termination
-    target = termination.target_metric
-    bound = target and (target.at_least if target.at_least is not None else target.at_most)
     return SettingsDocument(
         name=federation.metadata.name,
         shape=shape(federation),
         goal=goal(federation),
         has_rounds=federation.spec.kind.facts.has_rounds,
-        target=TargetDocument(metric=target.name, value=float(bound), source=target.source)
-        if target and bound
-        else None,
+        target=_target_document(federation.spec.termination.target_metric),
         yaml=redacted(yaml_text(federation.model_dump(mode="json", by_alias=True, exclude_unset=True))),
     )
+
+
+def _target_document(target: TargetMetricSpec | None) -> TargetDocument | None:
+    if target is None:
+        return None
+    bound = target.at_least if target.at_least is not None else target.at_most
+    if not bound:
+        return None
+    return TargetDocument(metric=target.name, value=float(bound), source=target.source)

@@ -22,7 +22,7 @@ _COMMON_NAME_LENGTH = 64
 
 PublicKey = ec.EllipticCurvePublicKey
 PrivateKey = ec.EllipticCurvePrivateKey | rsa.RSAPrivateKey
-"""RSA is supported for authorities that users provide."""
+"""The key of a certificate. RSA is supported for authorities that users provide."""
 
 
 @dataclass(frozen=True)
@@ -45,15 +45,18 @@ def new_key() -> ec.EllipticCurvePrivateKey:
 
 def make_root(federation: str, lifetime: timedelta, now: datetime) -> Authority:
     """The root certificate of a federation, by UID. It allows one level of authorities below it."""
-    key, name = new_key(), _name(f"metisfl root {federation}")
-    builder = _authority(_builder(name, key.public_key(), lifetime, now), 1).issuer_name(name)
+    key = new_key()
+    name = _name(f"metisfl root {federation}")
+    builder = _builder(name, key.public_key(), lifetime, now)
+    builder = _authority(builder, path_length=1).issuer_name(name)
     return Authority(builder.sign(key, hashes.SHA256()), key)
 
 
 def make_client_issuer(root: Authority, federation: str, lifetime: timedelta, now: datetime) -> Authority:
     """An authority that can only sign client certificates: neither servers nor other authorities."""
     key = new_key()
-    builder = _authority(_builder(_name(f"metisfl clients {federation}"), key.public_key(), lifetime, now, root), 0)
+    builder = _builder(_name(f"metisfl clients {federation}"), key.public_key(), lifetime, now, root)
+    builder = _authority(builder, path_length=0)
     builder = builder.add_extension(x509.ExtendedKeyUsage([ExtendedKeyUsageOID.CLIENT_AUTH]), critical=False)
     above = () if root.certificate.issuer == root.certificate.subject else root.chain
     return Authority(_signed(builder, root), key, above)
@@ -69,8 +72,10 @@ def issue_server(
 ) -> x509.Certificate:
     """The controller's certificate, for the federation's server name and `further_names`. Raises IdentityError."""
     names = dict.fromkeys([server_name(federation), *further_names])
-    builder = _leaf(_builder(_name("metisfl controller"), key, lifetime, now, root), ExtendedKeyUsageOID.SERVER_AUTH)
-    return _signed(builder.add_extension(_alternative(*map(x509.DNSName, names)), critical=False), root)
+    builder = _builder(_name("metisfl controller"), key, lifetime, now, root)
+    builder = _leaf(builder, ExtendedKeyUsageOID.SERVER_AUTH)
+    builder = builder.add_extension(x509.SubjectAlternativeName([x509.DNSName(name) for name in names]), critical=False)
+    return _signed(builder, root)
 
 
 def issue_client(
@@ -78,9 +83,11 @@ def issue_client(
 ) -> x509.Certificate:
     """The certificate of a learner, or the bootstrap certificate of a group."""
     name = identity.learner if isinstance(identity, LearnerIdentity) else f"{identity.group} bootstrap"
-    builder = _leaf(_builder(_name(name), key, lifetime, now, issuer), ExtendedKeyUsageOID.CLIENT_AUTH)
+    builder = _builder(_name(name), key, lifetime, now, issuer)
+    builder = _leaf(builder, ExtendedKeyUsageOID.CLIENT_AUTH)
     uri = x509.UniformResourceIdentifier(identity.uri)
-    return _signed(builder.add_extension(_alternative(uri), critical=False), issuer)
+    builder = builder.add_extension(x509.SubjectAlternativeName([uri]), critical=False)
+    return _signed(builder, issuer)
 
 
 def _builder(
@@ -101,9 +108,8 @@ def _builder(
 
 
 def _authority(builder: x509.CertificateBuilder, path_length: int) -> x509.CertificateBuilder:
-    return builder.add_extension(x509.BasicConstraints(ca=True, path_length=path_length), critical=True).add_extension(
-        _key_usage(authority=True), critical=True
-    )
+    builder = builder.add_extension(x509.BasicConstraints(ca=True, path_length=path_length), critical=True)
+    return builder.add_extension(_key_usage(authority=True), critical=True)
 
 
 def _leaf(builder: x509.CertificateBuilder, usage: x509.ObjectIdentifier) -> x509.CertificateBuilder:
@@ -136,10 +142,6 @@ def _authority_key_identifier(issuer: x509.Certificate) -> x509.AuthorityKeyIden
 
 def _name(common: str) -> x509.Name:
     return x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, common[:_COMMON_NAME_LENGTH])])
-
-
-def _alternative(*names: x509.GeneralName) -> x509.SubjectAlternativeName:
-    return x509.SubjectAlternativeName(names)
 
 
 def _key_usage(*, authority: bool) -> x509.KeyUsage:

@@ -27,7 +27,8 @@ class Lifetimes:
 
 @dataclass(frozen=True)
 class CertificateSet:
-    """`bootstraps`: by learner group. None, or a missing group, means that the certificate has not been created yet."""
+    """The certificates that a federation has so far. `bootstraps` are by learner group. None, or a missing group, means
+    that the certificate has not been created yet."""
 
     root: KeyPair | None = None
     issuer: KeyPair | None = None
@@ -71,7 +72,8 @@ def renewed(
     if issuer_pair is None or not _can_be_kept(issuer_pair, root, now):
         made = make_client_issuer(root, federation, ISSUER_LIFETIME, now)
         issuer_pair = pair(made.chain, made.key)
-    server, names = held.server, list(server_names)
+    server = held.server
+    names = list(server_names)
     if server is None or not _can_be_kept(server, root, now) or not _is_for(server, names):
         key = new_key()
         server = pair([issue_server(root, federation, key.public_key(), lifetimes.server, now, names)], key)
@@ -90,12 +92,13 @@ def renewed_bootstraps(
     now: datetime,
 ) -> dict[str, KeyPair]:
     """A valid bootstrap certificate for each group."""
-    return {
-        group: held[group]
-        if group in held and _can_be_kept(held[group], issuer, now)
-        else new_bootstrap(issuer, federation, group, lifetime, now)
-        for group in groups
-    }
+    bootstraps = {}
+    for group in groups:
+        if group in held and _can_be_kept(held[group], issuer, now):
+            bootstraps[group] = held[group]
+        else:
+            bootstraps[group] = new_bootstrap(issuer, federation, group, lifetime, now)
+    return bootstraps
 
 
 def new_bootstrap(issuer: Authority, federation: str, group: str, lifetime: timedelta, now: datetime) -> KeyPair:

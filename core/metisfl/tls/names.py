@@ -41,7 +41,7 @@ class LearnerIdentity:
 
 @dataclass(frozen=True)
 class BootstrapIdentity:
-    """Allowed to enrol learners of one group."""
+    """The holder of a bootstrap certificate, who may enrol learners of one group."""
 
     federation: str
     group: str

@@ -39,7 +39,7 @@ class KeyPair:
 
     @property
     def certificates(self) -> tuple[x509.Certificate, ...]:
-        """Raises PemError."""
+        """The parsed chain, leaf first. Raises PemError."""
         return read_certificates(self.certificate)
 
     def authority(self) -> Authority:
@@ -48,7 +48,8 @@ class KeyPair:
         key = read_key(self.key)
         if key.public_key() != leaf.public_key():
             raise PemError("the key does not match the certificate")
-        return Authority(leaf, key, tuple(c for c in above if c.issuer != c.subject))
+        without_roots = tuple(each for each in above if each.issuer != each.subject)
+        return Authority(leaf, key, without_roots)
 
 
 def pair(certificates: Sequence[x509.Certificate], key: PrivateKey) -> KeyPair:
@@ -60,14 +61,14 @@ def certificates_pem(certificates: Iterable[x509.Certificate]) -> bytes:
 
 
 def key_pem(key: PrivateKey) -> bytes:
-    """PKCS #8, unencrypted."""
+    """Write a key as unencrypted PKCS #8."""
     return key.private_bytes(
         serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, serialization.NoEncryption()
     )
 
 
 def read_certificates(pem: bytes) -> tuple[x509.Certificate, ...]:
-    """At least one certificate. Raises PemError."""
+    """Read one or more certificates. Raises PemError."""
     try:
         return tuple(x509.load_pem_x509_certificates(pem))
     except ValueError as error:
@@ -75,7 +76,7 @@ def read_certificates(pem: bytes) -> tuple[x509.Certificate, ...]:
 
 
 def read_key(pem: bytes) -> PrivateKey:
-    """Raises PemError unless this is an elliptic-curve or RSA key without a password."""
+    """Read a private key. Raises PemError unless it is an elliptic-curve or RSA key without a password."""
     try:
         key = serialization.load_pem_private_key(pem, password=None)
     except (ValueError, TypeError) as error:
@@ -106,12 +107,14 @@ def is_for_host(certificate: x509.Certificate, host: str) -> bool:
     except x509.ExtensionNotFound:
         return False
     hosts = {name.lower() for name in names.get_values_for_type(x509.DNSName)}
-    return not hosts.isdisjoint({host.lower(), f"*.{host.lower().partition('.')[2]}"})
+    _, _, domain = host.lower().partition(".")
+    return host.lower() in hosts or f"*.{domain}" in hosts
 
 
 def renewal_time(certificate: x509.Certificate) -> datetime:
     """The time at which two thirds of the lifetime have passed."""
-    made, end = certificate.not_valid_before_utc + BACKDATED, certificate.not_valid_after_utc
+    made = certificate.not_valid_before_utc + BACKDATED
+    end = certificate.not_valid_after_utc
     return made + (end - made) * 2 / 3
 
 

@@ -33,7 +33,8 @@ def requested_key(request: bytes) -> PublicKey:
         raise RequestError(f"a certificate request of {len(request)} bytes; at most {MAX_REQUEST_BYTES} are read")
     try:
         parsed = x509.load_der_x509_csr(request)
-        signed, key = parsed.is_signature_valid, parsed.public_key()
+        signed = parsed.is_signature_valid
+        key = parsed.public_key()
     except (ValueError, TypeError) as error:
         raise RequestError(f"not a certificate request: {error}") from error
     if not signed:

@@ -46,13 +46,14 @@ def issuer_flaw(issuer: Authority, roots: Sequence[x509.Certificate], federation
     accepts them. `federation`: its UID."""
     if flaw := _time_flaw(issuer.chain, now):
         return flaw
-    key, identity = new_key(), BootstrapIdentity(federation, "trial")
+    key = new_key()
+    identity = BootstrapIdentity(federation, "trial")
     certificate = issue_client(issuer, identity, key.public_key(), timedelta(days=1), now)
     return _flaw(pair([certificate, *issuer.chain], key), roots, now, client=True)
 
 
 def _flaw(shown: KeyPair, roots: Sequence[x509.Certificate], now: datetime, *, client: bool) -> str | None:
-    """`client`: whether this is the certificate of a client."""
+    """Why a peer will refuse this certificate; None if it accepts it. `client`: whether it is that of a client."""
     if flaw := _time_flaw(shown.certificates, now):
         return flaw
     trusted = [root for root in roots if time_flaw(root, now) is None]
@@ -76,7 +77,10 @@ def _flaw(shown: KeyPair, roots: Sequence[x509.Certificate], now: datetime, *, c
 
 
 def _time_flaw(chain: Sequence[x509.Certificate], now: datetime) -> str | None:
-    return next((flaw for certificate in chain if (flaw := time_flaw(certificate, now))), None)
+    for certificate in chain:
+        if flaw := time_flaw(certificate, now):
+            return flaw
+    return None
 
 
 def _context(protocol: int, shown: KeyPair) -> ssl.SSLContext:
@@ -90,11 +94,12 @@ def _context(protocol: int, shown: KeyPair) -> ssl.SSLContext:
 
 
 def _handshake(verifier: ssl.SSLContext, presenter: ssl.SSLContext, *, verifier_is_server: bool) -> None:
-    """Raises SSLError."""
-    there, back = ssl.MemoryBIO(), ssl.MemoryBIO()
+    """Let both sides take turns until their handshake is complete. Raises SSLError."""
+    to_verifier = ssl.MemoryBIO()
+    to_presenter = ssl.MemoryBIO()
     sides = [
-        verifier.wrap_bio(there, back, server_side=verifier_is_server),
-        presenter.wrap_bio(back, there, server_side=not verifier_is_server),
+        verifier.wrap_bio(to_verifier, to_presenter, server_side=verifier_is_server),
+        presenter.wrap_bio(to_presenter, to_verifier, server_side=not verifier_is_server),
     ]
     while sides:
         for side in list(sides):
