@@ -79,8 +79,8 @@ class Graph:
         """Whether the contributors hold enough shares to remove all masks of `shared`, who exchanged keys."""
         present = set(contributors)
         for position in shared:
-            is_in_sum = position in present or bool(present.intersection(self.neighbours(position)))
-            if is_in_sum and len(present.intersection(self.holders(position))) < self.threshold:
+            has_masks_in_sum = position in present or bool(present.intersection(self.neighbours(position)))
+            if has_masks_in_sum and len(present.intersection(self.holders(position))) < self.threshold:
                 return False
         return True
 
