@@ -1,1 +1,1 @@
-"""What training comes to under some condition: real runs of `metisfl run`, with tables and plots for docs/."""
+"""Experiments on how well and how fast federations train: real runs of `metisfl run`, with tables and plots."""

@@ -51,7 +51,7 @@ class Relay:
         self._host, _, port = address.rpartition(":")
         self._port = int(port)
         self.nbytes = 0
-        """Both ways."""
+        """The bytes that have passed, in both directions together."""
 
     async def serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         other_reader, other_writer = await asyncio.open_connection(self._host, self._port)
@@ -74,7 +74,8 @@ def relayed(relay: Relay) -> Iterator[str]:
     async def serve() -> None:
         stop = asyncio.Event()
         server = await asyncio.start_server(relay.serve, "127.0.0.1", 0)
-        loop, port = asyncio.get_running_loop(), server.sockets[0].getsockname()[1]
+        loop = asyncio.get_running_loop()
+        port = server.sockets[0].getsockname()[1]
         started.set_result((f"127.0.0.1:{port}", lambda: loop.call_soon_threadsafe(stop.set)))
         await stop.wait()
 
@@ -103,11 +104,9 @@ def measure(aggregators: int, learners: int, parameters: int, rounds: int) -> di
         relay = Relay(above.grpc)
         address = stack.enter_context(relayed(relay))
         if aggregators:
-            processes = [
-                running
-                for number in range(aggregators)
-                for running in stack.enter_context(_group(address, number, learners, parameters, Path(name)))
-            ]
+            processes = []
+            for number in range(aggregators):
+                processes += stack.enter_context(_group(address, number, learners, parameters, Path(name)))
         else:
             processes = [stack.enter_context(_load(address, learners, parameters, root))]
 
@@ -118,7 +117,7 @@ def measure(aggregators: int, learners: int, parameters: int, rounds: int) -> di
         _until(root / "state" / "models" / "v000001.safetensors", processes)
         before = figures()
         _until(root / "state" / "models" / f"v{rounds + 1:06}.safetensors", processes)
-        seconds, processor, nbytes = (after - b for after, b in zip(figures(), before, strict=True))
+        seconds, processor, nbytes = (now - then for now, then in zip(figures(), before, strict=True))
         return {
             "aggregators": aggregators,
             "learners": learners * max(1, aggregators),

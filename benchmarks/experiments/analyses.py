@@ -24,7 +24,10 @@ from sklearn.metrics import roc_auc_score
 
 import metisfl
 
-SITES, COLUMNS, TREES, DEPTH = 4, 20, 50, 4
+SITES = 4
+COLUMNS = 20
+TREES = 50
+DEPTH = 4
 TERMS = [f"x{index}" for index in range(COLUMNS)]
 
 
@@ -46,15 +49,19 @@ def federation(folder: Path, *, masks: bool) -> dict[str, Any]:
         "learnerGroups": [
             {"name": f"site{site}", "parameters": {"data": str(folder / f"{site}.parquet")}} for site in range(SITES)
         ],
-        **({"privacy": {"secureAggregation": {}}} if masks else {}),
     }
+    if masks:
+        spec["privacy"] = {"secureAggregation": {}}
     return {"apiVersion": "metisfl.dev/v1alpha1", "kind": "Federation", "metadata": {"name": "timed"}, "spec": spec}
 
 
 def pooled(rows: pd.DataFrame, results: dict[str, Any]) -> dict[str, float]:
     """The libraries' seconds. Like the sites, XGBoost trains on four fifths of the rows."""
-    x, y, train = rows[TERMS].to_numpy(), rows["ill"].to_numpy(), len(rows) * 4 // 5
-    design, began = sm.add_constant(x), time.perf_counter()
+    x = rows[TERMS].to_numpy()
+    y = rows["ill"].to_numpy()
+    train = len(rows) * 4 // 5
+    design = sm.add_constant(x)
+    began = time.perf_counter()
     fit = sm.Logit(y, design).fit(disp=False)
     fitted = time.perf_counter()
     trees = xgboost.train(
@@ -68,7 +75,9 @@ def pooled(rows: pd.DataFrame, results: dict[str, Any]) -> dict[str, float]:
 
 
 def measure(count: int, runs: int, *, masks: bool) -> None:
-    rows, ours, theirs = table(count), defaultdict(list), defaultdict(list)
+    rows = table(count)
+    ours = defaultdict(list)
+    theirs = defaultdict(list)
     with TemporaryDirectory() as name:
         folder = Path(name)
         for site in range(SITES):
@@ -81,7 +90,8 @@ def measure(count: int, runs: int, *, masks: bool) -> None:
             for analysis, taken in pooled(rows, json.loads((output / "results.json").read_text())).items():
                 theirs[analysis].append(taken)
     for analysis, library in (("odds", "statsmodels"), ("trees", "XGBoost")):
-        own, other = statistics.median(ours[analysis]), statistics.median(theirs[analysis])
+        own = statistics.median(ours[analysis])
+        other = statistics.median(theirs[analysis])
         print(f"{count:>9,} rows  {analysis:<6} {own:6.2f} s  {library:<12} {other:6.2f} s  ratio {own / other:.2f}")
 
 

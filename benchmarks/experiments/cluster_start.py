@@ -53,7 +53,8 @@ class Installation:
         self.kubectl("rollout", "status", "deployment/metisfl", "--timeout=600s")
 
     def seconds_to_first_round(self) -> float:
-        """The controller records when the round began, so the result does not depend on how often it is asked."""
+        """Run the example, and time its start. The controller records when the round began, so the result does not
+        depend on how often it is asked."""
         applied = time.time()
         self.kubectl("apply", "-f", self.folder / "examples" / "digits" / "federation.yaml")
         with config.new_client_from_config(str(self.kubeconfig)) as api:
@@ -64,7 +65,8 @@ class Installation:
 
 
 def start_time(cluster: Cluster) -> float | None:
-    """Asks the controller only once the status has a start time, because requests would slow its start down."""
+    """When the first round began; None until then. The controller is only asked once the status has a start time,
+    because requests would slow its start down."""
     try:
         if not federations.federation(cluster, "digits").get("status", {}).get("startTime"):
             return None

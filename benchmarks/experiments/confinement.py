@@ -22,12 +22,13 @@ from benchmarks.experiments.runs import LIMIT_SECONDS, ROOT
 from metisfl_driver.local.results.record import RunRecord
 from metisfl_site.confinement.probe import probe
 
-_REPEATS, _WARM_UP = 3, 2
+_REPEATS = 3
+_WARM_UP = 2
 _METISFL = [sys.executable, "-m", "metisfl"]
 
 
 def round_seconds(options: list[str], parameters: int, rounds: int) -> list[float]:
-    """`options`: of `metisfl join`."""
+    """Run a federation, and return the time of each round. `options` are passed to `metisfl join`."""
     spec = {
         "learner": {
             "entrypoint": "benchmarks.experiments.scripts:AsClass",
@@ -47,11 +48,12 @@ def round_seconds(options: list[str], parameters: int, rounds: int) -> list[floa
         with socket.create_server(("127.0.0.1", 0)) as free:
             address = f"127.0.0.1:{free.getsockname()[1]}"
         run = [*_METISFL, "run", "federation.yaml", "--output=run", "--no-progress", f"--listen={address}"]
-        join = [*_METISFL, "join", "run/bundles/site.yaml", "--policy=policy.yaml", *options]
+        bundle = "run/bundles/site.yaml"
+        join = [*_METISFL, "join", bundle, "--policy=policy.yaml", *options]
         with subprocess.Popen(run, cwd=folder, env=environment, stdout=subprocess.DEVNULL) as coordinator:
             try:
                 deadline = time.monotonic() + LIMIT_SECONDS
-                while not (folder / join[4]).exists() and coordinator.poll() is None and time.monotonic() < deadline:
+                while not (folder / bundle).exists() and coordinator.poll() is None and time.monotonic() < deadline:
                     time.sleep(0.1)
                 site = subprocess.run(
                     join,
@@ -79,7 +81,8 @@ def main(parameters: int = 10_000_000, rounds: int = 15, repeats: int = _REPEATS
         print(f"run {repeat + 1} of {repeats}", file=sys.stderr)
         plain += round_seconds([], parameters, rounds)
         confined += round_seconds(confine, parameters, rounds)
-    without, within = statistics.median(plain), statistics.median(confined)
+    without = statistics.median(plain)
+    within = statistics.median(confined)
     print(f"unconfined {1000 * without:.0f} ms, confined {1000 * within:.0f} ms, ratio {within / without:.2f}")
 
 

@@ -31,8 +31,10 @@ TERMS = ["treated", "age", "bmi", "old", "days"]
 
 
 def table(rows: int) -> pd.DataFrame:
-    random, site = np.random.default_rng(0), np.arange(rows) % SITES
-    age, treated = random.uniform(10, 90, rows), random.integers(2, size=rows)
+    random = np.random.default_rng(0)
+    site = np.arange(rows) % SITES
+    age = random.uniform(10, 90, rows)
+    treated = random.integers(2, size=rows)
     entered = np.datetime64("2015-01-01") + random.integers(2000, size=rows)
     columns = {"site": site, "age": age, "treated": treated, "entered": entered}
     columns |= {"seen": entered + random.integers(3000, size=rows)}
@@ -52,14 +54,16 @@ def federation(folder: Path, *, masks: bool) -> dict[str, Any]:
         "learnerGroups": [
             {"name": f"site{site}", "parameters": {"data": str(folder / f"{site}.parquet")}} for site in range(SITES)
         ],
-        **({"privacy": {"secureAggregation": {}}} if masks else {}),
     }
+    if masks:
+        spec["privacy"] = {"secureAggregation": {}}
     return {"apiVersion": "metisfl.dev/v1alpha1", "kind": "Federation", "metadata": {"name": "timed"}, "spec": spec}
 
 
 def deriving(document: dict[str, Any]) -> float:
     """The seconds of all sites together."""
-    spec, seconds = parse_federation(document).spec, 0.0
+    spec = parse_federation(document).spec
+    seconds = 0.0
     recipe = spec.recipe
     assert recipe is not None
     for group in spec.learner_groups:
@@ -72,7 +76,8 @@ def deriving(document: dict[str, Any]) -> float:
 
 def pooled(rows: pd.DataFrame) -> tuple[float, Any]:
     """The seconds, and the coefficients of TERMS."""
-    began, rows = time.perf_counter(), rows[rows.age >= 18]
+    began = time.perf_counter()
+    rows = rows[rows.age >= 18]
     derived = (rows.weight / rows.height**2, rows.age >= 65, np.minimum((rows.seen - rows.entered).dt.days, 1826))
     design = np.column_stack([rows.treated, rows.age, *derived, *(rows.site == site for site in range(SITES))])
     fit = sm.Logit(rows.ill.to_numpy(), design).fit(disp=False)
@@ -80,24 +85,25 @@ def pooled(rows: pd.DataFrame) -> tuple[float, Any]:
 
 
 def measure(count: int, runs: int, *, masks: bool) -> None:
-    rows, ours, theirs = table(count), [], []
+    rows = table(count)
+    ours = []
+    theirs = []
     with TemporaryDirectory() as name:
         folder = Path(name)
         for site, own in rows.groupby("site"):
             own.drop(columns="site").to_parquet(folder / f"{site}.parquet", index=False)
         for run in range(runs):
-            output = metisfl.run(
-                document := federation(folder, masks=masks), output=folder / f"run{run}", progress=False
-            ).folder
-            (fitting,) = re.findall(
-                r"has its result after .* in ([\d.]+) s", (output / "logs/controller.log").read_text()
-            )
+            document = federation(folder, masks=masks)
+            output = metisfl.run(document, output=folder / f"run{run}", progress=False).folder
+            log = (output / "logs/controller.log").read_text()
+            (fitting,) = re.findall(r"has its result after .* in ([\d.]+) s", log)
             ours.append(float(fitting) + deriving(document))
             seconds, expected = pooled(rows)
             theirs.append(seconds)
             terms = json.loads((output / "results.json").read_text())["odds"]["terms"]
             print(f"  coefficients differ by {np.abs(expected - [term['estimate'] for term in terms]).max():.1g}")
-    own, other = statistics.median(ours), statistics.median(theirs)
+    own = statistics.median(ours)
+    other = statistics.median(theirs)
     print(f"{count:>9,} rows  {own:6.2f} s  statsmodels {other:6.2f} s  ratio {own / other:.2f}")
 
 

@@ -53,11 +53,13 @@ def plot(found: Mapping[str, Sequence[Trace]], folder: Path) -> None:
     figure, axes = pyplot.subplots(figsize=(7.5, 3.8), layout="constrained")
     for name, traces in found.items():
         versions = sorted(set.intersection(*(set(trace.values) for trace in traces)) - {0})
-        values = [[trace.values[version] for trace in traces] for version in versions]
+        values = []
+        for version in versions:
+            values.append([trace.values[version] for trace in traces])
         (line,) = axes.plot(versions, [mean(each) for each in values], label=name, linewidth=1.6)
-        axes.fill_between(
-            versions, list(map(min, values)), list(map(max, values)), color=line.get_color(), alpha=0.12, linewidth=0
-        )
+        lowest = [min(each) for each in values]
+        highest = [max(each) for each in values]
+        axes.fill_between(versions, lowest, highest, color=line.get_color(), alpha=0.12, linewidth=0)
     axes.axhline(TARGET, color="grey", linewidth=0.8, linestyle=":")
     axes.set_xlabel("rounds of 5 local epochs")
     axes.set_ylabel("accuracy, held-out digits")

@@ -38,7 +38,8 @@ class Idle(Learner):
 
     def __init__(self, context: LearnerContext) -> None:
         super().__init__(context)
-        self.train_examples, self.test_examples = 100, 0
+        self.train_examples = 100
+        self.test_examples = 0
 
     def initial_weights(self) -> Weights:
         return {"w": np.random.default_rng(0).standard_normal(int(self.context.parameters["size"]), np.float32)}

@@ -63,7 +63,8 @@ class FrozenLearner(Learner):
 def measure(frozen: int) -> dict[str, Any]:
     """Run a federation. Memory in MiB: the controller's own, without mapped files, at its peak."""
     with tempfile.TemporaryDirectory(dir=".") as folder:
-        file, output = Path(folder, "federation.yaml"), Path(folder, "out")
+        file = Path(folder, "federation.yaml")
+        output = Path(folder, "out")
         file.write_text(json.dumps(_SPEC))
         command = [sys.executable, "-m", "metisfl", "run", str(file), "--output", str(output), "--no-progress"]
         run = subprocess.Popen(
@@ -90,7 +91,7 @@ def measure(frozen: int) -> dict[str, Any]:
 
 
 def _anonymous_kib(output: Path) -> int:
-    """Of the controller that writes its log to this run's folder."""
+    """The anonymous memory of the controller that writes its log to this run's folder; 0 if there is none."""
     log = (output / "logs" / "controller.log").resolve()
     for process in Path("/proc").glob("[0-9]*"):
         try:

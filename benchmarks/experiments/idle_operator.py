@@ -40,7 +40,9 @@ def install(server: Server) -> None:
 
 def create(server: Server, number: int, **labels: str) -> None:
     is_queued = bool(number % 2)
-    metadata = {"name": f"f{number}", "labels": labels | ({kueue.QUEUE: "team"} if is_queued else {})}
+    if is_queued:
+        labels[kueue.QUEUE] = "team"
+    metadata = {"name": f"f{number}", "labels": labels}
     learner = {"entrypoint": "learner:Learner", "sourceRef": {"name": "code"}}
     spec = {"learner": learner, "learnerGroups": [{"name": "a", "replicas": 4}], "suspend": not is_queued}
     head = {"apiVersion": "metisfl.dev/v1alpha1", "kind": "Federation"}
@@ -70,7 +72,8 @@ def measure_idle_minute(server: Server, replicas: dict[str, Replica]) -> None:
         return sum(psutil.Process(each.process.pid).cpu_times()[:2])
 
     print("  measuring for a minute", flush=True)
-    earlier, used = len(server.audited()), {role: cpu_seconds(each) for role, each in replicas.items()}
+    earlier = len(server.audited())
+    used = {role: cpu_seconds(each) for role, each in replicas.items()}
     for _ in range(2):
         for each in replicas.values():
             each.total(PASSES)  # Prometheus scrapes twice a minute.

@@ -60,11 +60,13 @@ def main(clients: int, rounds: int, training: bool) -> None:
         (folder / "population.yaml").write_text(yaml.safe_dump(population))
         command = [sys.executable, "-m", "metisfl", "simulate", str(EXAMPLE / "federation.yaml"), "--json"]
         command += ["--population", "population.yaml", "--output", "out", "--set", f"termination.maxRounds={rounds}"]
-        command += [] if training else ["--no-training"]
+        if not training:
+            command.append("--no-training")
         began = time.monotonic()
         with (folder / "result.json").open("wb") as file, subprocess.Popen(command, cwd=folder, stdout=file) as process:
             memory = memory_until_end(process)
-        seconds, usage = time.monotonic() - began, resource.getrusage(resource.RUSAGE_CHILDREN)
+        seconds = time.monotonic() - began
+        usage = resource.getrusage(resource.RUSAGE_CHILDREN)
         result = json.loads((folder / "result.json").read_text())
     accuracy = f", accuracy {result['metrics']['accuracy']:.3f}" if training else ""
     click.echo(

@@ -14,7 +14,8 @@ import numpy as np
 
 from metisfl.differential_privacy.randomness import DEVICE_BLOCK, PrivateRng
 
-COUNT, TURNS = 1_000_000, 15
+COUNT = 1_000_000
+TURNS = 15
 _EARLIER_BLOCK = 1 << 13
 
 
@@ -24,7 +25,8 @@ def earlier() -> object:
     for start in range(0, COUNT, _EARLIER_BLOCK):
         block = values[start : start + _EARLIER_BLOCK]
         first, second = PrivateRng().random((2, 2, len(block)))
-        radius, angle = np.sqrt(-2 * np.log(1 - first)), 2 * np.pi * second
+        radius = np.sqrt(-2 * np.log(1 - first))
+        angle = 2 * np.pi * second
         block[:] = (radius * np.cos(angle) + radius * np.sin(angle)).sum(axis=0)
     return 0.0 + values / 2
 
@@ -43,7 +45,9 @@ def _seconds(call: Callable[[], object]) -> float:
 
 
 def main() -> None:
-    turns = [[_seconds(generator) for generator in GENERATORS.values()] for _ in range(TURNS)]
+    turns = []
+    for _ in range(TURNS):
+        turns.append([_seconds(generator) for generator in GENERATORS.values()])
     medians = [statistics.median(times) for times in zip(*turns, strict=True)]
     for name, seconds in zip(GENERATORS, medians, strict=True):
         print(f"{name}: {1000 * seconds:.0f} ms, ratio {seconds / medians[0]:.2f}")

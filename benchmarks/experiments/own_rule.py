@@ -17,13 +17,18 @@ from metisfl_bench.layouts import uniform16
 from metisfl_controller.aggregation.registry import rule_of
 from metisfl_controller.aggregation.rule import RuleContext, Staged
 
-LEARNERS, PARAMETERS, RUNS = 25, 1_000_000, 7
+LEARNERS = 25
+PARAMETERS = 1_000_000
+RUNS = 7
 
 
 class FedAvg(Aggregation):
     def aggregate(self, model: Weights, updates: Sequence[Update]) -> Weights:
         total = sum(update.weight for update in updates)
-        return {name: model[name] + sum(each.weight / total * each.change[name] for each in updates) for name in model}
+        result = {}
+        for name in model:
+            result[name] = model[name] + sum(update.weight / total * update.change[name] for update in updates)
+        return result
 
 
 def main() -> None:

@@ -48,9 +48,14 @@ from metisfl_learner.terms import Terms
 
 Floats = NDArray[Any]
 
-EPSILON, DELTA = 3.0, 1e-5
-SITES, ROWS, COLUMNS, SEEDS = 5, 2000, 20, 6
-ROUNDS, BATCH = 10, 200
+EPSILON = 3.0
+DELTA = 1e-5
+SITES = 5
+ROWS = 2000
+COLUMNS = 20
+SEEDS = 6
+ROUNDS = 10
+BATCH = 200
 LEARNING_RATES = (0.1, 0.3, 1.0, 3.0, 10.0, 30.0)
 TRAINED = SITES * ROWS * 4 // 5
 """A fifth of each site's rows is held out. The AUC comes from further rows, so that it has no sampling error."""
@@ -58,8 +63,10 @@ TRAINED = SITES * ROWS * 4 // 5
 
 def cohort(seed: int) -> tuple[dict[str, Floats], Floats, dict[str, Any]]:
     """Log-normal columns of different scales, whose declared max is 2 to 4 times their 99.99th percentile."""
-    rng, rows = np.random.default_rng(seed), TRAINED + 20_000
-    skews, scales = rng.uniform(0.3, 0.9, COLUMNS), 10 ** rng.uniform(-1, 3, COLUMNS)
+    rng = np.random.default_rng(seed)
+    rows = TRAINED + 20_000
+    skews = rng.uniform(0.3, 0.9, COLUMNS)
+    scales = 10 ** rng.uniform(-1, 3, COLUMNS)
     x = scales * np.exp(skews * rng.normal(size=(rows, COLUMNS)))
     weights = rng.normal(size=COLUMNS)
     logits = (x - x.mean(axis=0)) / x.std(axis=0) @ weights * 1.3 / np.linalg.norm(weights) - 0.8
@@ -82,16 +89,16 @@ def private_statistics(table: TableSpec, columns: dict[str, Floats], sites: Sequ
 
 
 def trained_auc(x: Floats, y: Floats, sites: Sequence[Floats], noise: float, learning_rate: float) -> float:
-    """Of a logistic regression, after FedAvg with one epoch of DP-SGD in each round."""
-    x, rows = np.column_stack([x, np.ones(len(x))]), len(sites[0])
+    """The AUC of a logistic regression, after FedAvg with one epoch of DP-SGD in each round."""
+    x = np.column_stack([x, np.ones(len(x))])
+    rows = len(sites[0])
 
     def trained(weights: Floats, own: Floats) -> Floats:
         steps = PrivateTraining(rows, BATCH / rows, rows // BATCH, 1.0, noise)
         for batch in itertools.islice(steps.batches(rows), steps.steps):
-            inputs, targets = x[own[batch]], y[own[batch]]
-            weights = weights - learning_rate * steps.noisy_mean(
-                (_sigmoid(inputs @ weights) - targets)[:, None] * inputs
-            )
+            inputs = x[own[batch]]
+            errors = _sigmoid(inputs @ weights) - y[own[batch]]
+            weights = weights - learning_rate * steps.noisy_mean(errors[:, None] * inputs)
         return weights
 
     model = np.zeros(x.shape[1])
@@ -101,7 +108,8 @@ def trained_auc(x: Floats, y: Floats, sites: Sequence[Floats], noise: float, lea
 
 
 def scaling() -> None:
-    sites, rows = np.split(np.arange(TRAINED), SITES), TRAINED // SITES
+    sites = np.split(np.arange(TRAINED), SITES)
+    rows = TRAINED // SITES
     budgets = (Budget(EPSILON, DELTA), Budget(EPSILON, DELTA, statistics_cost(EPSILON, DELTA)))
     whole, rest = (each.noise_for(BATCH / rows, rows // BATCH, ROUNDS, ROUNDS) for each in budgets)
     print(f"noise multiplier of training: {whole:.3f}, and {rest:.3f} after private statistics")
@@ -119,7 +127,8 @@ def scaling() -> None:
             found.setdefault(name, []).append([trained_auc(x, y, sites, noise, rate) for rate in LEARNING_RATES])
     best = {name: np.array(aucs)[:, np.mean(aucs, axis=0).argmax()] for name, aucs in found.items()}
     for name, aucs in best.items():
-        rate, gaps = LEARNING_RATES[np.mean(found[name], axis=0).argmax()], best["exact"] - aucs
+        rate = LEARNING_RATES[np.mean(found[name], axis=0).argmax()]
+        gaps = best["exact"] - aucs
         print(
             f"{name:8} rate {rate:<4g} AUC {aucs.mean():.4f}, {gaps.mean():.4f} below exact, at most {gaps.max():.4f}"
         )
@@ -127,7 +136,9 @@ def scaling() -> None:
 
 def metrics() -> None:
     for rows, versions, offset in ((2500, 1, -0.8), (2500, 4, -0.8), (2500, 1, -3.5), (500, 1, -0.8), (125, 1, -0.8)):
-        noise, errors, stated = metrics_noise(EPSILON, DELTA, versions), [], []
+        noise = metrics_noise(EPSILON, DELTA, versions)
+        errors = []
+        stated = []
         for seed in range(200):
             rng = np.random.default_rng(seed)
             logits = rng.normal(offset, 1.2, rows)
@@ -139,7 +150,8 @@ def metrics() -> None:
             exact = {"accuracy": np.mean((logits > 0) == targets), "auc": roc_auc_score(targets, logits)}
             errors.append([found[name].value - value for name, value in exact.items()])
             stated.append([found[name].error for name in exact])
-        true, told = np.sqrt(np.mean(np.square(errors), axis=0)), np.median(stated, axis=0)
+        true = np.sqrt(np.mean(np.square(errors), axis=0))
+        told = np.median(stated, axis=0)
         print(
             f"{rows:5} rows, {targets.mean():3.0%} positive, {versions} versions: RMS error of accuracy {true[0]:.4f} "
             f"(stated {told[0]:.4f}), of auc {true[1]:.4f} (stated {told[1]:.4f})"
@@ -172,7 +184,8 @@ def epsilon() -> None:
                     charge = Budgets(Path(folder)).charge(terms, cost, (), lambda *_, **__: None)
                     step = dp.PoissonSampledDpEvent(cost.rate, dp.GaussianDpEvent(charge.noise_multiplier))
                     theirs.compose(step, cost.count)
-                ours, other = charge.spent.epsilon, theirs.get_epsilon(DELTA)
+                ours = charge.spent.epsilon
+                other = theirs.get_epsilon(DELTA)
                 print(f"ε {budget:g}, rate {rate:g}, {steps} steps, {name}: {ours:.4f}, {ours / other - 1:+.2%}")
 
 

@@ -45,7 +45,10 @@ DATA: dict[str, dict[str, str]] = {
 }
 RATES_WITHOUT_CLIPPING = {"digits": "1", "Fashion-MNIST": "0.2"}
 
-EXAMPLES, BATCH, STEPS, TURNS = 2048, 128, 8, 5
+EXAMPLES = 2048
+BATCH = 128
+STEPS = 8
+TURNS = 5
 MODELS: dict[str, Callable[[], nn.Module]] = {
     "linear": lambda: nn.Linear(784, 10),
     "perceptron": lambda: nn.Sequential(nn.Linear(784, 64), nn.ReLU(), nn.Linear(64, 10)),
@@ -108,7 +111,8 @@ def steps() -> None:
 
 def _step_seconds(model: nn.Module) -> list[float]:
     """CPU time of the learner and of Opacus: medians of runs in turn, on one thread."""
-    x, y = torch.randn(EXAMPLES, 784), torch.randint(10, (EXAMPLES,))
+    x = torch.randn(EXAMPLES, 784)
+    y = torch.randint(10, (EXAMPLES,))
     wrapped = GradSampleModule(deepcopy(model))
     optimizer = SecureOptimizer(
         torch.optim.SGD(wrapped.parameters(), 0.1), noise_multiplier=1, max_grad_norm=1, expected_batch_size=BATCH
@@ -129,7 +133,9 @@ def _step_seconds(model: nn.Module) -> list[float]:
             optimizer.step()
 
     trainings = (lambda: learner.train(learner.initial_weights(), task()), with_opacus)
-    turns = [[_seconds(training) / STEPS for training in trainings] for _ in range(TURNS)]
+    turns = []
+    for _ in range(TURNS):
+        turns.append([_seconds(training) / STEPS for training in trainings])
     return [statistics.median(times) for times in zip(*turns, strict=True)]
 
 

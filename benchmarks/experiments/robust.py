@@ -67,10 +67,12 @@ def load() -> Values:
     """What has been measured before."""
     if not RESULTS.exists():
         return {}
-    return {
-        scene: {rule: {int(version): value for version, value in values.items()} for rule, values in rules.items()}
-        for scene, rules in json.loads(RESULTS.read_text()).items()
-    }
+    found: Values = {}
+    for scene, rules in json.loads(RESULTS.read_text()).items():
+        found[scene] = {}
+        for rule, values in rules.items():
+            found[scene][rule] = {int(version): value for version, value in values.items()}
+    return found
 
 
 def table(found: Values) -> str:

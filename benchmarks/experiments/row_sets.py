@@ -14,7 +14,10 @@ from numpy.typing import NDArray
 
 from metisfl.sites.row_history import RecordedSet
 
-SITES, STUDIES, COLUMNS, MIN_COUNT = 200, 20, 20, 11
+SITES = 200
+STUDIES = 20
+COLUMNS = 20
+MIN_COUNT = 11
 
 
 class _Set(NamedTuple):
@@ -23,30 +26,46 @@ class _Set(NamedTuple):
 
     @classmethod
     def of(cls, rows: NDArray[np.bool_], columns: Iterable[int], *, is_part: bool = False) -> _Set:
-        return cls(rows, RecordedSet("", "", "", "", 0, "", "", tuple(map(str, columns)), is_part))
+        entry = RecordedSet(
+            study="",
+            run="",
+            analysis="",
+            definition="",
+            variant=0,
+            snapshot="",
+            bitmap="",
+            columns=tuple(map(str, columns)),
+            is_part=is_part,
+        )
+        return cls(rows, entry)
 
     def is_similar(self, other: _Set) -> bool:
-        """This is the whole rule for a file that does not change and has one row for each person."""
+        """Whether the policy refuses this pair. This is its whole rule for an unchanged file with one row a person."""
         return self.entry.is_compared_with(other.entry) and 0 < np.count_nonzero(self.rows != other.rows) < MIN_COUNT
 
 
 def refused(seed: int, rows: int, *, complete: bool) -> list[bool]:
-    """For each of the studies on one site's data. Half of the columns lack up to 15 % of their values, at random. A
-    study has a Table by one column, and two models with an outcome and two to six terms."""
-    random, holes = np.random.default_rng([seed, 0]), np.random.default_rng([seed, 1])
-    present = holes.random((COLUMNS, rows)) >= random.uniform(0, 0.15, (COLUMNS, 1)) * (
-        random.random((COLUMNS, 1)) < 0.5
-    )
-    recorded, outcomes = list[_Set](), []
+    """Whether each of the studies on one site's data is refused. Half of the columns lack up to 15 % of their values,
+    at random. A study has a Table by one column, and two models with an outcome and two to six terms."""
+    random = np.random.default_rng([seed, 0])
+    holes = np.random.default_rng([seed, 1])
+    missing_share = random.uniform(0, 0.15, (COLUMNS, 1))
+    has_holes = random.random((COLUMNS, 1)) < 0.5
+    present = holes.random((COLUMNS, rows)) >= missing_share * has_holes
+    recorded: list[_Set] = []
+    outcomes = []
     for _ in range(STUDIES):
         chosen = random.permutation(COLUMNS)[: random.integers(3, 8)]
         # The second model adjusts for more than the first.
         needed = [chosen] if complete else [chosen[1:2], chosen[:2], chosen]
         sets = [_Set.of(present[columns].all(axis=0), columns) for columns in needed]
-        sets += [_Set.of(sets[0].rows & present[each], [each], is_part=True) for each in chosen if not complete]
+        if not complete:
+            sets += [_Set.of(sets[0].rows & present[each], [each], is_part=True) for each in chosen]
         pairs = ((other, own) for index, own in enumerate(sets) for other in (*sets[:index], *recorded))
-        outcomes.append(any(own.is_similar(other) for other, own in pairs))
-        recorded += [] if outcomes[-1] else sets
+        is_refused = any(own.is_similar(other) for other, own in pairs)
+        outcomes.append(is_refused)
+        if not is_refused:
+            recorded += sets
     return outcomes
 
 

@@ -22,7 +22,7 @@ class Trace:
 
     values: Mapping[int, float]
     seconds: Mapping[int, float]
-    """From the beginning of the first round to the end of the one that made a version."""
+    """For each version, the seconds from the beginning of the first round to the end of the one that made it."""
 
     @property
     def last(self) -> float:
@@ -47,7 +47,10 @@ def record_of(
     """Run a Federation file to its end, with `--set` for each override. Entrypoints may be modules of this repository.
     With `simulate` or a `population` file, the times are simulated. Raises RuntimeError when it fails."""
     verb = "simulate" if simulate or population else "run"
-    environment = os.environ | {"PYTHONPATH": os.pathsep.join(filter(None, [str(ROOT), os.environ.get("PYTHONPATH")]))}
+    search_path = [str(ROOT)]
+    if inherited := os.environ.get("PYTHONPATH"):
+        search_path.append(inherited)
+    environment = os.environ | {"PYTHONPATH": os.pathsep.join(search_path)}
     with tempfile.TemporaryDirectory(prefix="metisfl-experiment-") as name:
         output = Path(name) / "run"
         command = [sys.executable, "-m", "metisfl", verb, str(file), "--output", str(output), "--no-progress"]

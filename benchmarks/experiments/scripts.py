@@ -64,7 +64,8 @@ def seconds_per_round(learner: dict[str, Any], parameters: int, rounds: int) -> 
     }
     document = {"apiVersion": "metisfl.dev/v1alpha1", "kind": "Federation", "metadata": {"name": "s"}, "spec": spec}
     with tempfile.TemporaryDirectory(dir=".") as folder:
-        file, output = Path(folder, "federation.yaml"), Path(folder, "out")
+        file = Path(folder, "federation.yaml")
+        output = Path(folder, "out")
         file.write_text(json.dumps(document))
         command = [sys.executable, "-m", "metisfl", "run", str(file), "--output", str(output), "--no-progress"]
         subprocess.run(command, env=os.environ | {"PYTHONPATH": str(ROOT)}, stdout=sys.stderr, check=True)

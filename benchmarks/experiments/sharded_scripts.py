@@ -22,7 +22,8 @@ ROOT = Path(__file__).resolve().parents[2]
 _MODULE = "benchmarks.experiments.sharded_scripts"
 _TORCHRUN = ["-m", "torch.distributed.run", "--rdzv-backend=c10d", "--rdzv-endpoint=127.0.0.1:0"]
 _TORCHRUN += ["--local-addr=127.0.0.1", "--nproc-per-node=2"]
-_WIDTH, _ROUNDS = 2000, 3
+_WIDTH = 2000
+_ROUNDS = 3
 
 
 def as_rank(parameters: int, folder: Path) -> None:
@@ -33,7 +34,8 @@ def as_rank(parameters: int, folder: Path) -> None:
     # Each layer is sharded when it is created, so that building the model does not set the peak.
     model = torch.nn.Sequential()
     for _ in range(max(1, round(parameters / _WIDTH**2))):
-        model.append(layer := torch.nn.Linear(_WIDTH, _WIDTH))
+        layer = torch.nn.Linear(_WIDTH, _WIDTH)
+        model.append(layer)
         fully_shard(layer)
     fully_shard(model)
     optimizer = torch.optim.Adam(model.parameters(), lr=1e-4)
@@ -43,11 +45,14 @@ def as_rank(parameters: int, folder: Path) -> None:
         optimizer.step()
     peaks = {"rank": peak_bytes(os.getpid())}
     if script.context().federation:
-        parents = psutil.Process().parents()
-        guard = next(each for each in parents if any(part.endswith("process_guard.py") for part in each.cmdline()))
+        guard = next(filter(_is_process_guard, psutil.Process().parents()))
         peaks["learner"] = peak_bytes(guard.ppid())
     (folder / f"peak-{torch.distributed.get_rank()}.json").write_text(json.dumps(peaks))
     torch.distributed.destroy_process_group()
+
+
+def _is_process_guard(process: psutil.Process) -> bool:
+    return any(part.endswith("process_guard.py") for part in process.cmdline())
 
 
 def peaks(parameters: int, *, federated: bool) -> dict[str, int]:
@@ -63,11 +68,15 @@ def peaks(parameters: int, *, federated: bool) -> dict[str, int]:
         environment = os.environ | {"PYTHONPATH": str(ROOT), "GLOO_SOCKET_IFNAME": "lo"}
         subprocess.run(command, cwd=folder, env=environment, stdout=sys.stderr, check=True)
         found = [json.loads(file.read_text()) for file in folder.glob("peak-*.json")]
-    return {key: max(each[key] for each in found) for key in found[0]}
+    largest = {}
+    for key in found[0]:
+        largest[key] = max(of_rank[key] for of_rank in found)
+    return largest
 
 
 def main(parameters: int = 100_000_000) -> None:
-    alone, site = peaks(parameters, federated=False)["rank"], peaks(parameters, federated=True)
+    alone = peaks(parameters, federated=False)["rank"]
+    site = peaks(parameters, federated=True)
     print(json.dumps({"parameters": parameters, "alone": alone, **site, "ratio": site["rank"] / alone}))
 
 

@@ -29,7 +29,7 @@ def check_out(commit: str, folder: Path) -> Path:
 
 
 def environment_of(code: Path, kernels: Path) -> dict[str, str]:
-    """For commands that use the packages in the folder `code`."""
+    """The environment for commands that use the packages in the folder `code`."""
     environment = {name: value for name, value in os.environ.items() if name != "PYTHONDONTWRITEBYTECODE"}
     path = os.pathsep.join(str(code / package) for package in PACKAGES)
     return environment | {"PYTHONPATH": path, "NUMBA_CACHE_DIR": str(kernels)}
@@ -50,7 +50,8 @@ def seconds_of(code: Path, kernels: Path) -> float:
 
 def measure(commit: str, runs: int) -> None:
     with TemporaryDirectory() as name:
-        release, kernels = check_out(commit, Path(name)), Path(name) / "kernels"
+        release = check_out(commit, Path(name))
+        kernels = Path(name) / "kernels"
         pairs = []
         for run in range(runs + 1):
             pairs.append((seconds_of(ROOT, kernels), seconds_of(release, kernels)))

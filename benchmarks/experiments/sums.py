@@ -30,8 +30,9 @@ def federation(trees: int, *, masks: bool) -> str:
         "table": {"columns": [{"name": name} for name in ("age", "marker", "relapse")]},
         "analyses": [{"name": "risk", "type": "BoostedTrees", "outcome": "relapse", "trees": trees, "maxDepth": 2}],
         "learnerGroups": [{"name": site, "external": True, "maxLearners": 1} for site in SITES],
-        **({"privacy": {"secureAggregation": {}}} if masks else {}),
     }
+    if masks:
+        spec["privacy"] = {"secureAggregation": {}}
     head = {"apiVersion": "metisfl.dev/v1alpha1", "kind": "Federation", "metadata": {"name": "timed"}}
     return json.dumps(head | {"spec": spec})
 
@@ -44,7 +45,8 @@ def run(document: str, rtt_ms: float, environment: dict[str, str]) -> tuple[floa
         own = environment | {"XDG_STATE_HOME": str(folder / "records"), "no_proxy": relay.HOST}
 
         def metisfl(*arguments: str) -> subprocess.Popen[bytes]:
-            command, quiet = [sys.executable, "-m", "metisfl", *arguments], subprocess.DEVNULL
+            command = [sys.executable, "-m", "metisfl", *arguments]
+            quiet = subprocess.DEVNULL
             process = stack.enter_context(subprocess.Popen(command, cwd=folder, env=own, stdout=quiet, stderr=quiet))
             stack.callback(process.terminate)
             return process
@@ -59,11 +61,14 @@ def run(document: str, rtt_ms: float, environment: dict[str, str]) -> tuple[floa
         addresses += ["--endpoint", f"{relay.HOST}:{json.loads(line.stdout.readline())[0]}"]
         running = metisfl("run", "federation.yaml", "--output", "run", "--startup-timeout", "120", *addresses)
         for site in SITES:
-            while not (bundle := folder / f"run/bundles/{site}.yaml").exists() and running.poll() is None:
+            bundle = folder / f"run/bundles/{site}.yaml"
+            while not bundle.exists() and running.poll() is None:
                 time.sleep(0.05)
             metisfl("join", str(bundle), "--state-dir", site, "-p", f"data={STUDY}/data/{site}.csv")
-        status, log = running.wait(LIMIT_SECONDS), (folder / "run/logs/controller.log").read_text()
-        if status or not (found := re.search(r"has its result after (\d+) steps in ([\d.]+) s", log)):
+        status = running.wait(LIMIT_SECONDS)
+        log = (folder / "run/logs/controller.log").read_text()
+        found = re.search(r"has its result after (\d+) steps in ([\d.]+) s", log)
+        if status or not found:
             raise RuntimeError(f"the run ended with {status}:\n{log}")
         entries = (folder / SITES[0] / "ledger.jsonl").read_text().splitlines()
         kinds = [json.loads(entry)["kind"] for entry in entries]
@@ -73,9 +78,11 @@ def run(document: str, rtt_ms: float, environment: dict[str, str]) -> tuple[floa
 
 def measure(commit: str, document: str, delays: list[float]) -> None:
     with TemporaryDirectory() as name:
-        release, kernels = check_out(commit, Path(name)), Path(name) / "kernels"
+        release = check_out(commit, Path(name))
+        kernels = Path(name) / "kernels"
         for rtt_ms in delays:
-            (now, entries), (before, _) = (run(document, rtt_ms, environment_of(c, kernels)) for c in (ROOT, release))
+            now, entries = run(document, rtt_ms, environment_of(ROOT, kernels))
+            before, _ = run(document, rtt_ms, environment_of(release, kernels))
             times = f"{now:5.1f} ms per query  {commit[:8]} {before:5.1f} ms  ratio {now / before:.2f}"
             print(f"round trip {rtt_ms:3g} ms  {times}  ({entries:.1f} ledger entries per query)")
 

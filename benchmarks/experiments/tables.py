@@ -23,7 +23,9 @@ from metisfl_learner.learner import LearnerContext, PartitionPlace
 from metisfl_learner.tables.access import KeptRows, TableAccess
 from metisfl_learner.tables.contribution import StatisticsNeeded
 
-NUMBERS, CATEGORIES, RUNS = 45, 5, 3
+NUMBERS = 45
+CATEGORIES = 5
+RUNS = 3
 VALUES = ["low", "medium", "high"]
 TABLE = TableSpec.model_validate(
     {
@@ -37,7 +39,7 @@ TABLE = TableSpec.model_validate(
 
 
 def write_table(file: Path, rows: int) -> None:
-    """One in a hundred numbers is missing."""
+    """Write a random table, in which one in a hundred numbers is missing."""
     chance = np.random.default_rng(0)
     columns = [pa.array(chance.normal(50, 20, rows).round(3), mask=chance.random(rows) < 0.01) for _ in range(NUMBERS)]
     columns += [pa.array(VALUES).take(chance.integers(len(VALUES), size=rows)) for _ in range(CATEGORIES)]
@@ -51,9 +53,10 @@ def prepare(file: Path) -> None:
 
     def read(known: str) -> None:
         tables = TableAccess(TABLE.model_dump_json(), known, kept=kept)
-        LearnerContext("site-0", "bench", {}, PartitionPlace(0, 1), None, logs.logger(__name__), tables=tables).table(
-            file
+        context = LearnerContext(
+            "site-0", "bench", {}, PartitionPlace(0, 1), None, logs.logger(__name__), tables=tables
         )
+        context.table(file)
 
     try:
         read("")
@@ -68,8 +71,9 @@ def prepare(file: Path) -> None:
 
 
 def seconds(work: Callable[[Path], object], file: Path) -> tuple[float, float]:
-    """On the clock, and of all processors."""
-    began, used = time.perf_counter(), time.process_time()
+    """The wall-clock time of the work, and its CPU time on all processors."""
+    began = time.perf_counter()
+    used = time.process_time()
     work(file)
     return time.perf_counter() - began, time.process_time() - used
 
@@ -77,7 +81,8 @@ def seconds(work: Callable[[Path], object], file: Path) -> tuple[float, float]:
 def main() -> None:
     for rows in map(int, sys.argv[1:]):
         with TemporaryDirectory() as folder:
-            write_table(file := Path(folder) / "table.csv", rows)
+            file = Path(folder) / "table.csv"
+            write_table(file, rows)
             runs = [(*seconds(pd.read_csv, file), *seconds(prepare, file)) for _ in range(RUNS)]
         theirs, their_cpu, ours, our_cpu = map(statistics.median, zip(*runs, strict=True))
         print(f"{rows} rows: pandas {theirs:.2f} s, context.table {ours:.2f} s, ratio {ours / theirs:.2f}")

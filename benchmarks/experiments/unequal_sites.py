@@ -43,7 +43,8 @@ class Site(Learner):
         super().__init__(context)
         data = _read(context.parameters["file"])
         own = np.flatnonzero(data["sites"] == context.partition.index)
-        self._inputs, self._labels = data["inputs"], data["labels"]
+        self._inputs = data["inputs"]
+        self._labels = data["labels"]
         self._held_out, self._training = np.split(own, [len(own) // 4])
         self.train_examples = len(self._training)
         self.test_examples = len(self._held_out)
@@ -121,7 +122,8 @@ def write_project(data: DataSet, folder: Path, slowdown: int) -> tuple[Path, Pat
     file = folder / "federation.yaml"
     file.write_text(json.dumps(document | {"spec": spec}))
     population = folder / "population.yaml"
-    speeds = [{"name": name, "batchSeconds": slowdown if name == "slow" else 1} for name in groups]
+    batch_seconds = {"large": 1, "slow": slowdown, "small": 1}
+    speeds = [{"name": name, "batchSeconds": batch_seconds[name]} for name in groups]
     population.write_text(json.dumps({"groups": speeds}))
     return file, population
 

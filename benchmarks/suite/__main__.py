@@ -15,7 +15,7 @@ from benchmarks.suite.records import RESULTS, Record
 
 METISFL = Path(sys.executable).with_name("metisfl")
 SECONDS = 4500.0
-"""Longer than a benchmark gives itself, as only that ends it tidily."""
+"""The time limit of a benchmark. It is longer than the benchmark's own limit, because only that ends it cleanly."""
 
 
 @click.command()
@@ -29,7 +29,7 @@ def main(only: tuple[str, ...], listed: bool, output: Path) -> None:
     It takes about fifteen minutes, and needs root for memory limits and shaped links, and 45 GB of disk. Nothing else
     should run meanwhile.
     """
-    chosen = [each for each in measurements() if not only or any(fnmatch.fnmatch(each.name, one) for one in only)]
+    chosen = [each for each in measurements() if not only or _matches(each.name, only)]
     if not chosen:
         raise click.BadParameter("no benchmark has such a name; --list tells them", param_hint="--only")
     failed = []
@@ -41,6 +41,10 @@ def main(only: tuple[str, ...], listed: bool, output: Path) -> None:
         raise click.ClickException(f"{len(failed)} of {len(chosen)} failed: {', '.join(failed)}")
 
 
+def _matches(name: str, patterns: tuple[str, ...]) -> bool:
+    return any(fnmatch.fnmatch(name, pattern) for pattern in patterns)
+
+
 def _measure(measurement: Measurement, folder: Path) -> bool:
     command = [str(METISFL), "bench", *measurement.arguments, "--json"]
     try:
@@ -48,7 +52,7 @@ def _measure(measurement: Measurement, folder: Path) -> bool:
     except subprocess.TimeoutExpired:
         return _failed(measurement, folder, f"not done after {SECONDS:g} s")
     if done.returncode != 0:
-        # Its words may name this machine's paths: they are for whoever runs this, not for the file.
+        # The error may name this machine's paths, so it is only printed, and not stored in the file.
         click.echo(done.stderr, err=True)
         return _failed(measurement, folder, f"exit status {done.returncode}")
     result = json.loads(done.stdout.splitlines()[-1])

@@ -57,12 +57,12 @@ class Measurement:
 
     @property
     def command(self) -> str:
-        """As one types it."""
+        """The command line, as a user would type it."""
         return " ".join(["metisfl", "bench", *self.arguments])
 
 
 def measurements() -> list[Measurement]:
-    """All of them, from the quickest kind to the slowest."""
+    """All measurements, from the quickest kind to the slowest."""
     return [*_others(), *_lines(), *_large()]
 
 
@@ -78,19 +78,13 @@ def _others() -> Iterator[Measurement]:
 
 def _lines() -> Iterator[Measurement]:
     for row in LINES:
-        rates = (word for mbit in row.mbit for word in ("--mbit", mbit))
-        words = (
-            "--sites",
-            row.sites,
-            "--parameters",
-            row.parameters,
-            *rates,
-            "--rtt",
-            row.rtt_ms,
-            "--rounds",
-            row.rounds,
-        )
-        yield Measurement(row.name, ("lines", *map(str, words), *(["--masked"] if row.masked else [])))
+        arguments = ["lines", "--sites", str(row.sites), "--parameters", str(row.parameters)]
+        for mbit in row.mbit:
+            arguments += ["--mbit", str(mbit)]
+        arguments += ["--rtt", str(row.rtt_ms), "--rounds", str(row.rounds)]
+        if row.masked:
+            arguments.append("--masked")
+        yield Measurement(row.name, tuple(arguments))
 
 
 def _large() -> Iterator[Measurement]:

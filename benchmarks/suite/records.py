@@ -14,7 +14,7 @@ RESULTS = Path(__file__).resolve().parents[1] / "results"
 
 @dataclass(frozen=True)
 class Record:
-    """`result` is the JSON object that the command printed; where it failed, `failed` says how."""
+    """One measurement. `result` is the JSON object that the command printed. If it failed, `failed` says how."""
 
     command: str
     day: str
@@ -43,7 +43,7 @@ def current_commit() -> str | None:
 
 
 def read(folder: Path, name: str) -> Record | None:
-    """None where it has not been measured."""
+    """Read the record of a measurement; None if it has not been measured."""
     path = folder / f"{name}.json"
     return Record(**json.loads(path.read_text())) if path.exists() else None
 
@@ -51,4 +51,6 @@ def read(folder: Path, name: str) -> Record | None:
 def figures_of(folder: Path, name: str) -> dict[str, Any]:
     """What the command printed; empty where it was not measured or failed."""
     record = read(folder, name)
-    return record.result or {} if record else {}
+    if record is None:
+        return {}
+    return record.result or {}

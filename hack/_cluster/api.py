@@ -66,7 +66,7 @@ class Api:
         if body is not None:
             headers["Content-Type"] = content_type
         request = urllib.request.Request(self.server + path, data=body, headers=headers, method=method)
-        # No proxy of the environment stands between this process and an address of this machine.
+        # The API server is on this machine, so proxies from the environment must not be used.
         opener = urllib.request.build_opener(
             urllib.request.ProxyHandler({}), urllib.request.HTTPSHandler(context=self.tls)
         )

@@ -1,4 +1,4 @@
-"""The cluster's one background task of our own: keep DNS in step with Services, and free volumes on offer."""
+"""The cluster's background process, which keeps DNS up to date with the Services, and keeps some volumes free."""
 
 import signal
 import sys
@@ -21,8 +21,9 @@ def command() -> Command:
 
 
 def run(home: Home) -> None:
-    """Look again and again, until the process is told to end; an API server that is away for a while is borne."""
-    api, complaint = Api.of(home), ""
+    """Update names and volumes until the process is stopped. Errors of the API server are printed, and tolerated."""
+    api = Api.of(home)
+    complaint = ""
     while True:
         try:
             update_names(api, home)

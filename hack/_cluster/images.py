@@ -1,4 +1,4 @@
-"""Build images with buildah, and the base image that they stand on."""
+"""Build images with buildah, and their base image."""
 
 import re
 import shutil

@@ -15,7 +15,7 @@ from _cluster.shell import run, say, step, wait_until
 
 _POD_SECONDS = 20.0
 _SHIM = "containerd-shim-runc-v2"
-# A pod's processes end before what they stand on.
+# Processes are stopped before those that they depend on.
 _STOP_ORDER = (
     ("controller-manager", "scheduler", "housekeeping"),
     ("kubelet", "proxy", "dnsmasq"),
@@ -88,7 +88,8 @@ def status(home: Home) -> bool:
         return False
     states = {name: processes.pid(name) for name in names}
     for name, pid in states.items():
-        print(f"{name:20} {f'running, pid {pid}' if pid else f'ENDED, see {processes.log(name)}'}")
+        state = f"running, pid {pid}" if pid else f"ENDED, see {processes.log(name)}"
+        print(f"{name:20} {state}")
     ready = states.get("apiserver") is not None and node_ready(Api.of(home))
     print(f"{'node ' + NODE:20} {'ready' if ready else 'NOT READY'}")
     return ready and None not in states.values()
@@ -127,7 +128,7 @@ def _install(home: Home, version: str) -> None:
 
 
 def _prepare(home: Home) -> Api:
-    """Everything on disk and in the kernel that the processes expect, and a client for the API server to come."""
+    """Create the files and the network that the processes expect, and return a client for the API server."""
     for folder in (home.log, home.run, home.cni, home.hosts.parent):
         folder.mkdir(parents=True, exist_ok=True)
     pki.create(home)

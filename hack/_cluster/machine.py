@@ -56,7 +56,7 @@ def unsuitable(*, user_id: int, os_release: str, process_status: str) -> str | N
             f"the cluster is made of Debian 12 ({CODENAME}) packages and this is {found}; set METISFL_TEST_KUBECONFIG"
         )
     capabilities = _effective_capabilities(process_status)
-    if not (capabilities >> _CAP_SYS_ADMIN & 1 and capabilities >> _CAP_NET_ADMIN & 1):
+    if not all(capabilities & (1 << bit) for bit in (_CAP_SYS_ADMIN, _CAP_NET_ADMIN)):
         return "this container lacks CAP_SYS_ADMIN or CAP_NET_ADMIN; run it privileged or set METISFL_TEST_KUBECONFIG"
     return None
 

@@ -83,13 +83,16 @@ def _tokens(home: Home) -> dict[str, str]:
 
 
 def _authority(pki: Path) -> None:
-    key, certificate = pki / "ca.key", pki / "ca.crt"
+    key = pki / "ca.key"
+    certificate = pki / "ca.crt"
     if not (key.exists() and certificate.exists()):
         run(*_new_key(key), "-x509", "-days", _DAYS, "-subj", "/CN=metisfl-test-ca", "-out", certificate)
 
 
 def _certificate(pki: Path, name: str, subject: str, dns: Iterable[str] = (), ips: Iterable[str] = ()) -> None:
-    key, request, certificate = pki / f"{name}.key", pki / f"{name}.csr", pki / f"{name}.crt"
+    key = pki / f"{name}.key"
+    request = pki / f"{name}.csr"
+    certificate = pki / f"{name}.crt"
     if key.exists() and certificate.exists():
         return
     run(*_new_key(key), "-subj", subject, "-out", request)

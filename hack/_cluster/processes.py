@@ -28,7 +28,7 @@ class Command:
 
 @dataclass(frozen=True)
 class Processes:
-    """The processes that pid files in the state folder tell of."""
+    """The processes that have a pid file in the state folder."""
 
     home: Home
 
@@ -57,8 +57,8 @@ class Processes:
     def pid(self, name: str) -> int | None:
         """The id of a running process.
 
-        A pid file alone proves nothing: processes end while nobody looks and their ids are given to others. So the
-        command line has to be the recorded one.
+        A pid file is not enough, because its process may have ended, and its id may have been given to another one. So
+        the command line has to be the recorded one.
         """
         try:
             record = json.loads(self._pid_file(name).read_text())
@@ -87,8 +87,12 @@ class Processes:
             _send(pid, number)
 
     def stop(self, names: Iterable[str]) -> None:
-        """Ask all of them to end, at once, and insist after some seconds."""
-        pids = {name: pid for name in names if (pid := self.pid(name)) is not None}
+        """Send SIGTERM to all these processes, and kill those that have not ended after some seconds."""
+        pids = {}
+        for name in names:
+            pid = self.pid(name)
+            if pid is not None:
+                pids[name] = pid
         for pid in pids.values():
             _send(pid, signal.SIGTERM)
         deadline = time.monotonic() + _STOP_SECONDS

@@ -39,8 +39,9 @@ def pipe(producer: Sequence[Argument], consumer: Sequence[Argument], name: str, 
                 convert(archive, out, name, present)
         except (OSError, tarfile.TarError) as error:
             broken = error
-        # When one side has failed, the other may only complain about the stream, so both are heard.
-        failures = [failure for process in (source, sink) if (failure := process.failure())]
+        # When one side has failed, the other may only complain about the stream, so both are reported.
+        outcomes = [source.failure(), sink.failure()]
+        failures = [failure for failure in outcomes if failure]
         if failures or broken:
             raise ClusterError("\n".join(failures) or f"the archive of {name} could not be read: {broken}") from broken
 
@@ -80,7 +81,7 @@ class _Content:
     order: Mapping[str, Any] = field(default_factory=dict)
 
     def documents(self, name: str) -> Iterator[tuple[str, bytes]]:
-        """The files that make a heap of blobs an OCI image: path and bytes."""
+        """The path and the bytes of each file that an OCI image needs besides its blobs."""
         image = "application/vnd.oci.image"
         manifest = json.dumps(
             {

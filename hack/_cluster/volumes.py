@@ -45,7 +45,7 @@ def publish(api: Api) -> None:
 
 
 def tend(api: Api, home: Home) -> None:
-    """Throw away the volumes whose claim is gone, with what they hold, and keep some free ones on offer."""
+    """Delete the volumes whose claim is gone, with their content, and create new ones so that some are free."""
     todo = plan(api.items(_VOLUMES))
     for name in todo.discard:
         shutil.rmtree(home.volumes / name, ignore_errors=True)
@@ -58,7 +58,7 @@ def tend(api: Api, home: Home) -> None:
 
 
 def plan(volumes: Iterable[dict[str, Any]]) -> Plan:
-    """Decide from the present volumes (API objects)."""
+    """Decide which volumes to delete, and how many to create. `volumes`: the existing ones, as API objects."""
     ours = [entry for entry in volumes if entry["spec"].get("storageClassName") == CLASS]
     phases = {entry["metadata"]["name"]: entry.get("status", {}).get("phase", "Pending") for entry in ours}
     free = sum(phase in {"Pending", "Available"} for phase in phases.values())

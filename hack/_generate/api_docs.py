@@ -110,10 +110,14 @@ def _sections(node: dict[str, Any], path: str) -> Iterator[str]:
     if description := _description(node):
         yield f"{description}\n"
     required = node.get("required", [])
-    fixed = {f.field for f in FIXED if ".".join(f.path) == path and not f.presence}
+    fixed = {each.field for each in FIXED if ".".join(each.path) == path and not each.presence}
     yield "| field | type | default | meaning |\n|---|---|---|---|"
     for name, child in sorted(node["properties"].items(), key=lambda item: (item[0] not in required, item[0])):
-        notes = (" *required*" if name in required else "") + (" *fixed*" if name in fixed else "")
+        notes = ""
+        if name in required:
+            notes += " *required*"
+        if name in fixed:
+            notes += " *fixed*"
         yield f"| `{name}`{notes} | {_type(child)} | {_default(child)} | {_about(child)} |"
     yield ""
     broken = [rule["message"] for rule in node.get("x-kubernetes-validations", []) if "oldSelf" not in rule["rule"]]
@@ -122,8 +126,10 @@ def _sections(node: dict[str, Any], path: str) -> Iterator[str]:
         yield from (f"- {_with_code(message, node)}" for message in broken)
         yield ""
     for name, child in node["properties"].items():
-        inner, mark = (child["items"], "[]") if child.get("type") == "array" else (child, "")
-        yield from _sections(inner, f"{path}.{name}{mark}")
+        if child.get("type") == "array":
+            yield from _sections(child["items"], f"{path}.{name}[]")
+        else:
+            yield from _sections(child, f"{path}.{name}")
 
 
 def _with_code(message: str, node: dict[str, Any]) -> str:
@@ -131,7 +137,9 @@ def _with_code(message: str, node: dict[str, Any]) -> str:
     names = set(_names(node))
     # Fields such as `table` are also ordinary words. They count only as the subject, or in a list of fields.
     plain = set(re.findall(r"^(\w+) [a-z]", message)) & set(node["properties"])
-    plain.update(*(pair for pair in re.findall(r"\b(?=(\w+), (\w+)(?:,|$))", message) if names.issuperset(pair)))
+    for pair in re.findall(r"\b(?=(\w+), (\w+)(?:,|$))", message):
+        if names.issuperset(pair):
+            plain.update(pair)
 
     def mark(word: re.Match[str]) -> str:
         known = plain if re.fullmatch("[a-z0-9]+", word[0]) else names
@@ -156,7 +164,7 @@ def _document(path: str, model: type[BaseModel]) -> str:
 
 
 def _description(node: dict[str, Any]) -> str:
-    """With its example set as code."""
+    """A field's description, with its example set as code."""
     text, mark, example = node.get("description", "").partition("For example: ")
     return f"{text}{mark}`{example.removesuffix('.')}`" if example else text
 
@@ -184,11 +192,14 @@ def _default(node: dict[str, Any]) -> str:
 def _about(node: dict[str, Any]) -> str:
     bounds = ", ".join(words.format(node[key]) for key, words in _BOUNDS if key in node and key != "maxLength")
     text = _first_part(node) if "properties" in (node.get("items") or node) else _description(node)
-    return " ".join(part for part in (text, f"({bounds})" if bounds else "") if part).replace("|", "\\|")
+    parts = [text] if text else []
+    if bounds:
+        parts.append(f"({bounds})")
+    return " ".join(parts).replace("|", "\\|")
 
 
 def _first_part(node: dict[str, Any]) -> str:
-    """Of an object that has a section of its own, only the first sentence."""
+    """The first sentence of the description of an object that has a section of its own."""
     return node.get("description", "").partition(". ")[0].rstrip(".") + "."
 
 

@@ -13,18 +13,18 @@ import yaml
 
 from metisfl_site.offers.settings import SiteSpec
 
-from . import ROOT
+from . import ROOT, replace_between
 
 CHARTS = sorted(path.parent for path in ROOT.glob("charts/*/Chart.yaml"))
-BEGIN, END = "<!-- values: written by hack/chart-readme -->\n", "<!-- end of values -->\n"
+BEGIN = "<!-- values: written by hack/chart-readme -->\n"
+END = "<!-- end of values -->\n"
 _MAX_DEFAULT = 60
 
 
 def readme(chart: Path) -> str:
     """The README's text with a table that is up to date."""
     text = (chart / "README.md").read_text(encoding="utf-8")
-    before, after = text.index(BEGIN) + len(BEGIN), text.index(END)
-    return text[:before] + table((chart / "values.yaml").read_text(encoding="utf-8")) + text[after:]
+    return replace_between(text, BEGIN, END, table((chart / "values.yaml").read_text(encoding="utf-8")))
 
 
 def table(values: str) -> str:
@@ -42,7 +42,8 @@ def documented(values: str) -> Iterator[tuple[str, str]]:
         if found := re.fullmatch(r" *# ?(.*)", line):
             comment.append(found[1])
         elif found := re.match(r"( *)([A-Za-z]+):", line):
-            indent, key = len(found[1]), found[2]
+            indent = len(found[1])
+            key = found[2]
             parents = [parent for parent in parents if parent[0] < indent]
             parents.append((indent, key))
             if comment:
@@ -69,9 +70,8 @@ def site_schema(chart: Path) -> str:
     del spec["required"]  # The value is empty for a site with a bundle. The templates check the other case.
     definitions = {**spec.pop("$defs"), "SiteSpec": spec}
     lines = [f'    "{name}": {json.dumps(_checks(each))}' for name, each in definitions.items()]
-    kept = re.match(
-        r'.*\n    "strings": [^\n]*}', (chart / "values.schema.json").read_text(encoding="utf-8"), re.DOTALL
-    )
+    current = (chart / "values.schema.json").read_text(encoding="utf-8")
+    kept = re.match(r'.*\n    "strings": [^\n]*}', current, re.DOTALL)
     assert kept is not None
     return ",\n".join([kept[0], *lines]) + "\n  }\n}\n"
 
@@ -83,8 +83,13 @@ def _checks(schema: Any) -> Any:
     found = {key: _checks(value) for key, value in schema.items() if key not in ("title", "description", "default")}
     if "anyOf" in found:
         choices = [_checks(each) for each in found.pop("anyOf") if each != {"type": "null"}]
-        found |= choices[0] if len(choices) == 1 else {"anyOf": choices}
-    return found | ({"additionalProperties": False} if "patternProperties" in found else {})
+        if len(choices) == 1:
+            found |= choices[0]
+        else:
+            found["anyOf"] = choices
+    if "patternProperties" in found:
+        found["additionalProperties"] = False
+    return found
 
 
 def main() -> None:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
-from functools import reduce
 from typing import Any
 
 from metisfl.script_command import ENTRYPOINT
@@ -99,10 +98,16 @@ FEATURES = (
 
 def problems(*features: Feature) -> list[str]:
     """Why a Federation with these features is refused; empty if it is valid."""
+    fields = dict(_BASE)
+    for feature in features:
+        fields |= feature.fields
     spec: dict[str, Any] = {}
-    for path, value in reduce(lambda fields, feature: fields | feature.fields, features, _BASE).items():
+    for path, value in fields.items():
         *parents, name = path.split(".")
-        reduce(lambda parent, key: parent.setdefault(key, {}), parents, spec)[name] = value
+        section = spec
+        for key in parents:
+            section = section.setdefault(key, {})
+        section[name] = value
     head = {"apiVersion": "metisfl.dev/v1alpha1", "kind": "Federation", "metadata": {"name": "pair"}}
     try:
         parse_federation(head | {"spec": spec})

@@ -9,7 +9,8 @@ from typing import Any, Literal
 from . import ROOT
 
 FOLDER = ROOT / "charts" / "metisfl" / "files" / "dashboards"
-_COLUMNS, _HEIGHT = 24, 8
+_COLUMNS = 24
+_HEIGHT = 8
 
 
 @dataclass(frozen=True)
@@ -44,19 +45,21 @@ def _with(labels: str) -> str:
     return ONE.replace("}", f", {labels}}}")
 
 
-READY, DESIRED = _with('state="ready"'), _with('state="desired"')
-SPENT, BUDGET = _with('kind="spent"'), _with('kind="budget"')
+READY = _with('state="ready"')
+DESIRED = _with('state="desired"')
+SPENT = _with('kind="spent"')
+BUDGET = _with('kind="budget"')
 OWN = _with('learner="$learner"')
 
 
 def _mean(name: str, labels: str = ONE) -> str:
-    """A histogram has exact sums and counts. Its quantiles would only be estimates within wide buckets."""
+    """The query for a histogram's mean. Its sums and counts are exact, whereas quantiles would only be estimates."""
     total, count = (f"sum(rate({name}_{part}{labels}[$__rate_interval]))" for part in ("sum", "count"))
     return f"{total} / ({count} > 0)"
 
 
 def _spent(labels: str, legend: str) -> dict[str, str]:
-    """An ε that is only a lower bound gets another legend."""
+    """The queries for the spent ε, by legend. An ε that is only a lower bound gets another legend."""
     spent = f"max by (namespace, federation) (metisfl_privacy_epsilon{labels})"
     incomplete = "on (namespace, federation) metisfl_privacy_incomplete == 1"
     return {legend: f"{spent} unless {incomplete}", f"{legend}, at least": f"{spent} and {incomplete}"}
@@ -67,7 +70,8 @@ def _in_range(series: str) -> str:
 
 
 def _federations(namespace: str) -> str:
-    """Includes those whose controller has never run. `namespace`: a matcher without the label's name."""
+    """The series of all federations, also those whose controller has never run. `namespace`: a matcher without the
+    label's name."""
     of_controllers = _in_range(f"metisfl_round{{namespace{namespace}}}")
     of_operator = _in_range(f'{CONDITION}{{federation_namespace{namespace}, condition="Progressing"}}')
     return f'{of_controllers} or label_replace({of_operator}, "namespace", "$1", "federation_namespace", "(.+)")'
@@ -338,14 +342,16 @@ def _variable(name: str, series: str) -> dict[str, Any]:
 
 
 def _laid_out(panels: tuple[Panel, ...]) -> list[dict[str, Any]]:
-    """From left to right, in lines of equal height."""
-    found, x, y = [], 0, 0
+    """Place the panels from left to right, in lines of equal height."""
+    found = []
+    x = y = 0
     for number, panel in enumerate(panels, 1):
         height = _HEIGHT if panel.kind == "timeseries" else _HEIGHT // 2
         found.append(_panel(number, panel, {"x": x, "y": y, "w": panel.width, "h": height}))
         x += panel.width
         if x >= _COLUMNS:
-            x, y = 0, y + height
+            x = 0
+            y += height
     return found
 
 

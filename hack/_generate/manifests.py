@@ -52,7 +52,9 @@ def _without_helm(node: Any) -> Any:
     if isinstance(node, dict):
         pairs = ((key, _without_helm(value)) for key, value in node.items() if key != "helm.sh/chart")
         return {key: value for key, value in pairs if (key, value) != ("app.kubernetes.io/managed-by", "Helm")}
-    return [_without_helm(child) for child in node] if isinstance(node, list) else node
+    if isinstance(node, list):
+        return [_without_helm(child) for child in node]
+    return node
 
 
 def _text(manifest: dict[str, Any]) -> str:

@@ -9,7 +9,7 @@ from metisfl_controller.metrics import ControllerMetrics
 from metisfl_operator.metrics import OperatorMetrics
 from metisfl_operator.watching.resync import WatchedFederation
 
-from . import ROOT
+from . import ROOT, replace_between
 
 TARGET = ROOT / "docs" / "reference" / "metrics.md"
 
@@ -18,13 +18,13 @@ def page() -> str:
     """The page's text with tables that are up to date."""
     text = TARGET.read_text(encoding="utf-8")
     for process, registry in registries().items():
-        begin, end = f"<!-- {process}: written by hack/metrics-docs -->\n", f"<!-- end of {process} -->\n"
-        text = text[: text.index(begin) + len(begin)] + table(registry) + text[text.index(end) :]
+        begin = f"<!-- {process}: written by hack/metrics-docs -->\n"
+        text = replace_between(text, begin, f"<!-- end of {process} -->\n", table(registry))
     return text
 
 
 def registries() -> dict[str, CollectorRegistry]:
-    """Each metric gets a sample, because only samples show their labels."""
+    """Build the controller's and the operator's registries, with a sample per metric: only samples have labels."""
     controller = ControllerMetrics(CollectorRegistry(), "docs", logger("docs"))
     controller.learners("ready", 1)
     controller.evaluators("working", 1)

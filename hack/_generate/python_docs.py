@@ -37,14 +37,19 @@ def python_docs() -> str:
     loader = griffe.GriffeLoader(search_paths=folders, allow_inspection=False)
     for package in ("metisfl", "metisfl_learner", "metisfl_driver", "metisfl_simulation"):
         loader.load(package)
-    parts, described = [_HEAD], set()
+    parts = [_HEAD]
+    described = set()
     for path in MODULES:
         module = loader.modules_collection[path]
         parts += [f"## `{path}`\n", *_text(module)]
         for name, member in _public(module):
             if member.path not in described:
                 described.add(member.path)
-                parts += [f"### `{name}`\n", *(_class(member) if member.is_class else _function(member))]
+                parts.append(f"### `{name}`\n")
+                if member.is_class:
+                    parts += _class(member)
+                else:
+                    parts += _function(member)
     return "\n".join(parts)
 
 
@@ -79,7 +84,7 @@ def _class(definition: griffe.Class) -> Iterator[str]:
 
 
 def _is_listed(attribute: griffe.Attribute, owner: griffe.Class) -> bool:
-    """A field of a dataclass is internal if it has no docstring and is left out of the class's repr."""
+    """Whether to list an attribute. A dataclass's field is internal if it has no docstring and is not in the repr."""
     if attribute.docstring:
         return True
     return "dataclass" in owner.labels and "repr=False" not in str(attribute.value)
@@ -103,7 +108,10 @@ def _signature(function: griffe.Function, name: str, returns: object = None) -> 
             words.append(f"{stars}{parameter.name}{annotation}{default}")
     end = f") -> {returns}" if returns else ")"
     line = f"{name}({', '.join(words)}{end}"
-    return line if len(line) <= _WIDTH else "\n".join((f"{name}(", *(f"    {word}," for word in words), end))
+    if len(line) <= _WIDTH:
+        return line
+    indented = [f"    {word}," for word in words]
+    return "\n".join((f"{name}(", *indented, end))
 
 
 def _code(text: str) -> str:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from metisfl.variables import ControllerVariable, LearnerVariable, OperatorVariable, Variable
 
-from . import ROOT
+from . import ROOT, replace_between
 
 TARGET = ROOT / "docs" / "reference" / "settings.md"
 TABLES: dict[str, type[Variable]] = {
@@ -18,9 +18,8 @@ def page() -> str:
     """The page's text with tables that are up to date."""
     text = TARGET.read_text(encoding="utf-8")
     for process, variables in TABLES.items():
-        begin, end = f"<!-- {process}: written by hack/settings-docs -->\n", f"<!-- end of {process} -->\n"
-        before, after = text.index(begin) + len(begin), text.index(end)
-        text = text[:before] + table(variables) + text[after:]
+        begin = f"<!-- {process}: written by hack/settings-docs -->\n"
+        text = replace_between(text, begin, f"<!-- end of {process} -->\n", table(variables))
     return text
 
 

@@ -57,11 +57,14 @@ def main(cases: Sequence[str], seeds: Sequence[int]) -> None:
     click.echo("| | central | federated |\n|---|---|---|")
     for name in cases or CASES:
         case = import_module(f"{__package__}.{name}")
-        found = []
+        central = []
+        federated = []
         for seed in seeds:
-            found.append(compare(case, seed))
-            click.echo("{}, seed {}: central {:.2f}, federated {:.2f}".format(name, seed, *found[-1]), err=True)
-        click.echo(row(case, *zip(*found, strict=True)))
+            of_central, of_federated = compare(case, seed)
+            central.append(of_central)
+            federated.append(of_federated)
+            click.echo(f"{name}, seed {seed}: central {of_central:.2f}, federated {of_federated:.2f}", err=True)
+        click.echo(row(case, central, federated))
 
 
 if __name__ == "__main__":

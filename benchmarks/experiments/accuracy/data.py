@@ -33,7 +33,7 @@ def diabetes(seed: int) -> tuple[Examples, Examples]:
 
 
 def share(context: LearnerContext, examples: Examples) -> Examples:
-    """What one site has of them."""
+    """The part of the examples that one site has."""
     partition = context.partition
     mine = iid(len(examples[0]), partition.index, partition.count, context.integer("seed", 0))
     return examples[0][mine], examples[1][mine]

@@ -23,8 +23,12 @@ class Cnn(nn.Module):
         super().__init__()
         torch.manual_seed(seed)
         self.frozen = nn.Conv2d(1, 16, 3, padding=1).requires_grad_(False)
-        self.norm, self.conv, self.norm2 = nn.BatchNorm2d(16), nn.Conv2d(16, 32, 3, padding=1), nn.BatchNorm2d(32)
-        self.first, self.second, self.out = nn.Linear(128, 128), nn.Linear(128, 128), nn.Linear(128, 10)
+        self.norm = nn.BatchNorm2d(16)
+        self.conv = nn.Conv2d(16, 32, 3, padding=1)
+        self.norm2 = nn.BatchNorm2d(32)
+        self.first = nn.Linear(128, 128)
+        self.second = nn.Linear(128, 128)
+        self.out = nn.Linear(128, 10)
         self.second.weight = self.first.weight
 
     def forward(self, images: Tensor) -> Tensor:

@@ -15,7 +15,8 @@ from metisfl_learner import LearnerContext
 from metisfl_learner.adapters.flower import FlowerLearner
 
 START = np.zeros((65, 10))
-RATE, BATCH = 1.0, 32
+RATE = 1.0
+BATCH = 32
 
 
 def with_constant(examples: Examples) -> Examples:
@@ -44,7 +45,8 @@ def accuracy(weights: Any, examples: Examples) -> float:
 
 class Client(NumPyClient):
     def __init__(self, training: Examples, test: Examples) -> None:
-        self.training, self.test = training, test
+        self.training = training
+        self.test = test
 
     def fit(self, parameters: Any, config: Any) -> Any:
         return [descend(parameters[0], self.training, config["local_epochs"])], len(self.training[0]), {}

@@ -19,7 +19,8 @@ sys.path.append(str(ROOT / "examples" / "fine-tuning"))
 from learner import build_model, load_examples
 
 MODEL = "cross-encoder/ms-marco-TinyBERT-L2-v2"
-RATE, BATCH = 0.003, 16
+RATE = 0.003
+BATCH = 16
 SPEC = {
     "training.learningRate": str(RATE),
     "training.batchSize": str(BATCH),
@@ -29,7 +30,8 @@ SPEC = {
 
 class Site(TransformersLearner):
     def __init__(self, context: LearnerContext) -> None:
-        seed, partition = context.integer("seed", 0), context.partition
+        seed = context.integer("seed", 0)
+        partition = context.partition
         training, test = (examples[partition.index :: partition.count] for examples in load_examples(MODEL, seed))
         super().__init__(context, build_model(MODEL, seed), {"train": training, "test": test})
 

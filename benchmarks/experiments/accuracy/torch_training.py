@@ -12,13 +12,13 @@ from benchmarks.experiments.accuracy.data import Examples
 
 
 def perceptron(seed: int) -> nn.Module:
-    """For the digits."""
+    """A perceptron for the digits, with one hidden layer."""
     torch.manual_seed(seed)
     return nn.Sequential(nn.Flatten(), nn.Linear(64, 64), nn.ReLU(), nn.Linear(64, 10))
 
 
 def tensors(examples: Examples, dtype: torch.dtype = torch.float32) -> tuple[Tensor, Tensor]:
-    """`dtype`: that of the inputs."""
+    """Convert examples to tensors. `dtype` is that of the inputs."""
     return torch.tensor(examples[0], dtype=dtype), torch.tensor(examples[1])
 
 

@@ -34,7 +34,9 @@ def read_mnist(folder: str, part: str) -> tuple[np.ndarray, np.ndarray]:
 def shares(folder: str, split: str, clients: int, seed: int) -> np.ndarray:
     """The examples of each client, shape (clients, 600): two random shards. With `shards`, the examples are first
     sorted by label, so that most clients have two digits."""
-    labels, rng, shards = read_mnist(folder, "train")[1], np.random.default_rng(seed), []
+    _, labels = read_mnist(folder, "train")
+    rng = np.random.default_rng(seed)
+    shards = []
     for _ in range(math.ceil(clients * EXAMPLES / len(labels))):
         order = rng.permutation(len(labels))
         if split == "shards":
@@ -46,7 +48,8 @@ def shares(folder: str, split: str, clients: int, seed: int) -> np.ndarray:
 @cache
 def first_weights(seed: int) -> dict[str, np.ndarray]:
     """Glorot's uniform initialisation."""
-    rng, weights = np.random.default_rng(seed), {}
+    rng = np.random.default_rng(seed)
+    weights = {}
     for layer, (inputs, outputs) in enumerate(pairwise(WIDTHS)):
         bound = np.sqrt(6 / (inputs + outputs))
         weights[f"w{layer}"] = rng.uniform(-bound, bound, (inputs, outputs)).astype(np.float32)
@@ -76,14 +79,17 @@ class Perceptron(Learner):
 
     def __init__(self, context):
         super().__init__(context)
-        folder, place = context.parameters["data"], context.partition
+        folder = context.parameters["data"]
+        place = context.partition
         self.seed = context.integer("seed", 0)
         self.images, self.labels = read_mnist(folder, "t10k" if context.evaluator else "train")
         if context.evaluator:
-            self.train_examples, self.test_examples = 0, len(self.labels)
+            self.train_examples = 0
+            self.test_examples = len(self.labels)
         else:
             self.mine = shares(folder, context.parameters["split"], place.count, self.seed)[place.index]
-            self.train_examples, self.test_examples = EXAMPLES, 0
+            self.train_examples = EXAMPLES
+            self.test_examples = 0
 
     def initial_weights(self):
         return first_weights(self.seed)

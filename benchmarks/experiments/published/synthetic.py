@@ -10,7 +10,9 @@ import numpy as np
 from benchmarks.experiments.published.mnist import softmax_error
 from metisfl_learner.adapters.numpy import NumpyLearner
 
-CLIENTS, FEATURES, CLASSES = 30, 60, 10
+CLIENTS = 30
+FEATURES = 60
+CLASSES = 10
 
 
 @cache
@@ -19,8 +21,11 @@ def training_data(seed: int, client: int) -> tuple[np.ndarray, np.ndarray]:
     rng = np.random.default_rng([seed, client])
     count = int(0.9 * (50 + int(rng.lognormal(4, 2))))
     model_mean, feature_mean = rng.normal(size=2)
-    w, b = rng.normal(model_mean, 1, (FEATURES, CLASSES)), rng.normal(model_mean, 1, CLASSES)
-    x = rng.normal(rng.normal(feature_mean, 1, FEATURES), np.arange(1, FEATURES + 1) ** -0.6, (count, FEATURES))
+    w = rng.normal(model_mean, 1, (FEATURES, CLASSES))
+    b = rng.normal(model_mean, 1, CLASSES)
+    means = rng.normal(feature_mean, 1, FEATURES)
+    deviations = np.arange(1, FEATURES + 1) ** -0.6
+    x = rng.normal(means, deviations, (count, FEATURES))
     return x.astype(np.float32), (x @ w + b).argmax(axis=1)
 
 

@@ -14,10 +14,10 @@ from metisfl_learner.partitioning import held_out_split, iid
 class Linear(NumpyLearner):
     def __init__(self, context: LearnerContext) -> None:
         pixels, labels = load_digits()
-        inputs, split = np.column_stack([pixels / 16 - 0.3, np.ones(len(labels))]), held_out_split(labels)
-        own = (
-            side[iid(len(side), context.partition.index, context.partition.count)] for side in (split.train, split.test)
-        )
+        inputs = np.column_stack([pixels / 16 - 0.3, np.ones(len(labels))])
+        split = held_out_split(labels)
+        place = context.partition
+        own = (side[iid(len(side), place.index, place.count)] for side in (split.train, split.test))
         train, test = ((inputs[rows], labels[rows]) for rows in own)
         super().__init__(context, {"w": np.zeros((inputs.shape[1], 10), np.float32)}, train, test)
 

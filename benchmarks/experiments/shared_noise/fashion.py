@@ -17,7 +17,9 @@ from metisfl_learner import LearnerContext
 from metisfl_learner.adapters.torch import TorchLearner
 
 FOLDER = Path("/usr/share/datasets/fashion-mnist")
-BATCH_SIZE, LEARNING_RATE, STEPS = 1200, 1.0, 100
+BATCH_SIZE = 1200
+LEARNING_RATE = 1.0
+STEPS = 100
 
 
 @cache
@@ -43,9 +45,12 @@ class Cnn(TorchLearner):
 
 
 def pooled_accuracy() -> float:
-    """With the same initial weights, batch size and steps, and with Opacus's own accountant."""
-    (images, labels), (test_images, test_labels) = examples("train"), examples("t10k")
-    model, rate = GradSampleModule(network()), BATCH_SIZE / len(labels)
+    """The accuracy of Opacus on the pooled rows, with the same initial weights, batch size and steps, and with its own
+    accountant."""
+    images, labels = examples("train")
+    test_images, test_labels = examples("t10k")
+    model = GradSampleModule(network())
+    rate = BATCH_SIZE / len(labels)
     noise = get_noise_multiplier(target_epsilon=1, target_delta=1e-5, sample_rate=rate, steps=STEPS, accountant="rdp")
     descent = torch.optim.SGD(model.parameters(), LEARNING_RATE)
     optimizer = DPOptimizer(descent, noise_multiplier=noise, max_grad_norm=1, expected_batch_size=BATCH_SIZE)

@@ -21,7 +21,7 @@ LIMIT_SECONDS = 600.0
 
 
 class Times(NamedTuple):
-    """In seconds."""
+    """The seconds of a median round, and of the whole command."""
 
     round: float
     command: float
@@ -34,7 +34,8 @@ def measure(python: str, module: str, sizes: Sizes) -> Times:
         command = [python, "-m", f"{__package__}.{module}"]
         environment = {"PYTHONPATH": str(ROOT), "OMP_NUM_THREADS": "1", **sizes.variables(result)}
         if module in ("with_flower", "with_pfl"):
-            command, environment = in_namespace(*command), environment | offline
+            command = in_namespace(*command)
+            environment |= offline
         with children(Path(folder), environment) as started:
             began = time.monotonic()
             process = started.start(*command)
@@ -69,7 +70,8 @@ def main(flower: str | None, pfl: str | None, runs: int, **options: int) -> None
                 raise click.ClickException(f"{module}: {error}") from error
             click.echo(f"run {run} of {runs}, {module}: {times[-1].round:.3f} s for a round", err=True)
     medians = {module: Times(*map(median, zip(*times, strict=True))) for module, times in found.items()}
-    training, ours = medians.pop("alone").round, medians["with_metisfl"].round
+    training = medians.pop("alone").round
+    ours = medians["with_metisfl"].round
     click.echo(f"training alone: {1000 * training / sizes.per_round:.1f} ms for each task")
     for module, (seconds, command) in medians.items():
         cores = 1 if module == "with_pfl" else sizes.workers

@@ -7,7 +7,8 @@ from benchmarks.experiments.simulators.sizes import report
 from benchmarks.experiments.simulators.work import SIZES
 
 if __name__ == "__main__":
-    model, ends = work.model(), []
+    model = work.model()
+    ends = []
     for _ in range(SIZES.rounds):
         for client in range(SIZES.per_round):
             work.train(model, client)

@@ -9,7 +9,8 @@ from itertools import pairwise
 from pathlib import Path
 
 # Variables instead of arguments, because the simulators' own workers need the sizes, too.
-_SIZES, _RESULT = "SIMULATORS_SIZES", "SIMULATORS_RESULT"
+_SIZES = "SIMULATORS_SIZES"
+_RESULT = "SIMULATORS_RESULT"
 
 
 @dataclass(frozen=True)
@@ -19,18 +20,18 @@ class Sizes:
     rounds: int
     workers: int
     parameters: int
-    """Of a model that is hardly trained; 0 for the perceptron."""
+    """The size of a model that is hardly trained; 0 for the perceptron."""
 
     @classmethod
     def given(cls) -> Sizes:
         return cls(*json.loads(os.environ[_SIZES]))
 
     def variables(self, result: Path) -> dict[str, str]:
-        """`result`: the file that `report` writes."""
+        """The environment variables that pass on these sizes, and `result`, the file that `report` writes."""
         return {_SIZES: json.dumps(astuple(self)), _RESULT: str(result)}
 
 
 def report(ends: list[float]) -> None:
-    """`ends`: when each round ended, in seconds. The first one includes the start of workers, and is left out."""
+    """Write the time of each round. `ends`: when each ended. The first includes the workers' start, and is left out."""
     assert len(ends) == Sizes.given().rounds, ends
     Path(os.environ[_RESULT]).write_text(json.dumps([later - earlier for earlier, later in pairwise(ends)]))

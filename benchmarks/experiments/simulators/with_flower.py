@@ -12,7 +12,9 @@ from benchmarks.experiments.simulators import work
 from benchmarks.experiments.simulators.sizes import report
 from benchmarks.experiments.simulators.work import SIZES
 
-client, server, ends = ClientApp(), ServerApp(), []
+client = ClientApp()
+server = ServerApp()
+ends = []
 
 
 @client.train()

@@ -26,7 +26,9 @@ class LargeClient(Learner):
 
     def __init__(self, context):
         super().__init__(context)
-        self.model, self.train_examples, self.test_examples = work.model(), work.EXAMPLES, 0
+        self.model = work.model()
+        self.train_examples = work.EXAMPLES
+        self.test_examples = 0
 
     def initial_weights(self):
         return {"w": self.model["w"].detach().numpy()}

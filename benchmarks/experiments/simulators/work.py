@@ -10,8 +10,10 @@ from torch import nn
 from benchmarks.experiments.simulators.sizes import Sizes
 
 SIZES = Sizes.given()
-EXAMPLES, BATCH, LEARNING_RATE = 60, 10, 0.1
+EXAMPLES = 60
 """Each client has a thousandth of a data set with the size of MNIST."""
+BATCH = 10
+LEARNING_RATE = 0.1
 
 torch.set_num_threads(1)
 
@@ -31,7 +33,7 @@ def _all_examples() -> tuple[torch.Tensor, torch.Tensor]:
 
 
 def examples_of(client: int) -> tuple[torch.Tensor, torch.Tensor]:
-    """Views, which take no time to load."""
+    """A client's inputs and labels, as views, which take no time to load."""
     inputs, labels = _all_examples()
     return inputs[client : client + EXAMPLES], labels[client : client + EXAMPLES]
 

@@ -21,8 +21,9 @@ RESULTS = ROOT / "benchmarks/results/experiments/slow-lines.json"
 PLOT = ROOT / "docs/measurements/images/slow-lines.svg"
 SEEDS = ("0", "1", "2")
 
-TRAINING_SECONDS, TRANSFER_SECONDS = 2.0, 6.4
-"""The time axis is computed from these: 10 million parameters in float32, down and up at 100 Mbit/s."""
+# The time axis is computed from these: 10 million parameters in float32, down and up at 100 Mbit/s.
+TRAINING_SECONDS = 2.0
+TRANSFER_SECONDS = 6.4
 
 Curves = dict[str, list[float]]
 """For each seed, the metric of versions 1, 2, 3, …"""
@@ -60,7 +61,8 @@ VARIANTS = {
 
 
 def measure(task: Task, variant: Variant, seed: str, data: Path) -> list[float]:
-    """Runs with overlap have half as many rounds more, to show when they reach the result of Float32."""
+    """The metric of each version of one run. Runs with overlap have half as many rounds more, to show when they reach
+    the result of Float32."""
     settings = {
         "learner.parameters.seed": seed,
         "transport.codec": variant.codec,
@@ -80,8 +82,11 @@ def measure(task: Task, variant: Variant, seed: str, data: Path) -> list[float]:
 
 
 def rounds_to(target: float, curve: list[float], metric: str) -> int | None:
-    reached = (value <= target if metric == "loss" else value >= target for value in curve)
-    return next((version for version, each in enumerate(reached, 1) if each), None)
+    for version, value in enumerate(curve, 1):
+        is_reached = value <= target if metric == "loss" else value >= target
+        if is_reached:
+            return version
+    return None
 
 
 def report(name: str, found: dict[str, Curves]) -> None:

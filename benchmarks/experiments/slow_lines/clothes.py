@@ -21,7 +21,9 @@ from metisfl_learner.learner import Array, Weights
 from metisfl_learner.partitioning import dirichlet, iid
 
 FOLDER = Path("/usr/share/datasets/fashion-mnist")
-PIXELS, HIDDEN, CLASSES = 784, 64, 10
+PIXELS = 784
+HIDDEN = 64
+CLASSES = 10
 ALPHA = 0.3
 
 
@@ -61,8 +63,10 @@ def _forward(weights: Mapping[str, Array], inputs: Array) -> tuple[Array, Array]
 
 @cache
 def examples(index: int, count: int, seed: int) -> tuple[tuple[Array, Array], tuple[Array, Array]]:
-    labels, test_labels = _read("train-labels-idx1", 8), _read("t10k-labels-idx1", 8)
-    mine, held_out = dirichlet(labels, index, count, ALPHA, seed), iid(len(test_labels), index, count)
+    labels = _read("train-labels-idx1", 8)
+    test_labels = _read("t10k-labels-idx1", 8)
+    mine = dirichlet(labels, index, count, ALPHA, seed)
+    held_out = iid(len(test_labels), index, count)
     return (_images("train", mine), labels[mine]), (_images("t10k", held_out), test_labels[held_out])
 
 

@@ -22,7 +22,9 @@ from metisfl_learner.adapters.transformers import TransformersLearner
 
 MODEL = "EleutherAI/pythia-14m"
 LICENCES = ("Apache-2.0", "Artistic", "CC0-1.0", "GFDL-1.3", "GPL-3", "LGPL-2.1", "MPL-2.0")
-TOKENS, EXAMPLES, HELD_OUT = 64, 160, 8
+TOKENS = 64
+EXAMPLES = 160
+HELD_OUT = 8
 
 
 class Site(TransformersLearner):
@@ -30,9 +32,12 @@ class Site(TransformersLearner):
         folder = Path(context.parameters["data"])
         rows = torch.load(folder / "tokens.pt")[context.partition.index]
         order = torch.randperm(EXAMPLES - HELD_OUT, generator=torch.Generator().manual_seed(context.integer("seed", 0)))
-        parts = {"train": rows[order], "test": rows[-HELD_OUT:]}
-        examples = {name: [{"input_ids": row, "labels": row} for row in part] for name, part in parts.items()}
+        examples = {"train": _as_examples(rows[order]), "test": _as_examples(rows[-HELD_OUT:])}
         super().__init__(context, AutoModelForCausalLM.from_pretrained(folder), examples)
+
+
+def _as_examples(rows: torch.Tensor) -> list[dict[str, torch.Tensor]]:
+    return [{"input_ids": row, "labels": row} for row in rows]
 
 
 def prepare(folder: Path) -> None:
