@@ -87,7 +87,7 @@ def environment(bundle: Bundle, site: Site, around: Mapping[str, str]) -> dict[s
 
 
 def _lock(folder: Path) -> None:
-    """The lock belongs to an open file, which the learner inherits when it replaces this process."""
+    """Lock the state folder. The learner inherits the lock when it replaces this process."""
     descriptor = locks.open_locked(folder / "lock")
     if descriptor is None:
         raise SiteError(f"another learner uses {folder}: give each its own --state-dir")

@@ -13,13 +13,16 @@ from metisfl.sites.record import LIMITS, NOUNS, Link
 def left_of(link: Link) -> dict[str, Any]:
     """The state of a state directory's record, as JSON values. `limit` and `left` are None without a limit. Raises
     RecordError."""
-    record, state = link.record, dict[str, Any]()
+    record = link.record
+    state = dict[str, Any]()
     counts = record.counts()
     for kind, name in LIMITS.items():
         limit = link.limits.get(name)
         state[kind] = {"used": counts[kind], "limit": limit, "left": limit and max(0, limit - counts[kind])}
     if (policy := link.limits.get("differentialPrivacy")) is not None:
-        accounts, limit, delta = record.budget.read(), float(policy["maxEpsilon"]), float(policy["delta"])
+        accounts = record.budget.read()
+        limit = float(policy["maxEpsilon"])
+        delta = float(policy["delta"])
         budget = Budget(limit, delta, total(accounts), accounts[0].order if accounts else None)
         state["epsilon"] = {
             "used": budget.spent_epsilon,
@@ -34,17 +37,19 @@ def left_of(link: Link) -> dict[str, Any]:
 
 
 def left_lines(state: dict[str, Any]) -> Iterator[str]:
-    """`state`: see `left_of`."""
+    """Yield the lines that describe a `state` from `left_of`."""
     data = "all data without spec.dataset" if state["dataset"] is None else f"data set {state['dataset']}"
     yield f"  {data}, over all federations ({state['record']}.*)"
     for kind in LIMITS:
         used, limit, left = (state[kind][name] for name in ("used", "limit", "left"))
-        yield f"    {NOUNS[kind]:<12} {used} " + (
-            "used, no limit" if limit is None else f"of {limit} used, {left} left"
-        )
-    if (epsilon := state.get("epsilon")) is not None and epsilon["used"] is None:
+        use = "used, no limit" if limit is None else f"of {limit} used, {left} left"
+        yield f"    {NOUNS[kind]:<12} {used} {use}"
+    epsilon = state.get("epsilon")
+    if epsilon is None:
+        return
+    if epsilon["used"] is None:
         yield f"    {'ε':<12} not known for a person, because the data were used with another unit; nothing is left"
-    elif epsilon is not None:
+    else:
         unit = " for each person" if "unit" in epsilon else ""
         spent = f"{epsilon['used']:.3g} of {epsilon['limit']:g} spent{unit} with δ {epsilon['delta']:g}"
         yield f"    {'ε':<12} {spent}, {100 * epsilon['shareLeft']:.0f} % of the budget left"

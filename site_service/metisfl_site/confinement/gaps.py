@@ -1,4 +1,4 @@
-"""What a machine may be unable to enforce, and the words for it."""
+"""The restrictions that a machine may be unable to enforce, and their descriptions."""
 
 from __future__ import annotations
 
@@ -14,14 +14,16 @@ class ConfinementError(Exception):
 
 
 class Gap(StrEnum):
-    """`effect` completes "a study can". `remedy` is what closes the gap."""
+    """A restriction that is not enforced. `effect` completes the sentence "a study can", and `remedy` closes it."""
 
     effect: str
     remedy: str
 
     def __new__(cls, name: str, effect: str = "", remedy: str = "") -> Self:
         gap = str.__new__(cls, name)
-        gap._value_, gap.effect, gap.remedy = name, effect, remedy
+        gap._value_ = name
+        gap.effect = effect
+        gap.remedy = remedy
         return gap
 
     FILES = "Files", "read and change all files of this user, also the site's key", "Linux 5.13 with Landlock"
@@ -37,7 +39,7 @@ class Gap(StrEnum):
     )
     SHARED_MEMORY = "SharedMemory", "read and change this user's shared memory", "user namespaces"
     SCRIPT_NETWORK = "ScriptNetwork", "connect to any address if it is a script", "user namespaces"
-    """Nothing is open unless it is accepted. Without it, the ranks of a script cannot reach each other."""
+    """Only exists if the site accepts it. Otherwise, the ranks of a script cannot reach each other."""
 
     @property
     def explanation(self) -> str:
@@ -49,15 +51,16 @@ def in_order(gaps: Collection[Gap]) -> list[Gap]:
 
 
 def described(gaps: Collection[Gap]) -> str:
-    """For the ledger and for the steward. A study that can use all of the site's files is not called confined."""
+    """Describe the confinement for the ledger and the steward. A study that can use all files is not confined."""
     if Gap.FILES in gaps:
         return f"{NOT_CONFINED}, because of the gaps {', '.join(in_order(gaps))}"
     return f"confined, with the gaps {', '.join(in_order(gaps))}" if gaps else "confined, without gaps"
 
 
 def check_accepted(found: Collection[Gap], accepted: Iterable[Gap], setting: str) -> None:
-    """Raises ConfinementError. `setting`: where gaps are accepted."""
-    if refused := in_order({*found} - {*accepted, Gap.SCRIPT_NETWORK}):
+    """Raise ConfinementError if a gap was found that is not accepted. `setting` names where gaps are accepted."""
+    refused = in_order({*found} - {*accepted, Gap.SCRIPT_NETWORK})
+    if refused:
         lines = "".join(f"\n  {gap.explanation}" for gap in refused)
         raise ConfinementError(
             f"this machine cannot confine studies fully. Close each gap, or name it in {setting}:{lines}"

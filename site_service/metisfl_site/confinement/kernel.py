@@ -7,26 +7,36 @@ import os
 from contextlib import suppress
 from pathlib import Path
 
-SET_PARENT_DEATH_SIGNAL, SET_SECCOMP, SET_CHILD_SUBREAPER, SET_NO_NEW_PRIVILEGES = 1, 22, 36, 38
-"""Options of prctl(2)."""
+# Options of prctl(2).
+SET_PARENT_DEATH_SIGNAL = 1
+SET_SECCOMP = 22
+SET_CHILD_SUBREAPER = 36
+SET_NO_NEW_PRIVILEGES = 38
 
 
 def call(function: str, *arguments: int | bytes | None) -> int:
-    """A function of the C library. Raises OSError."""
-    values = (ctypes.c_long(each) if isinstance(each, int) else each for each in arguments)
-    if (result := int(getattr(ctypes.CDLL(None, use_errno=True), function)(*values))) < 0:
+    """Call a function of the C library, and return its result. Raises OSError if that is negative."""
+    c_function = getattr(ctypes.CDLL(None, use_errno=True), function)
+    result = int(c_function(*map(_c_argument, arguments)))
+    if result < 0:
         number = ctypes.get_errno()
         raise OSError(number, f"{function}: {os.strerror(number)}")
     return result
 
 
+def _c_argument(argument: int | bytes | None) -> ctypes.c_long | bytes | None:
+    return ctypes.c_long(argument) if isinstance(argument, int) else argument
+
+
 def prctl(option: int, first: int, second: int = 0) -> None:
-    """Raises OSError."""
+    """Call prctl(2). Raises OSError."""
     call("prctl", option, first, second, 0, 0)
 
 
 def parent_of(process: int) -> int:
-    """0 if the process has no parent, or does not exist."""
+    """Return the id of a process's parent, or 0 if the process has no parent or does not exist."""
     with suppress(OSError, IndexError):
-        return int(Path(f"/proc/{process}/stat").read_bytes().rpartition(b")")[2].split()[1])
+        status = Path(f"/proc/{process}/stat").read_bytes()
+        fields_after_name = status.rpartition(b")")[2].split()
+        return int(fields_after_name[1])
     return 0

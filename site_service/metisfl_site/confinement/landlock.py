@@ -11,9 +11,19 @@ from pathlib import Path
 
 from metisfl_site.confinement.kernel import call
 
-_CREATE_RULESET, _ADD_RULE, _RESTRICT_SELF = 444, 445, 446
-_EXECUTE, _WRITE_FILE, _READ_FILE, _READ_DIR = 1, 2, 4, 8
-_TRUNCATE, _IOCTL_DEV, _RESOLVE_UNIX = 1 << 14, 1 << 15, 1 << 16
+# Numbers of system calls.
+_CREATE_RULESET = 444
+_ADD_RULE = 445
+_RESTRICT_SELF = 446
+
+# Rights on files.
+_EXECUTE = 1 << 0
+_WRITE_FILE = 1 << 1
+_READ_FILE = 1 << 2
+_READ_DIR = 1 << 3
+_TRUNCATE = 1 << 14
+_IOCTL_DEV = 1 << 15
+_RESOLVE_UNIX = 1 << 16
 
 LIST = _READ_DIR
 READ = _EXECUTE | _READ_FILE | _READ_DIR
@@ -23,7 +33,7 @@ WRITE = (1 << 17) - 1
 
 _OF_FILES = _EXECUTE | _WRITE_FILE | _READ_FILE | _TRUNCATE | _IOCTL_DEV | _RESOLVE_UNIX
 _SCOPES = (1, 2)
-"""Abstract Unix sockets, and signals."""
+"""The scopes for abstract Unix sockets and for signals."""
 
 _UNSUPPORTED = (errno.ENOSYS, errno.EOPNOTSUPP, errno.EINVAL, errno.E2BIG, errno.EPERM, errno.EACCES)
 
@@ -34,7 +44,8 @@ def supported() -> tuple[int, int]:
     Each is tried, because the version that a kernel reports can promise more, as that of RHEL 9.7 does.
     """
     rights = sum(1 << bit for bit in range(WRITE.bit_length()) if _accepts(1 << bit, 0))
-    return rights, sum(scope for scope in _SCOPES if _accepts(_EXECUTE, scope))
+    scopes = sum(scope for scope in _SCOPES if _accepts(_EXECUTE, scope))
+    return rights, scopes
 
 
 def restrict(grants: Iterable[tuple[Path, int]]) -> None:

@@ -14,7 +14,8 @@ from metisfl.sites import ledger, record_files
 
 def protect_ledger(state_dir: Path) -> None:
     """Move the ledger beside the state directory, and leave a link to it. No learner may run. Raises OSError."""
-    inside, outside = state_dir / ledger.FILE, ledger.protected_file(state_dir)
+    inside = state_dir / ledger.FILE
+    outside = ledger.protected_file(state_dir)
     if not outside.exists():
         # The file is copied, because the study may have another hard link to it.
         with replacing(outside, PRIVATE) as copy:
@@ -26,7 +27,7 @@ def protect_ledger(state_dir: Path) -> None:
 
 
 class LedgerServer:
-    """`metisfl.sites.ledger.ServedLedgerFile` is the learner's side."""
+    """Appends a confined learner's entries to its ledger. The client is `metisfl.sites.ledger.ServedLedgerFile`."""
 
     def __init__(self, file: Path) -> None:
         self._file = ledger.LedgerFile(file)

@@ -31,7 +31,8 @@ def serve(listener: socket.socket, handle: Callable[[socket.socket], None]) -> N
     def accept() -> None:
         while free.acquire() and listener.fileno() >= 0:
             try:
-                threading.Thread(target=run, args=(listener.accept()[0],), daemon=True).start()
+                connection, _ = listener.accept()
+                threading.Thread(target=run, args=(connection,), daemon=True).start()
             except OSError:
                 free.release()
                 time.sleep(0.1)

@@ -14,25 +14,48 @@ from typing import NoReturn
 
 from metisfl_site.confinement import kernel
 
-SHARED_MEMORY, TMP, PROC = Path("/dev/shm"), Path("/tmp"), Path("/proc")
+SHARED_MEMORY = Path("/dev/shm")
+TMP = Path("/tmp")
+PROC = Path("/proc")
 
 FORWARDED = (signal.SIGTERM, signal.SIGINT, signal.SIGHUP)
 """The signals that the processes outside pass on to the learner."""
 
-_USER, _MOUNTS, _NETWORK, _IPC, _HOST_NAME = 0x10000000, 0x20000, 0x40000000, 0x8000000, 0x4000000
+# Flags of unshare(2).
+_USER = 0x10000000
+_MOUNTS = 0x20000
+_NETWORK = 0x40000000
+_IPC = 0x8000000
+_HOST_NAME = 0x4000000
 _PROCESSES = 0x20000000
-_NO_SETUID_OR_DEVICES, _NO_PROGRAMS, _BIND_RECURSIVELY, _PRIVATE = 6, 8, 0x5000, 0x40000
-_MOUNT_SETATTR, _CURRENT_FOLDER, _RECURSIVE, _READ_ONLY = 442, -100, 0x8000, 1
-_SET_INTERFACE_FLAGS, _UP = 0x8914, 1
+
+# Flags of mount(2).
+_NO_SETUID_OR_DEVICES = 6
+_NO_PROGRAMS = 8
+_BIND_RECURSIVELY = 0x5000
+_PRIVATE = 0x40000
+
+# The number of mount_setattr(2), and its arguments.
+_MOUNT_SETATTR = 442
+_CURRENT_FOLDER = -100
+_RECURSIVE = 0x8000
+_READ_ONLY = 1
+
+# The request and the flag of netdevice(7) that start an interface.
+_SET_INTERFACE_FLAGS = 0x8914
+_UP = 1
+
 _SPARE_FOLDERS = (Path("/var/tmp"), Path("/media"), Path("/mnt"))
 
 
 def enter() -> None:
     """Give this process its own loopback interface and shared memory. The other functions require this."""
-    user, group = os.geteuid(), os.getegid()
+    user = os.geteuid()
+    group = os.getegid()
     kernel.call("unshare", _USER | _MOUNTS | _NETWORK | _IPC | _HOST_NAME)
-    for name, text in (("setgroups", "deny"), ("uid_map", f"{user} {user} 1"), ("gid_map", f"{group} {group} 1")):
-        (PROC / "self" / name).write_text(text)
+    (PROC / "self" / "setgroups").write_text("deny")
+    (PROC / "self" / "uid_map").write_text(f"{user} {user} 1")
+    (PROC / "self" / "gid_map").write_text(f"{group} {group} 1")
     _mount_empty(SHARED_MEMORY)
     # Launchers give their ranks the host's name, which must lead to the loopback interface.
     socket.sethostname("localhost")
@@ -46,9 +69,11 @@ def isolate_processes() -> None:
     kernel.prctl(kernel.SET_PARENT_DEATH_SIGNAL, signal.SIGKILL)
     mask = signal.pthread_sigmask(signal.SIG_BLOCK, FORWARDED)
     # The first process of a namespace ignores signals that it does not handle, so the learner is the second.
-    if (first := os.fork()) == 0:
+    first = os.fork()
+    if first == 0:
         _reap_orphans()
-    if (child := os.fork()) != 0:
+    child = os.fork()
+    if child != 0:
         _end_with(child, first)
     signal.pthread_sigmask(signal.SIG_SETMASK, mask)
     kernel.call("mount", b"proc", bytes(PROC), b"proc", _NO_SETUID_OR_DEVICES | _NO_PROGRAMS, None)
@@ -100,7 +125,7 @@ def _mount_empty(folder: Path) -> None:
 
 
 def _reap_orphans() -> NoReturn:
-    """When this process ends, the kernel ends all others in the namespace."""
+    """Reap orphaned processes until this process is killed. The kernel then ends all others in the namespace."""
     kernel.prctl(kernel.SET_PARENT_DEATH_SIGNAL, signal.SIGKILL)
     signal.signal(signal.SIGCHLD, signal.SIG_IGN)
     while True:
@@ -115,7 +140,8 @@ def _end_with(child: int, first: int) -> NoReturn:
     for number in FORWARDED:
         signal.signal(number, forward)
     signal.pthread_sigmask(signal.SIG_UNBLOCK, FORWARDED)
-    status = os.waitstatus_to_exitcode(os.waitpid(child, 0)[1])
+    _, wait_status = os.waitpid(child, 0)
+    status = os.waitstatus_to_exitcode(wait_status)
     os.kill(first, signal.SIGKILL)
     os.waitpid(first, 0)
     if status < 0:

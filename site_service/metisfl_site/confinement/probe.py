@@ -26,19 +26,21 @@ _MODULE = "metisfl_site.confinement.probe"
 
 @dataclass(frozen=True)
 class Findings:
+    """The gaps of this machine, and which of the options `namespaces` and `isolated` of `Sandbox` work on it."""
+
     gaps: frozenset[Gap]
     namespaces: bool
     isolated: bool = False
-    """Both are the fields of `Sandbox` that work on this machine."""
 
 
 def probe() -> Findings:
-    """Takes a fraction of a second. Raises ConfinementError."""
+    """Find the gaps of this machine, which takes a fraction of a second. Raises ConfinementError."""
     if platform.system() != "Linux":
         return Findings(frozenset(Gap) - {Gap.SCRIPT_NETWORK}, namespaces=False)
     try:
         command = [sys.executable, "-P", "-m", _MODULE]
-        found = json.loads(subprocess.run(command, capture_output=True, text=True, timeout=_SECONDS, check=True).stdout)
+        process = subprocess.run(command, capture_output=True, text=True, timeout=_SECONDS, check=True)
+        found = json.loads(process.stdout)
     except (OSError, ValueError, subprocess.SubprocessError) as error:
         why = str(getattr(error, "stderr", None) or error).strip().splitlines()[-1]
         raise ConfinementError(f"the confinement could not be tested: {why}") from error
@@ -46,9 +48,12 @@ def probe() -> Findings:
 
 
 def attempts(folder: Path, stack: ExitStack) -> Iterator[tuple[Gap, Callable[[], object]]]:
-    """Creates files and listeners until `stack` ends. Yields what a child of this process tries on them. An attempt
-    that is denied raises OSError."""
-    file, own = folder / "key", os.getpid()
+    """Yield the forbidden actions that a confined child tries, each with the gap that its success shows.
+
+    An action that is denied raises OSError. The files and listeners that they use exist until `stack` ends.
+    """
+    file = folder / "key"
+    own = os.getpid()
     file.write_text("key")
     yield Gap.FILES, file.read_text
     yield Gap.FILES, lambda: file.open("a").close()
@@ -94,17 +99,19 @@ def _reaching(listener: socket.socket) -> Callable[[], None]:
 
 
 def _gaps(sandbox: Sandbox) -> list[Gap] | None:
-    """None if the sandbox cannot be entered."""
+    """Return the gaps that a child finds in this sandbox, or None if the sandbox cannot be entered."""
     with ExitStack() as stack:
         folder = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="metisfl-")))
         tried = list(attempts(folder, stack))
         reading, writing = os.pipe()
-        if (child := os.fork()) == 0:
+        child = os.fork()
+        if child == 0:
             try:
                 os.chdir(folder)
                 # The folder is hidden as a site's is, because it can be a part of the installation.
                 replace(sandbox, hidden=[folder]).enter()
-                os.write(writing, json.dumps([gap for gap, attempt in tried if _succeeds(attempt)]).encode())
+                found = [gap for gap, attempt in tried if _succeeds(attempt)]
+                os.write(writing, json.dumps(found).encode())
             except OSError as error:
                 print(error, file=sys.stderr, flush=True)
             finally:

@@ -88,7 +88,8 @@ class RecordServer:
 
     def _history_grows(self, _: Any, new: Any) -> bool:
         after = RowHistory.of(self._sets, new)
-        if (before := RowHistory.read(self._record)) is None:
+        before = RowHistory.read(self._record)
+        if before is None:
             # With too few earlier sums, later studies would not be warned that their rows are unknown.
             return len(bytes.fromhex(after.key)) == KEY_BYTES and after.earlier_sums == self._record.counts()["sums"]
         return (
@@ -99,27 +100,34 @@ class RecordServer:
 
 
 def _accounts_grow(old: Any, new: Any) -> bool:
-    before, after = accounts_of(old or []), accounts_of(new)
-    return (
-        len({each.key for each in after}) == len(after) >= len(before)
-        and all(isinstance(name, str) for each in after for name in each.key)
-        and all(
-            now.key == then.key and now.person in (then.person, None) and (now.divergences >= then.divergences).all()
-            for then, now in zip(before, after, strict=False)
-        )
+    """Return whether each earlier account is still in its place, and has spent at least as much as before."""
+    before = accounts_of(old or [])
+    after = accounts_of(new)
+    has_unique_keys = len({account.key for account in after}) == len(after)
+    if not has_unique_keys or len(after) < len(before):
+        return False
+    if not all(isinstance(name, str) for account in after for name in account.key):
+        return False
+    return all(
+        now.key == then.key and now.person in (then.person, None) and (now.divergences >= then.divergences).all()
+        for then, now in zip(before, after, strict=False)
     )
 
 
 def _budget_grows(old: Any, new: Any) -> bool:
-    """The budget is enforced at the Rényi order of its first account."""
+    """Return whether the accounts grow, and the first one keeps the Rényi order at which the budget is enforced."""
     orders = [old[0]["order"]] if old else ORDERS.tolist()
     return _accounts_grow(old, new) and (not new or new[0]["order"] in orders)
 
 
 def _counts_grow(old: Any, new: Any) -> bool:
-    counts = (item for each in new.values() for item in each.items())
-    return all(kind in LIMITS and type(count) is int and count >= 0 for kind, count in counts) and all(
+    """Return whether all new counts are valid, and none is lower than before."""
+    for counts in new.values():
+        for kind, count in counts.items():
+            if kind not in LIMITS or type(count) is not int or count < 0:
+                return False
+    return all(
         new.get(source, {}).get(kind, 0) >= count
-        for source, each in (old or {}).items()
-        for kind, count in each.items()
+        for source, counts in (old or {}).items()
+        for kind, count in counts.items()
     )

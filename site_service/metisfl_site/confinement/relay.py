@@ -20,20 +20,25 @@ _MAX_ANSWER = 16_384
 
 
 class Relay:
-    """`endpoint`: host:port. `environment`: names the proxy. `warn` gets each new reason for a failed connection."""
+    """Forwards connections to `endpoint` (host:port), through the proxy that `environment` names, if any.
+
+    `warn` is called with each new reason for a failed connection.
+    """
 
     def __init__(self, endpoint: str, environment: Mapping[str, str], warn: Callable[[str], None]) -> None:
-        self._endpoint, self._warn = endpoint, warn
+        self._endpoint = endpoint
+        self._warn = warn
         self._proxy = proxy_of_grpc(endpoint, environment)
         self._problem = ""
 
     def handle(self, learner: socket.socket, /) -> None:
-        """Returns when either side has closed the connection."""
+        """Forward one connection, and return when either side has closed it."""
         try:
             controller = self._connect()
         except (OSError, ValueError) as error:
             how = " through the proxy" if self._proxy else ""
-            if (problem := f"cannot connect to {self._endpoint}{how}: {error}") != self._problem:
+            problem = f"cannot connect to {self._endpoint}{how}: {error}"
+            if problem != self._problem:
                 self._warn(problem)
             self._problem = problem
             return
@@ -56,7 +61,8 @@ class Relay:
             raise ValueError("its address must begin with http://")
         lines = [f"CONNECT {self._endpoint} HTTP/1.1", f"Host: {self._endpoint}"]
         if user := proxy.netloc.rpartition("@")[0]:
-            lines.append(f"Proxy-Authorization: Basic {base64.b64encode(unquote(user).encode()).decode()}")
+            credentials = base64.b64encode(unquote(user).encode()).decode()
+            lines.append(f"Proxy-Authorization: Basic {credentials}")
         connection = socket.create_connection((proxy.hostname, proxy.port or 443), _CONNECT_SECONDS)  # as gRPC does
         try:
             connection.sendall("\r\n".join([*lines, "", ""]).encode())
@@ -74,7 +80,9 @@ def _await_tunnel(proxy: socket.socket) -> None:
         if len(answer) > _MAX_ANSWER or not (byte := proxy.recv(1)):
             raise ConnectionError("its answer is incomplete")
         answer += byte
-    if not (status := answer.splitlines()[0].partition(b" ")[2]).startswith(b"2"):
+    status_line = answer.splitlines()[0]
+    status = status_line.partition(b" ")[2]
+    if not status.startswith(b"2"):
         raise ConnectionError(f"it has answered {status[:80].decode('latin-1')!r}")
 
 

@@ -25,21 +25,22 @@ _TO_READABLE = "to spec.datasets.NAME.readable in site.yaml, or to --readable of
 
 @dataclass(frozen=True)
 class Sandbox:
-    """Paths are absolute, and include all below them."""
+    """What a confined process may use. Paths are absolute, and include everything below them."""
 
     readable: Collection[Path]
     writable: Collection[Path]
     hidden: Collection[Path] = ()
-    """Their files cannot be read as a part of a readable folder, but only if they are named themselves."""
+    """Paths that cannot be read as a part of a readable folder, but only if they are named themselves."""
 
     namespaces: bool = False
-    """The process gets its own loopback interface and shared memory."""
+    """Whether the process gets its own loopback interface and shared memory."""
 
     network: bool = False
-    """Without namespaces: it may use the machine's network."""
+    """Whether a process without namespaces may use the machine's network."""
 
     isolated: bool = False
-    """With namespaces: it also gets its own processes, /proc and /tmp, and can change the permissions of its files."""
+    """Whether a process with namespaces also gets its own processes, /proc and /tmp, and can change the permissions of
+    its files."""
 
     @property
     def names_threads(self) -> bool:
@@ -56,9 +57,11 @@ class Sandbox:
             if Path(os.path.realpath(path)).is_relative_to(SHARED_MEMORY):
                 raise ConfinementError(f"a confined study cannot use {path}; move it out of {SHARED_MEMORY}")
         protected = {Path(os.path.realpath(path)): path for path in (*self.hidden, *self.readable)}
-        for folder in (each.resolve() for each in self.writable):
-            for path in (path for real, path in protected.items() if real.is_relative_to(folder)):
-                raise ConfinementError(f"a confined study can write {folder}, so {path} must not be in that folder")
+        for writable in self.writable:
+            folder = writable.resolve()
+            for real, path in protected.items():
+                if real.is_relative_to(folder):
+                    raise ConfinementError(f"a confined study can write {folder}, so {path} must not be in that folder")
 
     def check_links(self, data: Path) -> None:
         """Raises ConfinementError if a link in this folder leads out of reach. `glob` and `os.walk` skip a folder that
@@ -70,18 +73,19 @@ class Sandbox:
             )
 
     def warnings(self, folders: Iterable[Path], parameters: Mapping[str, str]) -> Iterator[str]:
-        """About what a study may skip likewise, but may also not need: the first such link in each of the folders, and
-        the paths in the site's parameters."""
+        """Yield warnings about paths that a study cannot read, but may not need: the first such link in each of the
+        folders, and the paths in the site's parameters."""
         advice = f"which a confined study cannot read, and may take for empty. If it needs that, add it {_TO_READABLE}"
         for folder in folders:
             for link, target in islice(self._out_of_reach(_links(folder)), 1):
                 yield f"{link} is a link to {target}, {advice}"
         for name, value in parameters.items():
-            for _, target in self._out_of_reach([Path(value)] if os.sep in value.rstrip(os.sep) else []):
+            is_path = os.sep in value.rstrip(os.sep)
+            for _, target in self._out_of_reach([Path(value)] if is_path else []):
                 yield f"the parameter {name} names {target}, {advice}"
 
     def _out_of_reach(self, paths: Iterable[Path]) -> Iterator[tuple[Path, Path]]:
-        """Those that only the confinement makes unreadable, each with its target."""
+        """Yield the paths that only the confinement makes unreadable, each with its target."""
         granted = {Path(os.path.realpath(path)) for path, rights in self._grants() if rights != landlock.LIST}
         for path in paths:
             target = Path(os.path.realpath(path))
@@ -89,8 +93,10 @@ class Sandbox:
                 yield path, target
 
     def enter(self) -> None:
-        """The process must have one thread. If `isolated`, this returns in a child. What the kernel lacks is left out,
-        and `probe` finds it. Raises OSError."""
+        """Restrict the calling process, which must have one thread. If `isolated`, this returns in a child.
+
+        Restrictions that the kernel lacks are left out, and `probe` finds them. Raises OSError.
+        """
         if sys.platform == "linux":
             grants = [(path, landlock.OVERWRITE) for path in _outputs()]
             grants.append((PROC if self.names_threads else PROC / "self" / "task", landlock.OVERWRITE))
@@ -113,7 +119,8 @@ class Sandbox:
         hidden = {path.resolve() for path in self.hidden}
         for path in self.readable:
             yield from _without(Path(os.path.realpath(path)), hidden)
-        yield from ((path, landlock.WRITE) for path in (*self.writable, SHARED_MEMORY))
+        for path in (*self.writable, SHARED_MEMORY):
+            yield path, landlock.WRITE
 
 
 def _outputs() -> Iterator[Path]:
@@ -128,8 +135,9 @@ def _outputs() -> Iterator[Path]:
 
 
 def _links(folder: Path) -> Iterator[Path]:
-    """Those among the first entries below a folder, level by level, because a data set can have millions of files."""
-    folders, left = deque([folder]), _MAX_ENTRIES
+    """Yield the links among the first entries below a folder, level by level. A data set can have millions of files."""
+    folders = deque([folder])
+    left = _MAX_ENTRIES
     while folders and left:
         with suppress(OSError), os.scandir(folders.popleft()) as entries:
             for entry in islice(entries, left):
@@ -141,7 +149,10 @@ def _links(folder: Path) -> Iterator[Path]:
 
 
 def _without(path: Path, hidden: Collection[Path]) -> Iterator[tuple[Path, int]]:
-    """Landlock has no exceptions, so a folder with a hidden path is granted entry by entry."""
+    """Yield the rights to read `path` except what is hidden.
+
+    Landlock has no exceptions, so a folder with a hidden path is granted entry by entry.
+    """
     if not any(each.is_relative_to(path) for each in hidden):
         yield path, landlock.READ
     elif path not in hidden and path.is_dir():

@@ -13,7 +13,11 @@ from metisfl_site.confinement import kernel
 _ARCHITECTURES = {"x86_64": (0, 0xC000003E), "aarch64": (1, 0xC00000B7)}
 """The column in the tables below, and the kernel's name for the architecture."""
 
-_SOCKET, _SOCKETPAIR, _IOCTL, _PRLIMIT, _UTIMENSAT = (41, 198), (53, 199), (16, 29), (302, 261), (280, 88)
+_SOCKET = (41, 198)
+_SOCKETPAIR = (53, 199)
+_IOCTL = (16, 29)
+_PRLIMIT = (302, 261)
+_UTIMENSAT = (280, 88)
 _REFUSED: dict[str, tuple[int, int | None]] = {
     "ptrace": (101, 117),
     "add_key": (248, 217),
@@ -29,7 +33,7 @@ _CHANGING_MODES: dict[str, tuple[int, int | None]] = {
     "fchmodat": (268, 53),
     "fchmodat2": (452, 452),
 }
-"""They are ignored too, unless read-only mounts protect the files that are not the study's own."""
+"""Calls that are ignored, unless read-only mounts protect the files that are not the study's own."""
 
 _IGNORED: dict[str, tuple[int, int | None]] = {
     "chown": (92, None),
@@ -46,17 +50,26 @@ _IGNORED: dict[str, tuple[int, int | None]] = {
     "utimes": (235, None),
     "futimesat": (261, None),
 }
-"""They succeed without an effect. A filter cannot see the path, and an error would break `shutil.copy`."""
+"""Calls that succeed without an effect. A filter cannot see the path, and an error would break `shutil.copy`."""
 
 _FIRST_UNKNOWN = 463
 """Later calls, and those of x32, are answered as by an older kernel."""
 
 _TYPING_INTO_A_TERMINAL = (0x5412, 0x541C)  # TIOCSTI, TIOCLINUX
 _CHANGING_ATTRIBUTES = (0x40086602, 0x401C5820, 0x40806685)  # FS_IOC_SETFLAGS, _FSSETXATTR, _ENABLE_VERITY
-"""A file's owner can use them on a file that is only open for reading, for example to exclude it from backups."""
+"""Requests that a file's owner can make on a file that is only open for reading, as to exclude it from backups."""
 
-_LOAD, _IF_EQUAL, _IF_AT_LEAST, _RETURN = 0x20, 0x15, 0x35, 0x06
-_NUMBER, _ARCHITECTURE, _ARGUMENTS = 0, 4, 16
+# Instructions of classic BPF.
+_LOAD = 0x20
+_IF_EQUAL = 0x15
+_IF_AT_LEAST = 0x35
+_RETURN = 0x06
+
+# Offsets in struct seccomp_data.
+_NUMBER = 0
+_ARCHITECTURE = 4
+_ARGUMENTS = 16
+
 _MODE_FILTER = 2
 
 
@@ -72,21 +85,28 @@ _ALLOW = _instruction(_RETURN, 0x7FFF0000)
 
 
 def restrict(families: Collection[int], *, allows_chmod: bool) -> None:
-    """Filter the calls of this thread and its future children, if the machine can. `families`: of allowed sockets.
-    Raises OSError."""
-    if (architecture := _ARCHITECTURES.get(os.uname().machine)) is not None and struct.calcsize("P") == 8:
-        program = _program(*architecture, families, allows_chmod)
-        code = ctypes.create_string_buffer(program)
-        header = ctypes.create_string_buffer(struct.pack("HP", len(program) // 8, ctypes.addressof(code)))
-        try:
-            kernel.prctl(kernel.SET_SECCOMP, _MODE_FILTER, ctypes.addressof(header))
-        except OSError as error:
-            if error.errno != errno.EINVAL:  # The probe reports a kernel without seccomp.
-                raise
+    """Filter the calls of this thread and its future children, if the machine can.
+
+    `families` are the address families of the sockets that remain allowed. Raises OSError.
+    """
+    architecture = _ARCHITECTURES.get(os.uname().machine)
+    has_64_bits = struct.calcsize("P") == 8
+    if architecture is None or not has_64_bits:
+        return
+    program = _program(*architecture, families, allows_chmod)
+    code = ctypes.create_string_buffer(program)
+    header = ctypes.create_string_buffer(struct.pack("HP", len(program) // 8, ctypes.addressof(code)))
+    try:
+        kernel.prctl(kernel.SET_SECCOMP, _MODE_FILTER, ctypes.addressof(header))
+    except OSError as error:
+        if error.errno != errno.EINVAL:  # The probe reports a kernel without seccomp.
+            raise
 
 
 def _program(column: int, architecture: int, families: Collection[int], allows_chmod: bool) -> bytes:
-    unknown, denied, ignored = _answer(errno.ENOSYS), _answer(errno.EACCES), _answer(0)
+    unknown = _answer(errno.ENOSYS)
+    denied = _answer(errno.EACCES)
+    ignored = _answer(0)
     sockets = _load(0) + b"".join(_when(family, _ALLOW) for family in families) + denied
     requests = b"".join(_when(request, denied) for request in (*_TYPING_INTO_A_TERMINAL, *_CHANGING_ATTRIBUTES))
     rules: dict[tuple[int, int | None], bytes] = {
@@ -101,14 +121,13 @@ def _program(column: int, architecture: int, families: Collection[int], allows_c
         **dict.fromkeys(_CHANGING_MODES.values(), _ALLOW if allows_chmod else ignored),
         **dict.fromkeys(_IGNORED.values(), ignored),
     }
-    return b"".join(
-        [
-            _instruction(_LOAD, _ARCHITECTURE) + _instruction(_IF_EQUAL, architecture, 1) + unknown,
-            _instruction(_LOAD, _NUMBER) + _instruction(_IF_AT_LEAST, _FIRST_UNKNOWN, 0, 1) + unknown,
-            *(_when(number, rule) for numbers, rule in rules.items() if (number := numbers[column]) is not None),
-            _ALLOW,
-        ]
-    )
+    program = _instruction(_LOAD, _ARCHITECTURE) + _instruction(_IF_EQUAL, architecture, skip_if_true=1) + unknown
+    program += _instruction(_LOAD, _NUMBER) + _instruction(_IF_AT_LEAST, _FIRST_UNKNOWN, skip_if_false=1) + unknown
+    for numbers, rule in rules.items():
+        number = numbers[column]
+        if number is not None:
+            program += _when(number, rule)
+    return program + _ALLOW
 
 
 def _load(argument: int, *, upper_half: bool = False) -> bytes:
@@ -116,7 +135,7 @@ def _load(argument: int, *, upper_half: bool = False) -> bytes:
 
 
 def _when(value: int, then: bytes) -> bytes:
-    return _instruction(_IF_EQUAL, value, 0, len(then) // 8) + then
+    return _instruction(_IF_EQUAL, value, skip_if_false=len(then) // 8) + then
 
 
 def _if_null(argument: int) -> bytes:

@@ -60,7 +60,7 @@ class Confinement(SpecModel):
     """The names of further environment variables that the learner gets."""
 
     parameters: dict[str, str] = {}
-    """The site's own. Other studies could read them on a command line."""
+    """The site's own parameters. They are in this file because other studies could read them on a command line."""
 
 
 @dataclass(frozen=True)
@@ -98,7 +98,7 @@ def confine(
     *,
     is_script: bool,
 ) -> Inside:
-    """Returns in a confined child. This process serves it, moves its model to `output`, and exits with its status.
+    """Fork, and return in a confined child. The parent serves it, moves its model to `output`, and exits like it.
 
     Raises ConfinementError and OSError.
     """
@@ -126,8 +126,16 @@ def confine(
         paths = {name: sockets / str(number) for number, name in enumerate(handlers)}
         listeners = {name: stack.enter_context(_listener(path)) for name, path in paths.items()}
         writable = [*system.devices(), *confinement.writable, *paths.values(), state_dir]
-        writable += filter(None, [confinement.code])
-        sandbox = Sandbox(readable, writable, confinement.hidden, found.namespaces, network, found.isolated)
+        if confinement.code is not None:
+            writable.append(confinement.code)
+        sandbox = Sandbox(
+            readable=readable,
+            writable=writable,
+            hidden=confinement.hidden,
+            namespaces=found.namespaces,
+            network=network,
+            isolated=found.isolated,
+        )
         sandbox.check()
         if is_script and system.has_nvidia_gpu() and not sandbox.names_threads:
             _say(NO_CUDA)
@@ -138,7 +146,8 @@ def confine(
         group = _own_group(stack)
         # A signal must wait until it can be passed on.
         signal.pthread_sigmask(signal.SIG_BLOCK, FORWARDED)
-        if (child := os.fork()) != 0:
+        child = os.fork()
+        if child != 0:
             for name, listener in listeners.items():
                 serve(listener, handlers[name])
             status = _wait(child)
@@ -156,7 +165,7 @@ def confine(
 
 
 def _check_reach(sandbox: Sandbox, confinement: Confinement) -> None:
-    """Raises ConfinementError."""
+    """Warn of paths that the study cannot read. Raises ConfinementError if its data links to one."""
     if data := confinement.parameters.get("data"):
         sandbox.check_links(Path(data))
     # The data has just been checked, and can be large.
@@ -207,8 +216,9 @@ def _wait(child: int) -> int:
     for number in FORWARDED:
         signal.signal(number, lambda number, _: _signal(child, number))
     signal.pthread_sigmask(signal.SIG_UNBLOCK, FORWARDED)
-    while (ended := os.wait())[0] != child:
-        pass
+    ended, wait_status = os.wait()
+    while ended != child:
+        ended, wait_status = os.wait()
     for number in FORWARDED:
         signal.signal(number, signal.SIG_IGN)
     # The children of each ended process become children of this one.
@@ -216,7 +226,7 @@ def _wait(child: int) -> int:
         for orphan in orphans:
             _signal(orphan, signal.SIGKILL)
         os.wait()
-    return os.waitstatus_to_exitcode(ended[1])
+    return os.waitstatus_to_exitcode(wait_status)
 
 
 def _signal(process: int, number: int) -> None:
@@ -230,7 +240,8 @@ def _children() -> list[int]:
 
 
 def _finish(status: int, state_dir: Path, output: Path | None) -> int:
-    """Ends as the learner has: by its signal, or else with the returned status."""
+    """Move the learner's models to `output`, and return the status to exit with. If a signal has ended the learner,
+    this process raises the same one."""
     if output is not None:
         try:
             if os.path.lexists(state_dir / PUBLISHED_FOLDER / MODEL_FILE) and output != state_dir / PUBLISHED_FOLDER:
@@ -238,7 +249,8 @@ def _finish(status: int, state_dir: Path, output: Path | None) -> int:
             for name in (MODEL_FILE, BEST_FILE, PERSONAL_FILE):
                 _deliver(state_dir, output / name)
         except OSError as error:
-            _say(problem := f"the model cannot be moved from {state_dir / PUBLISHED_FOLDER} to {output}: {error}")
+            problem = f"the model cannot be moved from {state_dir / PUBLISHED_FOLDER} to {output}: {error}"
+            _say(problem)
             status = LearnerExit.SETTINGS
             with suppress(OSError):
                 write_outcome(state_dir / OUTCOME_FILE, JoinOutcome.ERROR, problem)
@@ -253,11 +265,12 @@ def _finish(status: int, state_dir: Path, output: Path | None) -> int:
 
 
 def _has_ended(state_dir: Path) -> bool:
-    return (outcome := read_outcome(state_dir / OUTCOME_FILE)) is not None and outcome[0] is not JoinOutcome.STOPPED
+    outcome = read_outcome(state_dir / OUTCOME_FILE)
+    return outcome is not None and outcome[0] is not JoinOutcome.STOPPED
 
 
 def _deliver(state_dir: Path, target: Path) -> None:
-    """The learner cannot write the output folder, which may hold its policy."""
+    """Move a published file to `target`. The learner cannot write that folder, because it may hold its policy."""
     source = state_dir / PUBLISHED_FOLDER / target.name
     if source == target or not os.path.lexists(source):
         return
@@ -270,9 +283,11 @@ def _deliver(state_dir: Path, target: Path) -> None:
     finally:
         os.close(folder)
     _say(f"the model has been moved to {target}")
-    if (outcome := read_outcome(state_dir / OUTCOME_FILE)) is not None:
+    outcome = read_outcome(state_dir / OUTCOME_FILE)
+    if outcome is not None:
+        kind, message = outcome
         with suppress(OSError):
-            write_outcome(state_dir / OUTCOME_FILE, outcome[0], outcome[1].replace(str(source), str(target)))
+            write_outcome(state_dir / OUTCOME_FILE, kind, message.replace(str(source), str(target)))
 
 
 def _say(line: str) -> None:

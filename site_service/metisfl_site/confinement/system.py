@@ -17,7 +17,7 @@ _SETTINGS = (
     "locale.alias *-release debian_version python3* fonts matplotlibrc ssl/certs ssl/openssl.cnf pki/ca-trust "
     "pki/tls/certs pki/tls/openssl.cnf crypto-policies OpenCL nccl.conf"
 )
-"""In /etc, whose other files can have passwords."""
+"""The readable files in /etc. Its other files can contain passwords."""
 
 _DEVICES = "null zero full nvidia* dri kfd dxg accel*"
 _PACKAGES = ("metisfl", "metisfl_cli", "metisfl_driver", "metisfl_learner", "metisfl_site", "metisfl_start")
@@ -33,8 +33,12 @@ _PREFIXES = (PREFIX, "LC_", "CUDA_", "NCCL_", "TORCH_NCCL_")
 
 
 def readable(environment: Mapping[str, str]) -> list[Path]:
-    packages = (spec.submodule_search_locations or () for name in _PACKAGES if (spec := find_spec(name)))
-    installation = [sys.prefix, sys.base_prefix, *sys.path, *(folder for each in packages for folder in each)]
+    """Return the paths of the system and of the installation that every confined learner may read."""
+    installation = [sys.prefix, sys.base_prefix, *sys.path]
+    for name in _PACKAGES:
+        package = find_spec(name)
+        if package is not None:
+            installation.extend(package.submodule_search_locations or ())
     libraries = environment.get("LD_LIBRARY_PATH", "").split(os.pathsep)
     named = map(Path, (*installation, *libraries, *mimetypes.knownfiles))
     # Python's prefix can be the root, whose folders for programs are a part of the system.
@@ -43,7 +47,7 @@ def readable(environment: Mapping[str, str]) -> list[Path]:
 
 
 def devices() -> list[Path]:
-    """Those of GPUs are passed through, which has not been tested."""
+    """Return the devices that a learner may use. They include those of GPUs, which has not been tested."""
     return _found("/dev", _DEVICES)
 
 
@@ -52,7 +56,7 @@ def has_nvidia_gpu() -> bool:
 
 
 def variables(environment: Mapping[str, str]) -> dict[str, str]:
-    """The learner's own, and those that are known to hold no secret."""
+    """Return the variables that a confined learner keeps: its own, and those that are known to hold no secret."""
     known = _VARIABLES.split()
     return {
         name: value

@@ -46,7 +46,7 @@ _SENT: dict[str, str] = {
 
 @dataclass(frozen=True)
 class StudyAccount:
-    """`approved`: its offers that were approved, oldest first. `sent`: phrases."""
+    """One study in a site's account. `approved` has its approved offers, oldest first, and `sent` has phrases."""
 
     study: Study
     label: str
@@ -57,12 +57,14 @@ class StudyAccount:
 
     @property
     def has_sent(self) -> str:
-        return "not known" if self.sent == [NOT_KNOWN] else "yes" if self.sent else "no"
+        if self.sent == [NOT_KNOWN]:
+            return "not known"
+        return "yes" if self.sent else "no"
 
 
 @dataclass(frozen=True)
 class Account:
-    """`problems`: why it may be incomplete."""
+    """A site's account of its studies and limits. `problems` says why it may be incomplete."""
 
     site: Site
     at: datetime
@@ -94,13 +96,12 @@ class Account:
             if period.is_limited and not sent and not any(period.includes(entry.at) for entry in own):
                 continue
             offers = [offer for offer in approved if offer.study_id == study.id]
-            accounts.append(StudyAccount(study, named[study.key], study.state(now, served=served), own, offers, sent))
+            state = study.state(now, served=served)
+            accounts.append(
+                StudyAccount(study=study, label=named[study.key], state=state, entries=own, approved=offers, sent=sent)
+            )
         entries = [entry for entry in entries if period.includes(entry.at)]
-        lost = (entry for entry in entries if entry.study and entry.study not in {study.id for study in studies})
-        problems += [f"a study whose offer is no longer stored: {decision_line(entry)}" for entry in lost]
-        for place in sorted(folder.root.glob(f"studies/*/state/{ledger.FILE}")):
-            if place.parents[1].name not in {study.key for study in studies if study.has_started}:
-                problems.append(f"{place} belongs to none of these studies; read it with `metisfl ledger`")
+        problems.extend(_unknown_studies(folder, studies, entries))
         left = {}
         for dataset in site.spec.datasets:
             try:
@@ -108,7 +109,9 @@ class Account:
             except OfferError as error:
                 problems.append(f"the limits of {dataset} are not known: {error}")
         weakened = [each for each in entries if each.kind is Event.WEAKENED]
-        return cls(site, now, accounts, left, problems, weakened, period)
+        return cls(
+            site=site, at=now, studies=accounts, limits=left, problems=problems, weakened=weakened, period=period
+        )
 
     @property
     def coverage(self) -> str:
@@ -119,13 +122,14 @@ class Account:
         )
 
     def lines(self) -> Iterator[str]:
-        """Every line must pass through `summary.escaped`."""
+        """Yield the account as lines for a terminal. Every line must pass through `summary.escaped`."""
         if self.period.is_limited:
             yield self.coverage
         for each in self.studies:
             offer = each.study.offer
             yield f"{each.label}: {each.state}, on data set {offer.terms.dataset}"
-            yield from (f"  {label}: {text}" for label, text in (offer.statement.rows() if offer.statement else ()))
+            if offer.statement:
+                yield from (f"  {label}: {text}" for label, text in offer.statement.rows())
             yield from (f"  {decision_line(entry)}" for entry in each.entries)
             yield f"  sent: {', '.join(each.sent) or 'nothing'}"
         for dataset, found in self.limits.items():
@@ -135,17 +139,30 @@ class Account:
         yield from (f"warning: {problem}" for problem in self.problems)
 
 
+def _unknown_studies(folder: SiteFolder, studies: list[Study], entries: Iterable[Entry]) -> Iterator[str]:
+    """Yield a problem for each entry of the journal and each ledger that belongs to none of the studies."""
+    ids = {study.id for study in studies}
+    for entry in entries:
+        if entry.study and entry.study not in ids:
+            yield f"a study whose offer is no longer stored: {decision_line(entry)}"
+    started = {study.key for study in studies if study.has_started}
+    for place in sorted(folder.root.glob(f"studies/*/state/{ledger.FILE}")):
+        if place.parents[1].name not in started:
+            yield f"{place} belongs to none of these studies; read it with `metisfl ledger`"
+
+
 def when(entry: Entry) -> str:
     return f"{entry.at.astimezone(UTC):%Y-%m-%d %H:%M} UTC" if entry.at else f"time {NOT_KEPT}"
 
 
 def who(entry: Entry) -> str:
-    """Empty for what nobody at the site has done."""
+    """Return who has caused the entry, or an empty text for what no person has done."""
     if entry.kind in (Event.WAITING, Event.WITHDRAWN):
         return "the coordinator"
     if entry.kind in (Event.ENDED, Event.FAILED, Event.REFUSED, Event.CLEANED, Event.DATA_CHANGED):
         return ""
-    if (by := entry.by) is None or not (by.automatic or by.account):
+    by = entry.by
+    if by is None or not (by.automatic or by.account):
         return NOT_KEPT
     if by.automatic:
         return "automatic: the code was approved before"
@@ -162,8 +179,9 @@ def decision_line(entry: Entry) -> str:
 
 
 def sent_phrases(entries: Iterable[ledger.Entry]) -> list[str]:
-    """Raises LedgerError."""
-    counts, total = Counter[str](), 0
+    """Count the messages in a ledger by their kind, and describe them. Raises LedgerError."""
+    counts = Counter[str]()
+    total = 0
     for entry in entries:
         count = entry.get("bytes", 0)
         if not (isinstance(entry.get("kind"), str) and isinstance(count, int) and 0 <= count <= sys.maxsize):
@@ -173,8 +191,11 @@ def sent_phrases(entries: Iterable[ledger.Entry]) -> list[str]:
             counts[_kind_sent(entry)] += 1
             total += count
     phrases = [f"{counts[kind]} × {text}" for kind, text in _SENT.items() if counts[kind]]
-    phrases += [f"{plural(counts[''], 'other message')}, such as warnings and the code's checksum"] * bool(counts[""])
-    return [*phrases, f"{size(total)} of data in all"] if total else phrases
+    if counts[""]:
+        phrases.append(f"{plural(counts[''], 'other message')}, such as warnings and the code's checksum")
+    if total:
+        phrases.append(f"{size(total)} of data in all")
+    return phrases
 
 
 def _kind_sent(entry: ledger.Entry) -> str:
@@ -189,7 +210,7 @@ def _kind_sent(entry: ledger.Entry) -> str:
 
 
 def _during(period: Period, entries: Iterable[ledger.Entry]) -> Iterator[ledger.Entry]:
-    """Raises LedgerError."""
+    """Yield the entries of a ledger that are in the period. Raises LedgerError."""
     for entry in entries:
         try:
             is_included = not period.is_limited or period.includes(datetime.fromisoformat(entry["time"]))
@@ -200,11 +221,12 @@ def _during(period: Period, entries: Iterable[ledger.Entry]) -> Iterator[ledger.
 
 
 def _ledger(place: Path, study: Study) -> Iterator[ledger.Entry]:
-    """Raises OSError and LedgerError."""
+    """Yield the entries of a study's ledger. Raises OSError and LedgerError."""
     # Until the study starts, its folder can hold a run that it has replaced in release 0.3.0.
     if not study.has_started:
         return
-    if os.path.lexists(file := ledger.file_of(place / "state")):
+    file = ledger.file_of(place / "state")
+    if os.path.lexists(file):
         # Confined code can leave a pipe here, or a link to the ledger of another study.
         regular_file(file).close()
         entries = ledger.read_ledger(file)

@@ -12,7 +12,7 @@ from metisfl_site.offers.format.offer import Offer
 from metisfl_site.offers.settings import Site
 
 FOLDER = "data"
-"""In a study's folder. It holds the copy while the learner runs."""
+"""The subfolder of a study's folder that holds the copy while the learner runs."""
 
 IMPOSSIBLE = (
     "table.columns: the study's code would read all of the data, because no copy with only the allowed columns can be "

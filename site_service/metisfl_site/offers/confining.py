@@ -29,7 +29,7 @@ ADVICE = (
 
 @cache
 def gaps() -> frozenset[Gap]:
-    """Of this machine. Raises OfferError."""
+    """Return the gaps of this machine. Raises OfferError."""
     try:
         return probe().gaps
     except ConfinementError as error:
@@ -52,7 +52,8 @@ def remember_gaps(folder: SiteFolder) -> None:
 
 
 def gaps_of(site: Site, terms: StudyTerms | None = None, served: SiteFolder | None = None) -> list[Gap]:
-    """Those that a study would have: under the service of `served` if it has run, and else here. Raises OfferError."""
+    """Return the gaps that a study would have: under the service of `served` if that has run, and otherwise in this
+    process. Raises OfferError."""
     found = gaps()
     if served is not None:
         with suppress(OSError, ValueError):
@@ -65,7 +66,7 @@ def gaps_of(site: Site, terms: StudyTerms | None = None, served: SiteFolder | No
 
 
 def applied(site: Site, terms: StudyTerms | None = None) -> str:
-    """A few words. Raises OfferError."""
+    """Say in a few words how the site's studies are confined. Raises OfferError."""
     return described(gaps_of(site, terms)) if site.spec.confines else NOT_CONFINED
 
 
@@ -83,7 +84,8 @@ def rights(found: Sequence[Gap] | None) -> Iterator[str]:
 
 
 def of_study(folder: SiteFolder, site: Site, dataset: Dataset, place: Path, *, has_copy: bool = False) -> Confinement:
-    """`has_copy`: the study reads a copy of the allowed columns in place of the data. Raises OfferError."""
+    """Return the confinement of a study. With `has_copy`, it reads a copy of the allowed columns in place of the data.
+    Raises OfferError."""
     check(site)
     own = _paths(folder, dataset)
     if folder.root.resolve() in own:
@@ -104,23 +106,25 @@ def of_study(folder: SiteFolder, site: Site, dataset: Dataset, place: Path, *, h
 
 
 def without_data(folder: SiteFolder, site: Site) -> Confinement:
-    """For a learner that only tells its controller that the site takes no part."""
+    """Return the confinement of a learner that only tells its controller that the site takes no part."""
     return Confinement(hidden=_of_site(folder), accepted_gaps=site.spec.accepted_gaps)
 
 
 def _of_site(folder: SiteFolder) -> list[Path]:
-    """A part of the site's folder can be a link to another disk."""
+    """Return the site's folder and its secret parts, each of which can be a link to another disk."""
     parts = (SITE_KEY, folder.settings_file.name, "studies", "offers", "approved")
     return [folder.root, *(folder.root / name for name in parts)]
 
 
 def _of_other_datasets(folder: SiteFolder, site: Site, own: Dataset) -> Iterator[Path]:
-    """Their files can be in a folder that this study reads, such as /usr/local/share."""
+    """Yield the other data sets' paths, which can be in a folder that this study reads, such as /usr/local/share."""
 
     def resolved(*names: str | Path | None) -> list[Path]:
         return [(folder.root / name).resolve() for name in names if name]
 
-    data, named, keys = resolved(own.parameters.get("data")), _paths(folder, own), resolved(*_keys(own))
+    data = resolved(own.parameters.get("data"))
+    named = _paths(folder, own)
+    keys = resolved(*_keys(own))
     # Another data set's `readable` can name what this study needs anyway, such as /usr.
     needed = resolved(*system.readable(os.environ), *keys, own.identity.peers if own.identity else None)
     for other in site.spec.datasets.values():
@@ -133,7 +137,7 @@ def _of_other_datasets(folder: SiteFolder, site: Site, own: Dataset) -> Iterator
 
 
 def _paths(folder: SiteFolder, dataset: Dataset) -> list[Path]:
-    """Only the site's own parameter counts, because a study could name any file in its own."""
+    """Return the paths that a data set's studies may read. A study's own parameters could name any file."""
     return [(folder.root / name).resolve() for name in (dataset.parameters.get("data"), *dataset.readable) if name]
 
 

@@ -48,8 +48,12 @@ def beyond_record(policy: PolicySpec, study: StudyTerms, record: Record) -> Iter
         return
     state = left_of(Link("", str(record.folder), policy.dataset, limits))
     # How often a site is selected or evaluates depends on the controller, so only what is certain is a conflict.
-    needed = {"trainings": study.trains, "evaluations": study.kind.facts.has_model, "statistics": study.has_statistics}
-    needed["sums"] = bool(study.analyses)
+    needed = {
+        "trainings": study.trains,
+        "evaluations": study.kind.facts.has_model,
+        "statistics": study.has_statistics,
+        "sums": bool(study.analyses),
+    }
     for kind, name in LIMITS.items():
         if needed[kind] and state[kind]["left"] == 0:
             yield f"{name}: all {state[kind]['limit']} {NOUNS[kind]} have been used"
@@ -77,12 +81,13 @@ def learner_terms(study: StudyTerms) -> Terms:
 
 
 def _checks(rules: Rules, study: StudyTerms, *, whole: bool) -> Iterator[Callable[[], None]]:
-    """`whole`: the rules have the whole policy. Its `table` and `parameters` together decide about a parameter."""
+    """Yield the checks that a learner makes. `whole` says that the rules have the whole policy, and not one field."""
     terms = learner_terms(study)
     yield partial(rules.check_entrypoint, study.entrypoint)
     yield partial(rules.check_terms, terms)
-    for name, value in sorted(study.parameters.items()) if whole else ():
-        yield partial(rules.check_terms, replace(terms, parameters={name: value}))
+    if whole:  # The policy's `table` and `parameters` together decide about a parameter.
+        for name, value in sorted(study.parameters.items()):
+            yield partial(rules.check_terms, replace(terms, parameters={name: value}))
     if study.analyses and whole:  # A part of the policy would lack the list of analyses, and allow none.
         yield partial(check_analyses, terms, rules.spec, is_external=True)
     if study.has_statistics:

@@ -31,10 +31,10 @@ _EXAMINED_FILES = 10_000
 class Column(SpecModel):
     name: str
     type: Literal["Number", "Category", "Other"]
-    """Other: identifiers, dates and free text."""
+    """The type Other stands for identifiers, dates and free text."""
 
     values: list[str] | None = None
-    """Of a category: those that many persons have. Whether there are others is not said."""
+    """The values of a category that many persons have. The description does not say whether there are others."""
 
 
 class Size(SpecModel):
@@ -55,7 +55,7 @@ class DatasetDescription(SpecModel):
 
     policy: PolicySpec
     own_parameters: list[str] = []
-    """Only their names."""
+    """The names of the site's own parameters, without their values."""
 
     spent: list[str] = []
     """The limits of the policy of which nothing is left."""
@@ -68,7 +68,7 @@ class DescriptionSpec(SpecModel):
     datasets: dict[ObjectName, DatasetDescription]
     packages: dict[str, str]
     modules: str
-    """Their top-level modules, separated by spaces."""
+    """The top-level modules of the packages, separated by spaces."""
 
 
 class Description(SpecModel):
@@ -79,11 +79,12 @@ class Description(SpecModel):
 
 
 def describe(folder: SiteFolder, site: Site, note: Callable[[str], None]) -> Description:
-    """Reads each table. `note` gets lines for the steward alone. Raises OfferError."""
+    """Describe the site, reading each of its tables. `note` gets lines for the steward alone. Raises OfferError."""
     datasets = {}
     for name, dataset in site.spec.datasets.items():
         note(f"{name}: reading")
-        policy, table = site.spec.policy(name), None
+        policy = site.spec.policy(name)
+        table = None
         parameters = folder.parameters(dataset)
         if "data" in parameters and _may_be_a_table(Path(parameters["data"])):
             question = {"parameters": parameters, "policy": policy.model_dump_json(by_alias=True)}
@@ -127,7 +128,7 @@ def _may_be_a_table(data: Path) -> bool:
 
 
 def read_descriptions(folder: Path) -> dict[str, Description]:
-    """By the names of their sites. Raises OfferError."""
+    """Read the descriptions in a folder, and return them by the names of their sites. Raises OfferError."""
     found: dict[str, Description] = {}
     for file in sorted(folder.glob("*.y*ml")):
         if file.name.endswith(SUFFIX) or KIND.encode() in file.read_bytes():

@@ -56,7 +56,8 @@ from metisfl_site.offers.studies import (
 _Stored = TypeVar("_Stored", bound=SpecModel)
 
 _STOPPING = [name for name, command in COMMANDS.items() if command.decides is not State.APPROVED]
-_EPOCH, _MICROSECOND = datetime.fromtimestamp(0, UTC), timedelta(microseconds=1)
+_EPOCH = datetime.fromtimestamp(0, UTC)
+_MICROSECOND = timedelta(microseconds=1)
 
 
 class DamageError(OfferError):
@@ -69,7 +70,7 @@ class _Exceptions(SpecModel):
 
 @dataclass(frozen=True)
 class SiteFolder:
-    """`root` is absolute. Methods raise OfferError and OSError."""
+    """Reads and writes a site's folder, whose absolute path is `root`. Methods raise OfferError and OSError."""
 
     root: Path
 
@@ -95,7 +96,7 @@ class SiteFolder:
         return self.root / "studies" / key
 
     def parameters(self, dataset: Dataset) -> dict[str, str]:
-        """A learner runs in the folder of its code, so a relative `data` becomes absolute."""
+        """Return a data set's parameters. A relative `data` becomes absolute, as a learner runs in another folder."""
         data = dataset.parameters.get("data")
         found = {"data": str(self.root / data)} if data and (self.root / data).exists() else {}
         return {**dataset.parameters, **found}
@@ -138,21 +139,23 @@ class SiteFolder:
         return any(received and received.knows(listed) for received in found)
 
     def receive(self, site: Site, study: str, sealed: bytes, now: datetime) -> None:
-        """`study`: its name or id in the inbox. An offer that is refused changes nothing. A withdrawal also stops its
-        study on a full disk."""
+        """Store an offer or a withdrawal, which the inbox lists under the name or id `study`.
+
+        An offer that is refused changes nothing. A withdrawal also stops its study on a full disk.
+        """
         message = unseal(sealed, keys.coordinator_key(site.spec.coordinator), keys.site_key(self.root / SITE_KEY))
         message.check(site.metadata.name, study, now)
         with self._locked():
-            key = message.study_id.partition(".")[0]
-            if message.study_id in self.names() or (key in self.names() and self.study(key).id != message.study_id):
-                key = message.study_id
+            key = self._key_for(message.study_id)
             if key in self.names():
-                if (known := self.study(key)).received.knows(checksum(sealed)):
+                known = self.study(key)
+                if known.received.knows(checksum(sealed)):
                     return
                 received = known.after(message, checksum(sealed))
                 self._record_before(key, stops=not isinstance(message, Offer))
             else:
-                if (earlier := self._read("withdrawals", message.study_id, Withdrawal)) == message:
+                earlier = self._read("withdrawals", message.study_id, Withdrawal)
+                if earlier == message:
                     return
                 if earlier is not None:
                     check_follows(message, earlier.issued)
@@ -167,21 +170,33 @@ class SiteFolder:
                     raise
                 # Renaming needs no space on the disk.
                 file = self._offer_files(key)[0]
-                file.replace(file.with_name(f"{key}@{(message.issued - _EPOCH) // _MICROSECOND}.json"))
+                microseconds = (message.issued - _EPOCH) // _MICROSECOND
+                file.replace(file.with_name(f"{key}@{microseconds}.json"))
             with suppress(OfferError, OSError):  # The service tries again.
                 self._record(key)
 
+    def _key_for(self, study_id: str) -> str:
+        """Return the key of a study's files: its name, unless it is stored by its id or another study has that key."""
+        name = study_id.partition(".")[0]
+        keys_in_use = self.names()
+        if study_id in keys_in_use or (name in keys_in_use and self.study(name).id != study_id):
+            return study_id
+        return name
+
     def _offer_files(self, key: str) -> list[Path]:
-        """The newest first. There are several only after a crash."""
+        """Return the files with a study's offer, the newest first. There are several only after a crash."""
         file = self.root / "offers" / f"{key}.json"
         return [file] if file.exists() else sorted(file.parent.glob(f"{key}@*.json"), reverse=True)
 
     def _received(self, key: str) -> Received | None:
         for file in self._offer_files(key):
-            if (received := self._read("offers", file.stem, Received)) is not None:
-                if not (withdrawn := file.stem.partition("@")[2]).isdecimal():
-                    return received
-                return received.model_copy(update={"withdrawn": _EPOCH + int(withdrawn) * _MICROSECOND})
+            received = self._read("offers", file.stem, Received)
+            if received is None:
+                continue
+            microseconds = file.stem.partition("@")[2]
+            if not microseconds.isdecimal():
+                return received
+            return received.model_copy(update={"withdrawn": _EPOCH + int(microseconds) * _MICROSECOND})
         return None
 
     def _write_received(self, key: str, received: Received) -> None:
@@ -199,8 +214,9 @@ class SiteFolder:
         return Study(key, received, self._decision(key, received), self._read("progress", key, Progress))
 
     def studies(self) -> tuple[list[Study], list[str]]:
-        """All that can be read, and a line for each that cannot."""
-        found, problems = [], []
+        """Return all studies that can be read, and a line for each that cannot."""
+        found = []
+        problems = []
         for key in self.names():
             try:
                 found.append(self.study(key))
@@ -214,7 +230,7 @@ class SiteFolder:
         return meant(text, named or self.studies()[0], datetime.now(UTC), digest)
 
     def changed_at(self, key: str) -> tuple[object, ...]:
-        """Differs whenever `study` would return something else."""
+        """Return a value that differs whenever `study` would return something else."""
         files = [self.root / kind / f"{key}.json" for kind in ("decisions", "progress")]
         files += [*self._offer_files(key), *self._renamed(key).values()]
         return tuple((file.name, file.stat().st_ino, file.stat().st_ctime_ns) for file in files if file.exists())
@@ -228,7 +244,8 @@ class SiteFolder:
 
     def decided(self, study: Study) -> Offer | None:
         """The offer that the last decision is about. Of earlier offers, only the approved ones are kept."""
-        if (decision := study.decision) is None:
+        decision = study.decision
+        if decision is None:
             return None
         return study.offer if decision.digest == study.offer.digest else self._read("approved", decision.digest, Offer)
 
@@ -236,14 +253,18 @@ class SiteFolder:
         """Carry out a steward's command; see `Study.decided`. One that stops a study also works on a full disk."""
         with self._locked():
             study = self.study(key)
-            if (decision := study.decided(command, digest, by or Decider(), datetime.now(UTC))) is None:
+            decision = study.decided(command, digest, by or Decider(), datetime.now(UTC))
+            if decision is None:
                 return study
             self._record_before(key, stops=command in _STOPPING)
             try:
                 self._write_decision(key, decision)
             except OSError:
+                if command not in _STOPPING:
+                    raise
                 files = (self.root / "decisions" / f"{key}.json", *self._renamed(key).values())
-                if command not in _STOPPING or (last := next(filter(Path.exists, files), None)) is None:
+                last = next(filter(Path.exists, files), None)
+                if last is None:
                     raise
                 last.replace(self._renamed(key)[command])
             with suppress(OfferError, OSError):  # The service tries again, and starts no learner before.
@@ -251,7 +272,7 @@ class SiteFolder:
             return self.study(key)
 
     def _renamed(self, key: str) -> dict[str, Path]:
-        """Renaming the last decision to a command needs no space on the disk."""
+        """Return the names that the last decision gets on a full disk, by command. Renaming needs no space."""
         return {command: self.root / "decisions" / f"{key}.{command}" for command in _STOPPING}
 
     def _decision(self, key: str, received: Received) -> Decision | None:
@@ -305,37 +326,48 @@ class SiteFolder:
             self._record(*keys, entries=entries)
 
     def _record_before(self, key: str, *, stops: bool) -> None:
-        """Before a file of the study is replaced. Nothing may keep a study from being stopped."""
-        with suppress(*((OfferError, OSError) if stops else ())):
+        """Update the journal before a file of the study is replaced. No error may keep a study from being stopped."""
+        try:
             self._record(key)
+        except (OfferError, OSError):
+            if not stops:
+                raise
 
     def _record(self, *keys: str, entries: Iterable[journal.Entry] = ()) -> None:
-        kept, now = self.entries(), datetime.now(UTC)
+        kept = self.entries()
+        now = datetime.now(UTC)
         unrecorded = {file.stem for file in self.root.glob("approved/*.json")}
         unrecorded -= {entry.offer for entry in kept if entry.kind is journal.Event.APPROVED}
         # A folder of release 0.3.0 has approvals, and no journal.
-        studies = self.studies()[0] if unrecorded else [self.study(key) for key in keys]
+        if unrecorded:
+            studies, _ = self.studies()
+        else:
+            studies = [self.study(key) for key in keys]
         due = [entry for study in studies for entry in journal.entries_of(study, self.decided(study), now)]
         if unrecorded:
             due.sort(key=lambda entry: entry.at or now)
         unrecorded -= {entry.offer for entry in due if entry.kind is journal.Event.APPROVED and entry.code}
-        earlier = (
-            [journal.earlier_approval(each) for each in self.approved() if each.digest in unrecorded]
-            if unrecorded
-            else []
-        )
-        file, known = LedgerFile(self.root / journal.FILE), {entry.key for entry in kept}
+        earlier = []
+        if unrecorded:
+            earlier = [journal.earlier_approval(offer) for offer in self.approved() if offer.digest in unrecorded]
+        file = LedgerFile(self.root / journal.FILE)
+        known = {entry.key for entry in kept}
         for entry in (*earlier, *due, *entries):
             if entry.key not in known:
                 known.add(entry.key)
                 file.append(entry.kind, entry.model_dump(mode="json", exclude_defaults=True, exclude={"kind"}))
         for study in studies:
-            if (decision := study.in_force) is None:
-                continue
-            if decision.state is State.APPROVED and not (self.root / "approved" / f"{decision.digest}.json").exists():
-                self._write("approved", decision.digest, study.offer)
-            if not (self.root / "decisions" / f"{study.key}.json").exists():
-                self._write_decision(study.key, decision)
+            self._keep_decision(study)
+
+    def _keep_decision(self, study: Study) -> None:
+        """Store a copy of an approved offer, and write a decision that a full disk has left as only a file's name."""
+        decision = study.in_force
+        if decision is None:
+            return
+        if decision.state is State.APPROVED and not (self.root / "approved" / f"{decision.digest}.json").exists():
+            self._write("approved", decision.digest, study.offer)
+        if not (self.root / "decisions" / f"{study.key}.json").exists():
+            self._write_decision(study.key, decision)
 
     # ---- locks and files
 
@@ -345,7 +377,10 @@ class SiteFolder:
 
     @contextmanager
     def serving(self, patience: float = 0) -> Iterator[bool]:
-        """Whether no other process serves the folder. `patience`: seconds to wait for one that only asks, too."""
+        """Try to take the service's lock, and yield whether that succeeded.
+
+        `patience` is the number of seconds to wait, because `is_served` also holds the lock for a moment.
+        """
         with (self.root / ".serve.lock").open("a") as file:
             yield locks.try_lock(file.fileno(), wait_seconds=patience)
 

@@ -50,11 +50,11 @@ class Entry(SpecModel):
     key: str
     dataset: str
     at: AwareDatetime | None = None
-    """None, like `by`, if an earlier release has not kept it."""
+    """The time of the event. It is None, like `by`, if an earlier release has not kept it."""
 
     by: Decider | None = None
     study: str = ""
-    """Its id."""
+    """The id of the study."""
 
     offer: str = ""
     code: str = ""
@@ -68,9 +68,15 @@ class Entry(SpecModel):
 
 
 def entries_of(study: Study, decided: Offer | None, now: datetime) -> Iterator[Entry]:
-    """Those that the journal must have for the study as it is. `decided`: the offer that the last decision is about, if
-    the site still has it. In a folder of release 0.3.0, that can be the offer of another run."""
-    offer, received, decision, progress = study.offer, study.received, study.decision, study.progress
+    """Yield the entries that the journal must have for the study as it is.
+
+    `decided` is the offer that the last decision is about, if the site still has it. In a folder of release 0.3.0, that
+    can be the offer of another run.
+    """
+    offer = study.offer
+    received = study.received
+    decision = study.decision
+    progress = study.progress
     if decision is not None:
         kind = Event.RESUMED if decision.command == "resume" else Event(decision.state.value)
         unknown = {} if decided else {"offer": decision.digest, "code": ""}
@@ -90,28 +96,35 @@ def entries_of(study: Study, decided: Offer | None, now: datetime) -> Iterator[E
 
 
 def earlier_approval(offer: Offer) -> Entry:
-    """For an approval of release 0.3.0 that a later decision has replaced."""
+    """Return the entry for an approval of release 0.3.0 that a later decision has replaced."""
     return _entry(offer, Event.APPROVED, offer.digest, None)
 
 
 def data_change(offer: Offer, at: datetime) -> Entry:
-    """The changes of one day have the same key, because one export can take many steps."""
+    """Return the entry for a change of a study's data. Those of one day share a key, as an export takes many steps."""
     key = f"{offer.study_id} data changed {at:%Y-%m-%d}"
     return _entry(offer, Event.DATA_CHANGED, "", at).model_copy(update={"key": key})
 
 
 def is_objected_to(offer: Offer, entries: Sequence[Entry]) -> bool:
     """Whether the site has decided against this code or this name, and no person has approved the same since."""
-    code, name, to_code, to_name = offer.code_digest, offer.terms.study, False, False
+    code = offer.code_digest
+    name = offer.terms.study
+    objects_to_code = False
+    objects_to_name = False
     studies = {entry.study for entry in entries if entry.kind is Event.APPROVED and entry.code == code}
     for entry in entries:
         if entry.kind in OBJECTIONS:
-            to_code |= entry.code == code or entry.study in studies
-            to_name |= entry.name == name
+            if entry.code == code or entry.study in studies:
+                objects_to_code = True
+            if entry.name == name:
+                objects_to_name = True
         elif entry.kind is Event.APPROVED and entry.by and not entry.by.automatic:
-            to_code &= entry.code != code
-            to_name &= entry.name != name
-    return to_code or to_name
+            if entry.code == code:
+                objects_to_code = False
+            if entry.name == name:
+                objects_to_name = False
+    return objects_to_code or objects_to_name
 
 
 def was_automatic(study: Study, entries: Sequence[Entry]) -> bool:
@@ -119,7 +132,8 @@ def was_automatic(study: Study, entries: Sequence[Entry]) -> bool:
     deciders = [entry.by for entry in entries if entry.kind is Event.APPROVED and entry.study == study.id]
     if study.decision is not None and study.decision.command == "approve":
         deciders.append(study.decision.by)
-    return any(by and by.automatic for by in deciders[-1:])
+    last = deciders[-1] if deciders else None
+    return last is not None and last.automatic
 
 
 def standing(approved: Sequence[Offer], entries: Sequence[Entry]) -> list[Offer]:

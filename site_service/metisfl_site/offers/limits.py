@@ -21,7 +21,7 @@ _NEARLY_SPENT = 0.2
 
 
 class Limit(NamedTuple):
-    """`name`: the field of the policy. `used`: None if it is not known. `most`: None without a limit."""
+    """The use of one limit. `name` is the policy's field. `used` is None if unknown, and `most` without a limit."""
 
     name: str
     used: float | None
@@ -35,16 +35,19 @@ class Limit(NamedTuple):
 
 
 def of_dataset(folder: SiteFolder, site: Site, dataset: str) -> list[Limit]:
-    """Raises OfferError."""
+    """Return how much of each limit a data set has used. Raises OfferError."""
     policy = site.spec.policy(dataset)
     try:
-        state = left_of(Link("", str(record_of(folder, site, dataset).folder), policy.dataset, limits_of(policy)))
+        record = record_of(folder, site, dataset)
+        state = left_of(Link("", str(record.folder), policy.dataset, limits_of(policy)))
     except RecordError as error:
         raise OfferError(str(error)) from error
     found = []
     for kind, name in LIMITS.items():
-        used, most, left = (state[kind][field] for field in ("used", "limit", "left"))
-        found.append(Limit(name, used, most, 1.0 if most is None else left / max(most, 1)))
+        used = state[kind]["used"]
+        most = state[kind]["limit"]
+        share_left = 1.0 if most is None else state[kind]["left"] / max(most, 1)
+        found.append(Limit(name, used, most, share_left))
     if (epsilon := state.get("epsilon")) is not None:
         used = epsilon["used"] and round(epsilon["used"], 3)
         found.append(Limit(EPSILON, used, epsilon["limit"], max(0.0, epsilon["shareLeft"])))

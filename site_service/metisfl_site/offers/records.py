@@ -26,7 +26,7 @@ FILE = "records.json"
 
 class _Location(SpecModel):
     folder: Path
-    """It is relative if it is inside the site's folder, so that both can be moved together."""
+    """The folder of the records. It is relative if it is inside the site's folder, so that both can move together."""
 
     files: list[str] = []
 
@@ -94,7 +94,8 @@ def _discover(folder: SiteFolder) -> _Location:
 
 def _links(folder: SiteFolder) -> dict[Path, Link]:
     """The links of the studies' state directories, the latest first."""
-    studies, links = (folder.root / "studies").resolve(), {}
+    studies = (folder.root / "studies").resolve()
+    links = {}
     files = filter(Path.is_file, studies.glob(f"*/state/{LINK}"))
     for file in sorted(files, key=lambda each: each.stat().st_mtime, reverse=True):
         link = Link.read(file.parent)

@@ -98,12 +98,15 @@ def lacking_data(folder: SiteFolder, site: Site, offer: Offer) -> list[Lack]:
     parameters = {**terms.parameters, **folder.parameters(dataset)}
     data = parameters["data"] if "data" in dataset.parameters else ""
     if not data and terms.analyses:
-        return [Lack(*[f"data set {terms.dataset} has no parameter data, which names its file"] * 2)]
+        problem = f"data set {terms.dataset} has no parameter data, which names its file"
+        return [Lack(problem, problem)]
     # Other code may take the parameter for an address or a name.
-    if "://" in data or not (terms.analyses or {"/", "."} & set(data)):
+    looks_like_path = "/" in data or "." in data
+    if "://" in data or not (terms.analyses or looks_like_path):
         return []
     if not os.access(folder.root / data, os.R_OK):
-        return [Lack(*[f"{data} does not exist, or this user cannot read it"] * 2)]
+        problem = f"{data} does not exist, or this user cannot read it"
+        return [Lack(problem, problem)]
     if terms.table is None or not all(map(find_spec, TABLES)):
         return []
     privacy = terms.differential_privacy
@@ -117,7 +120,7 @@ def lacking_data(folder: SiteFolder, site: Site, offer: Offer) -> list[Lack]:
 
 
 def fits(folder: SiteFolder, site: Site, study: Study) -> bool:
-    """Whether nothing speaks against running the study. Raises OfferError."""
+    """Return whether the study fits the site's policy and data. Raises OfferError."""
     if conflicts(folder, site, study.offer, started=study.has_started):
         return False
     return not (unbound_columns(folder, site, study.offer) or lacking_data(folder, site, study.offer))
@@ -135,10 +138,11 @@ def similar_rows(folder: SiteFolder, site: Site, offer: Offer) -> list[str]:
 
 def missing_packages(offer: Offer) -> list[str]:
     """Requirements that this environment does not meet, and modules that the study needs and it lacks."""
-    unmet = [problem for line in offer.requirements if (problem := unmet_requirement(line))]
-    # For a name without dots, find_spec imports nothing.
-    lacking = (name for name in needed_modules(offer.terms, offer.files) if find_spec(name) is None)
-    return [*unmet, *(f"module {name}" for name in lacking)]
+    missing = list(filter(None, map(unmet_requirement, offer.requirements)))
+    for name in needed_modules(offer.terms, offer.files):
+        if find_spec(name) is None:  # For a name without dots, find_spec imports nothing.
+            missing.append(f"module {name}")
+    return missing
 
 
 def needed_modules(terms: StudyTerms, files: Mapping[str, bytes], *, optional: bool = True) -> list[str]:
@@ -150,7 +154,10 @@ def needed_modules(terms: StudyTerms, files: Mapping[str, bytes], *, optional: b
     names.update(name for source in sources for name in _imported(source, optional=optional))
     for name in sorted(names):
         names.update(_of_adapter(name))
-    names.update(TABLES if terms.table else (), CKKS if terms.scheme is Scheme.CKKS else ())
+    if terms.table:
+        names.update(TABLES)
+    if terms.scheme is Scheme.CKKS:
+        names.update(CKKS)
     own = {PurePosixPath(path).parts[0].removesuffix(".py") for path in files if path.endswith(".py")}
     return sorted({name.partition(".")[0] for name in names} - own - {"__main__"})
 
@@ -159,8 +166,9 @@ def closest(offer: Offer, approved: Sequence[Offer]) -> Offer | None:
     """The approved offer to compare with: the last with the same code, or else of the same study or entrypoint."""
 
     def likeness(other: Offer) -> tuple[bool, ...]:
-        same = (other.terms.study == offer.terms.study, other.terms.entrypoint == offer.terms.entrypoint)
-        return other.files == offer.files, *same
+        same_study = other.terms.study == offer.terms.study
+        same_entrypoint = other.terms.entrypoint == offer.terms.entrypoint
+        return other.files == offer.files, same_study, same_entrypoint
 
     return max(reversed(approved), key=likeness, default=None)
 
@@ -187,7 +195,10 @@ def is_known(offer: Offer, approved: Sequence[Offer]) -> bool:
 
 
 def unmet_requirement(line: str, version: Callable[[str], str] = version) -> str | None:
-    """`version`: of an installed package; it raises PackageNotFoundError."""
+    """Describe a requirement that is not met, or return None if it is.
+
+    `version` returns the version of an installed package, or raises PackageNotFoundError.
+    """
     try:
         wanted = Requirement(line)
         if wanted.marker is not None and not wanted.marker.evaluate():
@@ -210,16 +221,25 @@ def _of_adapter(name: str) -> Iterator[str]:
 
 
 def _imported(source: bytes, *, at_once: bool = False, optional: bool = True) -> Iterator[str]:
+    """Yield the names that a module imports: with `at_once` only at its top level, and without `optional` not those
+    that it imports in a `try` statement."""
     try:
         # The text of a warning would bring the code to the terminal without being escaped.
         with warnings.catch_warnings(action="ignore"):
             tree = ast.parse(source)
     except (SyntaxError, ValueError, RecursionError, MemoryError):
         return
-    attempts = () if optional else (node for node in ast.walk(tree) if isinstance(node, ast.Try) and node.handlers)
-    tried = {node for attempt in attempts for node in attempt.body}
-    for node in tree.body if at_once else (node for node in ast.walk(tree) if node not in tried):
+    tried: set[ast.AST] = set()
+    if not optional:
+        for attempt in ast.walk(tree):
+            if isinstance(attempt, ast.Try) and attempt.handlers:
+                tried.update(attempt.body)
+    nodes: Sequence[ast.AST] = tree.body
+    if not at_once:
+        nodes = [node for node in ast.walk(tree) if node not in tried]
+    for node in nodes:
         if isinstance(node, ast.Import):
             yield from (alias.name for alias in node.names)
         elif isinstance(node, ast.ImportFrom) and node.module and not node.level:
-            yield from (node.module, *(f"{node.module}.{alias.name}" for alias in node.names))
+            yield node.module
+            yield from (f"{node.module}.{alias.name}" for alias in node.names)

@@ -23,25 +23,34 @@ _UNKNOWN = "whether rowSets refuses this study is only known when it runs"
 
 
 class Preview(NamedTuple):
-    """`exception`: the study's name for `rowSetExceptions`. `doubt`: why the rows could not be compared."""
+    """What `rowSets` would refuse of a study.
+
+    `exception` is the study's name for `rowSetExceptions`. `doubt` says why the rows could not be compared.
+    """
 
     exception: str = ""
     refused: Sequence[str] = ()
     doubt: str = ""
 
     def lines(self) -> list[str]:
-        """They quote no cell of the table."""
-        return [self.doubt] if self.doubt else [f"rowSets would refuse it: {each}" for each in self.refused]
+        """Return lines for the steward, which quote no cell of the table."""
+        if self.doubt:
+            return [self.doubt]
+        return [f"rowSets would refuse it: {each}" for each in self.refused]
 
 
 def preview(folder: SiteFolder, site: Site, offer: Offer) -> Preview:
-    """Reads the table of the offer's data set, which the site must have. Runs none of the offer's code."""
+    """Compare the offer's rows with those of earlier analyses.
+
+    This reads the table of the offer's data set, which the site must have. It runs none of the offer's code.
+    """
     terms = offer.terms
     if not (site.spec.policy(terms.dataset).refuses_similar_rows and _has_row_sets(terms)):
         return Preview()
     if any(each.entrypoint for each in terms.analyses or ()):
         return Preview(doubt=f"{_UNKNOWN}, because its own code chooses rows")
-    parameters, columns = folder.parameters(site.spec.datasets[terms.dataset]), allowed_columns.of_study(site, offer)
+    parameters = folder.parameters(site.spec.datasets[terms.dataset])
+    columns = allowed_columns.of_study(site, offer)
     try:
         with tempfile.TemporaryDirectory(dir=folder.root) as scratch:
             if columns is not None:

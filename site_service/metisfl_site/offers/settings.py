@@ -115,7 +115,7 @@ class SiteSpec(SpecModel):
         return self.confinement is ConfinementMode.REQUIRED
 
     def policy(self, dataset: str) -> PolicySpec:
-        """The data set's name is that of its record, unless its policy names another."""
+        """Return a data set's policy. Its record has the data set's name, unless the policy names another."""
         policy = self.datasets[dataset].policy
         return policy.model_copy(update={"dataset": policy.dataset or dataset})
 

@@ -46,7 +46,7 @@ UNDER_WAY = (State.APPROVED, State.RUNNING, State.UNREACHABLE)
 REJECTED = (State.DECLINED, State.LEFT, State.REVOKED)
 FINAL = (State.ENDED, State.FAILED, State.REFUSED)
 CLOSED = (*REJECTED, State.ENDED, State.EXPIRED, State.WITHDRAWN)
-"""Nothing is expected of the site any more."""
+"""The states in which nothing is expected of the site any more."""
 
 _STOPPED = (State.PAUSED, State.FAILED, State.REFUSED)
 
@@ -85,10 +85,10 @@ class Received(SpecModel):
 
     offer: Offer
     checksum: str
-    """Of the newest file in the inbox."""
+    """The checksum of the newest file in the inbox."""
 
     digests: list[str]
-    """Of all offers of the study so far."""
+    """The digests of all offers of the study so far."""
 
     earlier_checksums: list[str] | None = None
     withdrawn: AwareDatetime | None = None
@@ -104,7 +104,7 @@ class Received(SpecModel):
         return checksum == self.checksum or checksum in (self.earlier_checksums or ())
 
     def followed_by(self, message: Offer | Withdrawal, checksum: str) -> Received:
-        """Raises OfferError if the message must not replace the last one."""
+        """Return what has been received after this message. Raises OfferError if it must not replace the last one."""
         # On a full disk, only the time of a withdrawal is kept, and it is read again.
         if not (isinstance(message, Withdrawal) and message.issued == self.withdrawn):
             check_follows(message, self.withdrawn or self.offer.issued)
@@ -122,7 +122,7 @@ class Received(SpecModel):
 
 
 class Decider(SpecModel):
-    """`account`: of the operating system. `name`: as the person has given it."""
+    """Who has made a decision: an `account` of the operating system, and the `name` that the person has given."""
 
     account: str = ""
     name: str = ""
@@ -150,7 +150,7 @@ class Progress(SpecModel):
 
     since: AwareDatetime | None = None
     issued: AwareDatetime | None = None
-    """Of the offer with which it was done."""
+    """The date of the offer with which it was done."""
 
     confinements: list[str] | None = None
     """How its learners were confined, each way once. None if none was."""
@@ -192,7 +192,9 @@ class Study:
     @property
     def is_approved(self) -> bool:
         """Whether an offer of the study can run without another approval, now or when it is sent again."""
-        decision, received, progress = self.in_force, self.received, self.progress
+        decision = self.in_force
+        received = self.received
+        progress = self.progress
         if decision is None or decision.state in REJECTED:
             return False
         ended = progress is not None and (progress.decided, progress.state) == (decision.at, State.ENDED)
@@ -201,12 +203,15 @@ class Study:
     @property
     def result(self) -> Progress | None:
         """The progress, if it belongs to the decision in force."""
-        decision, progress = self.in_force, self.progress
+        decision = self.in_force
+        progress = self.progress
         return progress if decision and progress and progress.decided == decision.at else None
 
     def state(self, now: datetime, *, served: bool = True) -> State:
-        """`served`: whether the service runs. One that was killed could not write that its learners have ended."""
-        decision, expired = self.in_force, self.offer.expires <= now
+        """Return the study's state. `served` says whether the service runs: one that was killed could not write that
+        its learners have ended."""
+        decision = self.in_force
+        expired = self.offer.expires <= now
         reached = self.result.state if self.result else State.APPROVED
         if decision is not None and decision.state in REJECTED:
             return decision.state
@@ -222,7 +227,8 @@ class Study:
 
     def remark(self, now: datetime, *, served: bool = True) -> str:
         """What a steward should know besides the state. It can quote the learner's errors."""
-        state, result = self.state(now, served=served), self.result
+        state = self.state(now, served=served)
+        result = self.result
         if self._is_untold:
             return "the coordinator has not been told" + ("; its files were removed" if self.received.cleaned else "")
         if self.received.cleaned:
@@ -251,8 +257,12 @@ class Study:
 
     @property
     def _is_untold(self) -> bool:
-        """A run that was offered again may have been restarted, and is told again."""
-        decision, progress = self.in_force, self.progress
+        """Whether the site has rejected the study, and its controller does not know that yet.
+
+        A run that was offered again may have been restarted, and is told again.
+        """
+        decision = self.in_force
+        progress = self.progress
         if decision is None or decision.state not in REJECTED or self.received.withdrawn:
             return False
         if progress is None or self.offer.issued > (progress.issued or progress.decided):
@@ -260,25 +270,33 @@ class Study:
         return not (progress.state is State.ENDED or (progress is self.result and progress.state in REJECTED))
 
     def commands(self, now: datetime) -> list[str]:
-        """Those that the steward can use."""
-        state, found = self.state(now), []
+        """Return the commands that the steward can use."""
+        state = self.state(now)
         # Without its state directory, a learner would begin the study's privacy budget anew.
         can_run = not (self.received.withdrawn or self.received.cleaned)
         can_begin = self.has_started or now < self.offer.expires
+        possible = []
         for name, command in COMMANDS.items():
-            if state in command.possible_in and (command.decides is not State.APPROVED or (can_run and can_begin)):
-                found.append(name)
-        return [name for name in found if name != "revoke" or self.decision is not None]
+            if state not in command.possible_in:
+                continue
+            if command.decides is State.APPROVED and not (can_run and can_begin):
+                continue
+            if name == "revoke" and self.decision is None:
+                continue
+            possible.append(name)
+        return possible
 
     def decided(self, command: str, digest: str, by: Decider, now: datetime) -> Decision | None:
         """The decision that a command makes; None if it changes nothing. `digest`: for approve, at least the beginning
         of the offer's. Raises OfferError."""
-        state, possible, wanted = self.state(now), self.commands(now), COMMANDS[command].decides
+        state = self.state(now)
+        possible = self.commands(now)
+        wanted = COMMANDS[command].decides
         # An automatic approval must not replace a decision that the steward has just made.
         if command not in possible or (by.automatic and state is not State.WAITING):
-            why = "; ".join(
-                filter(None, [f"whose state is {state}", self.remark(now) if self.received.cleaned else ""])
-            )
+            why = f"whose state is {state}"
+            if self.received.cleaned:
+                why += f"; {self.remark(now)}"
             raise OfferError(f"cannot {command} {self.key}, {why}; possible commands: {', '.join(possible) or 'none'}")
         if command == "approve" and not self.has_digest(digest):
             raise OfferError(f"the offer of {self.key} has another digest; read it with `metisfl site show {self.id}`")
@@ -290,9 +308,13 @@ class Study:
         return len(beginning) >= SHORT_DIGEST and self.offer.digest.startswith(beginning.lower())
 
     def after(self, message: Offer | Withdrawal, checksum: str) -> Received:
-        """A renewed offer keeps its approval, unless the study is in FINAL, or was withdrawn or changed meanwhile.
-        Raises OfferError."""
-        received, decision, result = self.received.followed_by(message, checksum), self.decision, self.result
+        """Return what has been received after this message. Raises OfferError.
+
+        A renewed offer keeps its approval, unless the study is in FINAL, or was withdrawn or changed meanwhile.
+        """
+        received = self.received.followed_by(message, checksum)
+        decision = self.decision
+        result = self.result
         ended = result is not None and result.state in FINAL and message.issued > (result.since or result.decided)
         is_over = ended or self.received.withdrawn is not None or self.in_force is None
         if isinstance(message, Offer) and is_over and decision is not None and decision.state not in REJECTED:
@@ -303,17 +325,23 @@ class Study:
 def labels(studies: Sequence[Study]) -> dict[str, str]:
     """What a steward calls each study, by its key: the name, or the id if another study has the same name."""
     names = [study.name for study in studies]
-    return {study.key: study.name if names.count(study.name) == 1 else study.id for study in studies}
+    found = {}
+    for study in studies:
+        is_unique = names.count(study.name) == 1
+        found[study.key] = study.name if is_unique else study.id
+    return found
 
 
 def meant(text: str, studies: Sequence[Study], now: datetime, digest: str = "") -> Study:
     """The study with this id or name. Of several with the name, the one with the digest, or else the only one that is
     not closed. Raises OfferError."""
-    if not (named := [study for study in studies if text in (study.id, study.name)]):
+    named = [study for study in studies if text in (study.id, study.name)]
+    if not named:
         known = ", ".join(labels(studies).values()) or "none"
         raise OfferError(f"this site has no offer of a study {text!r}; it has: {known}")
     with_digest = [study for study in named if study.has_digest(digest)]
-    for found in (named, with_digest, [study for study in named if study.state(now) not in CLOSED]):
+    not_closed = [study for study in named if study.state(now) not in CLOSED]
+    for found in (named, with_digest, not_closed):
         if len(found) == 1:
             return found[0]
     choices = (f"{each.id} ({each.state(now)}, offered on {each.offer.issued:%Y-%m-%d})" for each in named)

@@ -43,7 +43,7 @@ def _adds(old: Any, new: Any) -> bool:
 
 
 def _allows_more(old: Any, new: Any) -> bool:
-    """For a list that allows everything if it is not set."""
+    """Return whether a list allows more than before. A list that is not set allows everything."""
     return old is not None and (new is None or _adds(old, new))
 
 
@@ -92,21 +92,27 @@ RULES: Mapping[str, _IsWeaker] = {
     "policy.differentialPrivacy.metrics": _was("Private"),
     "policy.differentialPrivacy.sharedNoise.minColluders": lambda old, new: bool(new) and (not old or new < old),
 }
-"""By the path of a setting of the site or of a data set. For a setting without a rule, every change is reported."""
+"""The rule for each setting of a site or a data set, by its path. Without a rule, every change is reported."""
 
 
 def weaker(old: _Settings, new: _Settings, prefix: str = "") -> Iterator[str]:
     """A phrase for each setting that protects less in `new` than in `old`."""
     for key in dict.fromkeys([*old, *new]):
-        path, before, now = prefix + key, old.get(key), new.get(key)
+        path = prefix + key
+        before = old.get(key)
+        now = new.get(key)
         # A first budget only restricts, whatever it allows.
         if before == now or (before is None and path == "policy.differentialPrivacy"):
             continue
         if path not in RULES and isinstance(before or now, dict):
-            yield from weaker(before or dict.fromkeys(now or () if key in old else ()), now or {}, f"{path}.")
+            if not before:
+                # The fields of a section that was empty count as not set, and those of a new section as new.
+                before = dict.fromkeys(now or ()) if key in old else {}
+            yield from weaker(before, now or {}, f"{path}.")
         elif path not in RULES:
             # A release that adds a setting does not make the site weaker.
-            yield from [f"{path} has changed"] if key in old else []
+            if key in old:
+                yield f"{path} has changed"
         elif RULES[path](before, now):
             # Commands may contain tokens.
             is_command = path in ("launcher", "notify")
@@ -119,16 +125,21 @@ def _shown(value: object) -> str:
 
 
 def record(folder: SiteFolder, site: Site) -> None:
-    """Call this before a learner gets these settings. Raises OfferError and OSError."""
-    file, now = folder.root / FILE, _settings(folder, site)
+    """Record the settings that have become weaker, before a learner gets them. Raises OfferError and OSError."""
+    file = folder.root / FILE
+    now = _settings(folder, site)
     try:
         stored = json.loads(file.read_bytes())
-        since, changes = stored["since"], list(_changes(stored, now))
+        since = stored["since"]
+        changes = list(_changes(stored, now))
     except FileNotFoundError:
-        stored, since, changes = {"datasets": {}}, "", []
+        stored = {"datasets": {}}
+        since = ""
+        changes = []
     except (ValueError, KeyError, TypeError, AttributeError, ArithmeticError) as error:
         raise DamageError(f"{file} is damaged; check the limits in site.yaml, and then remove this file") from error
-    at, entries = datetime.now(UTC), []
+    at = datetime.now(UTC)
+    entries = []
     for dataset, phrases in changes:
         subject = f"the limits of data set {dataset}" if dataset else "the site's settings"
         text = f"{subject} are weaker than before: {'; '.join(phrases)}"
@@ -173,11 +184,15 @@ def _data(dataset: _Settings) -> str:
 
 
 def _changes(old: _Settings, new: _Settings) -> Iterator[tuple[str, list[str]]]:
-    """Limits belong to the data. A data set that is new, or has other data, is also compared with those that had it."""
+    """Yield each data set's name, or an empty text for the site, with the phrases about its weaker settings.
+
+    Limits belong to the data. A data set that is new, or has other data, is also compared with those that had it.
+    """
     if phrases := list(weaker(old["site"], new["site"])):
         yield "", phrases
     for name, dataset in new["datasets"].items():
-        data, own = _data(dataset), old["datasets"].get(name)
+        data = _data(dataset)
+        own = old["datasets"].get(name)
         phrases = list(weaker(own, dataset)) if own else []
         if data and (own is None or _data(own) != data):
             for other, earlier in old["datasets"].items():

@@ -13,12 +13,14 @@ from pathlib import Path
 
 from metisfl_site.offers.format.code import unpack
 
-CODE, WORK = "code", "work"
+CODE = "code"
+WORK = "work"
 
 
 def prepare(place: Path, files: Mapping[str, bytes]) -> None:
     """Replace the code in a study's folder, and keep what the study has saved. Raises OSError."""
-    code, work = place / CODE, place / WORK
+    code = place / CODE
+    work = place / WORK
     if folder_of(place) == code:
         code.rename(work)
     _make_folder(work)
@@ -59,7 +61,7 @@ def _files(folder: Path) -> Iterator[Path]:
 
 
 def _clear(work: Path, name: Path) -> None:
-    """Afterwards, nothing has this name, and its parents are real folders."""
+    """Remove whatever has this name, and make its parents real folders."""
     for parent in reversed(name.parents):
         _make_folder(work / parent)
     remove(work / name)

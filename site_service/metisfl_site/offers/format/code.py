@@ -16,7 +16,7 @@ from metisfl_site.offers import OfferError
 
 MAX_FILES = 1000
 MAX_BYTES = 10_000_000
-"""Of all files, unpacked."""
+"""The largest total size of the unpacked files."""
 
 _COMPILED = {".pyc", ".pyo", ".pyd", ".so", ".dll", ".dylib"}
 _MAX_NAME_BYTES = 200

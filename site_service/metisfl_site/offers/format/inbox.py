@@ -29,9 +29,12 @@ from metisfl_site.offers.format.offer import MAX_BYTES, TOO_LARGE
 MAX_STUDIES = 1000
 
 _LINE = re.compile(r"([a-z0-9](?:[-a-z0-9]{0,61}[a-z0-9])?(?:\.[0-9a-f]{8})?) ([0-9a-f]{64})")
-_BY_NAME, _BY_ID = "index", "studies"
+_BY_NAME = "index"
+_BY_ID = "studies"
 _WEB = ("http://", "https://")
-_SILENCE_SECONDS, _DOWNLOAD_SECONDS, _LOCK_SECONDS = 15, 120, 10
+_SILENCE_SECONDS = 15
+_DOWNLOAD_SECONDS = 120
+_LOCK_SECONDS = 10
 
 
 class InboxError(OfferError):
@@ -39,7 +42,7 @@ class InboxError(OfferError):
 
 
 class _ForbiddenError(OSError):
-    """S3 also answers so for an object that does not exist, unless the key may list the bucket."""
+    """Access is denied. S3 also answers so for an object that does not exist, unless the key may list the bucket."""
 
 
 def checksum(sealed: bytes) -> str:
@@ -48,8 +51,10 @@ def checksum(sealed: bytes) -> str:
 
 @dataclass(frozen=True)
 class Inbox:
-    """`location`: a folder; for sites also an HTTP(S) address; for coordinators also the URL of an object store.
-    Methods raise OfferError."""
+    """The offers for one site. Methods raise OfferError.
+
+    `location` is a folder. Sites can also use an HTTP(S) address, and coordinators the URL of an object store.
+    """
 
     location: str
     site: str
@@ -57,7 +62,8 @@ class Inbox:
     def index(self, *, expected: bool = False) -> dict[str, str]:
         """The checksums by the study's id, or by its name if it is listed without one. `expected`: the site has had
         offers, so a missing index is a problem."""
-        if (by_name := self._listed(_BY_NAME)) is None:
+        by_name = self._listed(_BY_NAME)
+        if by_name is None:
             if expected:
                 raise InboxError(f"{self._shown}/{_BY_NAME} is not found; ask the coordinator whether it has moved")
             return {}
@@ -65,8 +71,9 @@ class Inbox:
         return {name: listed for name, listed in by_name.items() if listed not in by_id.values()} | by_id
 
     def ids(self, name: str) -> list[str]:
-        """Of the studies with this name or id."""
-        return [each for each in self._listed(_BY_ID, optional=True) or {} if name in (each, each.partition(".")[0])]
+        """Return the ids of the studies with this name or id."""
+        by_id = self._listed(_BY_ID, optional=True) or {}
+        return [study_id for study_id in by_id if name in (study_id, study_id.partition(".")[0])]
 
     def get(self, study: str) -> bytes:
         if (sealed := self._read(f"{study}.offer")) is None:
@@ -74,12 +81,13 @@ class Inbox:
         return sealed
 
     def put(self, study: str, sealed: bytes, *, withdraws: bool = False) -> None:
-        """`study`: an id, or only a name. A withdrawal leaves a newer study of the same name in its place."""
+        """Store a file under a study's id, or only its name. A withdrawal leaves a newer study of that name listed."""
         if self.location.startswith(_WEB):
             raise OfferError("offers cannot be written to a web address; name the folder or bucket that it serves")
         name = study.partition(".")[0]
         with self._alone():
-            by_name, by_id = self._to_extend(_BY_NAME), self._to_extend(_BY_ID)
+            by_name = self._to_extend(_BY_NAME)
+            by_id = self._to_extend(_BY_ID)
             if study != name:
                 self._add(_BY_ID, study, sealed)
             if not withdraws or study not in by_id or by_name.get(name) == by_id[study]:
@@ -87,13 +95,14 @@ class Inbox:
 
     def has(self, study: str, sealed: bytes, *, withdraws: bool = False) -> bool:
         """Whether sites find what `put` has written under this id. Another command can have overwritten it."""
-        by_name, by_id = self._listed(_BY_NAME) or {}, self._listed(_BY_ID) or {}
+        by_name = self._listed(_BY_NAME) or {}
+        by_id = self._listed(_BY_ID) or {}
         is_named = withdraws or by_name.get(study.partition(".")[0]) in by_id.values()
         return is_named and by_id.get(study) == checksum(sealed) and self._read(f"{study}.offer") == sealed
 
     @contextmanager
     def _alone(self) -> Iterator[None]:
-        """Commands take turns in a folder. Object stores and some network file systems have no such locks."""
+        """Lock a folder, so that commands take turns. Object stores and some network file systems have no locks."""
         with ExitStack() as stack:
             with suppress(OSError):
                 if "://" not in self.location:
@@ -106,11 +115,16 @@ class Inbox:
         self._write(f"{study}.offer", sealed)
         # Read after the upload, which leaves another command little time to change it.
         listed = self._listed(index) or {}
-        entries = [*(each for each in listed.items() if each[0] != study), (study, checksum(sealed))][-MAX_STUDIES:]
-        self._write(index, "".join(f"{name} {sha256}\n" for name, sha256 in entries).encode())
+        entries = [(name, sha256) for name, sha256 in listed.items() if name != study]
+        entries.append((study, checksum(sealed)))
+        lines = [f"{name} {sha256}\n" for name, sha256 in entries[-MAX_STUDIES:]]
+        self._write(index, "".join(lines).encode())
 
     def _to_extend(self, index: str) -> dict[str, str]:
-        """An index that may not be read either does not exist, or must not be replaced. Creating it tells which."""
+        """Read an index that is to be extended.
+
+        One that may not be read either does not exist, or must not be replaced. Trying to create it tells which.
+        """
         try:
             return self._listed(index) or {}
         except InboxError as error:
@@ -120,7 +134,7 @@ class Inbox:
         return self._listed(index) or {}
 
     def _listed(self, index: str, *, optional: bool = False) -> dict[str, str] | None:
-        """None if there is no such file or, if it is `optional`, if it may not be read."""
+        """Return an index's checksums by study; None if it does not exist, or is `optional` and may not be read."""
         try:
             content = self._read(index)
         except InboxError as error:
@@ -129,9 +143,8 @@ class Inbox:
             raise
         if content is None:
             return None
-        found = [
-            _LINE.fullmatch(line.strip()) for line in content.decode(errors="replace").splitlines() if line.strip()
-        ]
+        lines = content.decode(errors="replace").splitlines()
+        found = [_LINE.fullmatch(line.strip()) for line in lines if line.strip()]
         if not all(found) or len(found) > MAX_STUDIES:
             raise InboxError(f"{self._shown}/{index} is not an index of at most {MAX_STUDIES} offers")
         return {each[1]: each[2] for each in found if each}
@@ -159,7 +172,8 @@ class Inbox:
         if not Path(self.location).is_dir():
             raise InboxError(f"there is no folder {self.location}; mount it, or wait for the first offer")
         # Reading anything else, such as a pipe, could block.
-        if not (file := Path(self.location, self.site, name)).is_file():
+        file = Path(self.location, self.site, name)
+        if not file.is_file():
             return None
         with file.open("rb") as opened:
             return opened.read(MAX_BYTES + 1)
@@ -169,7 +183,8 @@ class Inbox:
         # The raw path, because %2F is not a slash.
         path, mark, query = base.raw_path.partition(b"?")
         url = base.copy_with(raw_path=path.rstrip(b"/") + f"/{self.site}/{name}".encode() + mark + query)
-        content, deadline = bytearray(), time.monotonic() + _DOWNLOAD_SECONDS
+        content = bytearray()
+        deadline = time.monotonic() + _DOWNLOAD_SECONDS
         headers = {"Accept-Encoding": "identity", "Cache-Control": "no-cache"}
         # Redirects are not followed: the inbox must not choose what is requested from inside the site's network.
         with httpx.stream("GET", url, headers=headers, timeout=_SILENCE_SECONDS) as response:

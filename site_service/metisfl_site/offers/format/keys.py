@@ -21,7 +21,7 @@ from metisfl_site.offers import OfferError
 
 class SiteName(SpecModel):
     name: GroupName
-    """Also the name of the site's learner group in each federation."""
+    """The site's name, which is also the name of its learner group in each federation."""
 
 
 class CardSpec(SpecModel):
@@ -43,7 +43,7 @@ class SiteCard(SpecModel):
 
 
 def fingerprint(key: Ed25519PublicKey | X25519PublicKey) -> str:
-    """For people to compare."""
+    """Return a short digest of a key, for people to compare."""
     digits = base64.b32encode(hashlib.sha256(key.public_bytes_raw()).digest()).decode()
     return "-".join(digits[start : start + 4] for start in range(0, 24, 4))
 
@@ -60,7 +60,7 @@ def new_signing_key(file: Path) -> Ed25519PublicKey:
 
 
 def read_signing_key(file: Path) -> Ed25519PrivateKey:
-    """Raises OfferError and OSError."""
+    """Read the coordinator's private key. Raises OfferError and OSError."""
     problem = f"{file} is not a private Ed25519 key without a passphrase; create one with `metisfl offer --new-key`"
     try:
         key = serialization.load_ssh_private_key(read_text(file).encode(), None)
@@ -76,7 +76,7 @@ def public_line(key: Ed25519PublicKey) -> str:
 
 
 def coordinator_key(line: str) -> Ed25519PublicKey:
-    """Raises ValueError."""
+    """Parse the line of the coordinator's public file. Raises ValueError."""
     try:
         key = serialization.load_ssh_public_key(line.strip().encode())
     except (ValueError, UnsupportedAlgorithm):
@@ -87,11 +87,10 @@ def coordinator_key(line: str) -> Ed25519PublicKey:
 
 
 def site_key(file: Path, *, create: bool = False) -> X25519PrivateKey:
-    """`create`: if there is none. Raises OfferError and OSError."""
+    """Read the site's private key. With `create`, a missing one is generated. Raises OfferError and OSError."""
     if create and not file.exists():
-        write_private(
-            file, X25519PrivateKey.generate().private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption())
-        )
+        new_key = X25519PrivateKey.generate()
+        write_private(file, new_key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption()))
     try:
         key = serialization.load_pem_private_key(read_text(file).encode(), None)
     except (TextError, TypeError, ValueError, UnsupportedAlgorithm):

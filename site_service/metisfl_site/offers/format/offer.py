@@ -37,14 +37,15 @@ SHORT_DIGEST = 8
 """The number of hexadecimal digits that a steward types."""
 
 _FORMAT = b"metisfl-offer 1\n"
-_KEY, _SIGNATURE = 32, 64
+_KEY = 32
+_SIGNATURE = 64
 _HEADER = len(_FORMAT) + 3 * _KEY
 _NONCE = bytes(12)
 _CLOCK_ERROR = timedelta(days=1)
 
 
 def study_id(name: str, federation_uid: str) -> str:
-    """Tells apart the runs of federations with the same name."""
+    """Return a study's id, which tells apart the runs of federations with the same name."""
     return f"{name}.{hashlib.sha256(federation_uid.encode()).hexdigest()[:8]}"
 
 
@@ -81,7 +82,7 @@ class Offer(SpecModel):
     archive: bytes
     bundle: Bundle
     statement: Statement | None = None
-    """Release 0.3.0 refuses an offer that has one."""
+    """What the study says about itself. Release 0.3.0 refuses an offer that has a statement."""
 
     @property
     def study_id(self) -> str:
@@ -89,7 +90,7 @@ class Offer(SpecModel):
 
     @cached_property
     def files(self) -> dict[str, bytes]:
-        """Raises OfferError."""
+        """The files of the code, by their paths. Raises OfferError."""
         return files_of(self.archive)
 
     @property
@@ -108,7 +109,7 @@ class Offer(SpecModel):
 
     @property
     def code_digest(self) -> str:
-        """Of the files, or of the class and the analyses if the study only uses what sites have installed."""
+        """The digest of the files, or of the class and the analyses if the study only uses installed code."""
         analyses = [each.model_dump(mode="json", exclude_defaults=True) for each in self.terms.analyses or ()]
         return _digest(self._file_digests or [self.terms.entrypoint, analyses])
 
@@ -132,7 +133,8 @@ class Offer(SpecModel):
         _check_date(self.issued, now)
         if spec.tls is None:
             raise OfferError("its federation does not use TLS, so anyone could act as its controller")
-        files, script = files_of(self.archive), self.terms.script
+        files = files_of(self.archive)
+        script = self.terms.script
         if script is not None and (script.file not in files or self.terms.entrypoint != SCRIPT):
             raise OfferError("its script is not one of its files, or it also names a class")
 
@@ -156,12 +158,13 @@ def seal(offer: Offer | Withdrawal, coordinator: Ed25519PrivateKey, site: X25519
 
 
 def unseal(sealed: bytes, coordinator: Ed25519PublicKey, site: X25519PrivateKey) -> Offer | Withdrawal:
-    """Nothing is decrypted or parsed before the signature has been verified. Raises OfferError."""
+    """Verify a file's signature, and only then decrypt and parse it. Raises OfferError."""
     if len(sealed) > MAX_BYTES:
         raise OfferError(TOO_LARGE)
     if not sealed.startswith(_FORMAT) or len(sealed) < _HEADER + _SIGNATURE:
         raise OfferError("it is damaged, or has the format of a later release")
-    header, signed = sealed[:_HEADER], sealed[:-_SIGNATURE]
+    header = sealed[:_HEADER]
+    signed = sealed[:-_SIGNATURE]
     signer, recipient, once = (header[start : start + _KEY] for start in range(len(_FORMAT), _HEADER, _KEY))
     if signer != coordinator.public_bytes_raw():
         raise OfferError("it is not signed with the key in spec.coordinator")
@@ -173,8 +176,9 @@ def unseal(sealed: bytes, coordinator: Ed25519PublicKey, site: X25519PrivateKey)
         content = cipher.decrypt(_NONCE, signed[_HEADER:], header)
     except (InvalidSignature, InvalidTag, ValueError) as error:
         raise OfferError("it is damaged, or was changed after it was signed") from error
+    model = Withdrawal if content.startswith(b'{"withdrawn":') else Offer
     try:
-        return (Withdrawal if content.startswith(b'{"withdrawn":') else Offer).model_validate_json(content)
+        return model.model_validate_json(content)
     except ValidationError as error:
         field = ".".join(map(str, error.errors()[0]["loc"]))
         raise OfferError(f"this release does not understand its field {field[:80]!r}; upgrade this site") from error

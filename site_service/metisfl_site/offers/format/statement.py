@@ -25,11 +25,16 @@ class Statement(SpecModel):
 
     def rows(self) -> list[tuple[str, str]]:
         """The label and the text of each field that is set, on one line."""
-        return [(label, " ".join(text.split())) for name, label in _LABELS.items() if (text := getattr(self, name))]
+        rows = []
+        for name, label in _LABELS.items():
+            text = getattr(self, name)
+            if text:
+                rows.append((label, " ".join(text.split())))
+        return rows
 
 
 def statement_of(federation: Federation) -> Statement | None:
-    """Raises OfferError."""
+    """Return the statement in a Federation's annotations, or None if it has none. Raises OfferError."""
     annotations = (federation.metadata.model_extra or {}).get("annotations") or {}
     given = {key.removeprefix(PREFIX): value for key, value in annotations.items() if key.startswith(PREFIX)}
     try:

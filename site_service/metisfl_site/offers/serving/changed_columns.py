@@ -20,8 +20,10 @@ from metisfl_site.offers.studies import Study
 
 
 class _Stored(SpecModel):
-    """`allowed`: at the study's last start. `announced`: the changes for which it has been stopped since then.
-    None stands for all columns, which the studies of earlier releases have read."""
+    """The columns `allowed` at the study's last start, and the changes for which it has been stopped since then.
+
+    None stands for all columns, which the studies of earlier releases have read.
+    """
 
     allowed: list[str] | None = None
     announced: list[list[str] | None] = []
@@ -32,7 +34,8 @@ def admit(folder: SiteFolder, site: Site, study: Study) -> bool:
 
     Raises OfferError once for each change, so that the study continues only if the steward resumes it. Raises OSError.
     """
-    file, stored = folder.root / "progress" / f"{study.key}.columns", _Stored()
+    file = folder.root / "progress" / f"{study.key}.columns"
+    stored = _Stored()
     with suppress(FileNotFoundError, ValidationError):
         stored = _Stored.model_validate_json(file.read_bytes())
     allowed = allowed_columns.of_study(site, study.offer)

@@ -13,7 +13,7 @@ from metisfl_site.offers.folder import SiteFolder
 from metisfl_site.offers.studies import CLOSED, State, Study
 
 _RECORD = (ledger.FILE, budget_file.FILE, OWN_BUDGET, LINK)
-"""In a state directory: what `metisfl ledger` reads."""
+"""The files in a state directory that `metisfl ledger` reads."""
 
 
 def is_over(study: Study, now: datetime, *, served: bool) -> bool:
@@ -24,23 +24,29 @@ def is_over(study: Study, now: datetime, *, served: bool) -> bool:
 
 
 def removable(folder: SiteFolder, study: Study, *, model: bool) -> list[Path]:
-    """`model`: also the published model and what the study has saved. Links are listed, and not followed, because a
-    study's code can have made them."""
+    """Return the paths that cleaning removes; with `model`, also the published model and what the study has saved.
+
+    Links are listed, and not followed, because a study's code can have made them.
+    """
     place = folder.workplace(study.key)
-    state, saved = place / "state", working_folder.saved(place, study.offer.files)
+    state = place / "state"
+    saved = working_folder.saved(place, study.offer.files)
     kept = {ledger.protected_file(state), *(state / name for name in _RECORD)}
     if not model:
         kept |= {place / MODEL_FILE, place / BEST_FILE, *saved}
     listed_by_entry = {state, *(path.parent for path in saved)}
     found = []
     for path in _inside(place):
-        found += _inside(path) if path in listed_by_entry and not path.is_symlink() else [path]
+        if path in listed_by_entry and not path.is_symlink():
+            found.extend(_inside(path))
+        else:
+            found.append(path)
     found.sort(key=lambda path: path not in saved)  # A shortened list still names what the study has saved.
     return [path for path in found if path not in kept]
 
 
 def remove(folder: SiteFolder, study: Study, paths: list[Path]) -> None:
-    """Raises OfferError and OSError."""
+    """Keep the study from running again, and remove these paths. Raises OfferError and OSError."""
     if not study.received.cleaned:
         folder.retire(study)
     for path in paths:

@@ -81,7 +81,7 @@ class DataWatch:
         write_private(file, now)
 
     def tell(self, study: Study) -> None:
-        """Raises OfferError and OSError."""
+        """Record in the journal that the study's data has changed. Raises OfferError and OSError."""
         self._folder.record(entries=[journal.data_change(study.offer, datetime.now(UTC))])
 
     def _path(self, site: Site, study: Study) -> Path | None:
@@ -91,12 +91,14 @@ class DataWatch:
         return self._folder.root / dataset.parameters["data"]
 
     def _look(self, site: Site, study: Study) -> _Seen:
-        path, began = self._path(site, study), time.monotonic()
+        path = self._path(site, study)
+        began = time.monotonic()
         if path is None:
             return _Seen("", -math.inf, math.inf)
         seen = self._seen.get(path)
         if seen is None or began >= seen.valid_until:
-            identity, changed_at = _identity(path), -math.inf
+            identity = _identity(path)
+            changed_at = -math.inf
             if seen is not None:
                 changed_at = seen.changed_at if identity == seen.identity else began
             pause = _PAUSE_FACTOR * (time.monotonic() - began) if identity and path.is_dir() else 0

@@ -16,6 +16,7 @@ from pathlib import Path
 from metisfl.exits import LearnerExit
 from metisfl.host.files import write_private, write_text
 from metisfl.sites.outcome import LEAVING_FILE, OUTCOME_FILE, TOLD, UNREACHABLE_FILE, JoinOutcome, read_outcome
+from metisfl.sites.study_terms import StudyTerms
 from metisfl.spec.reading.documents import yaml_text
 from metisfl.variables import LearnerVariable
 from metisfl_driver.bundle import write_bundle
@@ -27,7 +28,7 @@ from metisfl_site.offers.folder import SiteFolder
 from metisfl_site.offers.format.offer import Offer
 from metisfl_site.offers.records import record_of
 from metisfl_site.offers.review import policy_file
-from metisfl_site.offers.settings import Site
+from metisfl_site.offers.settings import Dataset, Site
 from metisfl_site.offers.studies import State, Study
 from metisfl_site.offers.text.summary import escaped
 
@@ -52,10 +53,10 @@ class Plan:
 
     command: tuple[str, ...]
     policy: str | None
-    """None if no code runs, and the controller is only told that the site takes no part."""
+    """The policy file as JSON. None if no code runs, and the controller is only told that the site takes no part."""
 
     records: Path | None
-    """It must exist before a launcher mounts it."""
+    """The folder of the data set's record. It must exist before a launcher mounts it."""
 
     reason: str | None = "Paused"
     """What the controller hears if the learner is stopped without another reason. None: the site declines."""
@@ -65,9 +66,12 @@ class Plan:
 
     @classmethod
     def to_join(cls, folder: SiteFolder, site: Site, study: Study) -> Plan:
-        """Raises OfferError and OSError."""
-        offer, terms, place = study.offer, study.offer.terms, folder.workplace(study.key)
-        if (dataset := site.spec.datasets.get(terms.dataset)) is None:
+        """Return the plan for a learner that takes part in the study. Raises OfferError and OSError."""
+        offer = study.offer
+        terms = offer.terms
+        place = folder.workplace(study.key)
+        dataset = site.spec.datasets.get(terms.dataset)
+        if dataset is None:
             raise OfferError(f"site.yaml has no data set {terms.dataset}")
         parameters = folder.parameters(dataset)
         options = [f"--policy={place / 'policy.yaml'}", f"--output={place}"]
@@ -82,43 +86,71 @@ class Plan:
             options.append(f"--confinement={place / _CONFINEMENT}")
         else:
             options += [f"--parameters={name}={value}" for name, value in parameters.items()]
-        if terms.scheme.facts.encrypted and dataset.model_key:
-            options.append(f"--key={folder.root / dataset.model_key}")
-        if terms.scheme.facts.masked and (identity := dataset.identity):
-            options += [f"--identity={folder.root / identity.key}", f"--peers={folder.root / identity.peers}"]
-        flags = {
-            "--share-errors": dataset.share_errors,
-            "--no-report": not dataset.share_metrics,
-            "--no-sums": not dataset.share_sums,
-        }
-        options += [flag for flag, given in flags.items() if given]
+        options += _key_options(folder, dataset, terms)
+        options += _sharing_options(dataset)
         if terms.script is None:
             options.append(f"--entrypoint={terms.entrypoint}")
         else:
             options += ["--", *_script_launcher(site), f"./{terms.script.file}", *terms.script.arguments]
         paths = {"{study}": str(place), "{records}": str(records), "{data}": parameters.get("data", "")}
-        launcher = site.spec.launcher
-        for placeholder, path in paths.items():
-            if not path and any(placeholder in word for word in launcher):
-                raise OfferError(f"spec.launcher has {placeholder}, and data set {terms.dataset} no such parameter")
-            launcher = [word.replace(placeholder, path) for word in launcher]
+        launcher = _launcher(site, paths, terms.dataset)
         # A launcher need not pass variables on, and a learner with other records would begin its limits anew.
         variables = ("env", f"{LearnerVariable.BUDGET_DIR}={records}", "PYTHONDONTWRITEBYTECODE=1")
         command = (*launcher, *variables, *_join(place), *options)
-        return cls(command, policy_file(folder, site, offer), records, confinement=confinement)
+        return cls(command=command, policy=policy_file(folder, site, offer), records=records, confinement=confinement)
 
     @classmethod
     def to_tell(cls, folder: SiteFolder, site: Site, study: Study) -> Plan:
+        """Return the plan for a process that only tells the controller that the site takes no part."""
         declines = study.decision is not None and study.decision.state is State.DECLINED
-        place, options, confinement = folder.workplace(study.key), ["--decline"], None
+        place = folder.workplace(study.key)
+        options = ["--decline"]
+        confinement = None
         if site.spec.confines:  # No code runs, but it may have left links in the state directory.
             confinement = confining.without_data(folder, site).model_dump_json(by_alias=True)
             options.append(f"--confinement={place / _CONFINEMENT}")
-        return cls((*_join(place), *options), None, None, None if declines else "Left", confinement)
+        return cls(
+            command=(*_join(place), *options),
+            policy=None,
+            records=None,
+            reason=None if declines else "Left",
+            confinement=confinement,
+        )
+
+
+def _key_options(folder: SiteFolder, dataset: Dataset, terms: StudyTerms) -> list[str]:
+    options = []
+    if terms.scheme.facts.encrypted and dataset.model_key:
+        options.append(f"--key={folder.root / dataset.model_key}")
+    if terms.scheme.facts.masked and dataset.identity:
+        options.append(f"--identity={folder.root / dataset.identity.key}")
+        options.append(f"--peers={folder.root / dataset.identity.peers}")
+    return options
+
+
+def _sharing_options(dataset: Dataset) -> list[str]:
+    options = []
+    if dataset.share_errors:
+        options.append("--share-errors")
+    if not dataset.share_metrics:
+        options.append("--no-report")
+    if not dataset.share_sums:
+        options.append("--no-sums")
+    return options
+
+
+def _launcher(site: Site, paths: dict[str, str], dataset: str) -> list[str]:
+    """Return `spec.launcher` with paths in place of its placeholders. Raises OfferError."""
+    launcher = site.spec.launcher
+    for placeholder, path in paths.items():
+        if not path and any(placeholder in word for word in launcher):
+            raise OfferError(f"spec.launcher has {placeholder}, and data set {dataset} no such parameter")
+        launcher = [word.replace(placeholder, path) for word in launcher]
+    return launcher
 
 
 def _script_launcher(site: Site) -> list[str]:
-    """A program of the service's own installation comes first, because a service has no activated environment."""
+    """Return `spec.scriptLauncher`. It prefers the service's own installation, as no environment is activated."""
     program, *arguments = site.spec.script_launcher
     return [shutil.which(program, path=Path(sys.executable).parent) or program, *arguments]
 
@@ -130,7 +162,10 @@ def _join(place: Path) -> tuple[str, ...]:
 
 @dataclass(frozen=True)
 class Ending:
-    """`state`: None if the study has not ended. `lasting`: another attempt would probably end alike."""
+    """How a learner has ended.
+
+    `state` is None if the study has not ended with it. `lasting` says that another attempt would probably end alike.
+    """
 
     state: State | None
     message: str
@@ -145,7 +180,7 @@ class Learner:
     """A running `metisfl join`. Its processes end with this one, even if that is killed."""
 
     def __init__(self, place: Path, offer: Offer, plan: Plan) -> None:
-        """Raises OSError."""
+        """Prepare the study's folder, and start the process. Raises OSError."""
         self.plan = plan
         self._state_dir = place / "state"
         self._deadline: float | None = None
@@ -154,7 +189,8 @@ class Learner:
         directory = None if plan.policy is None else place / working_folder.WORK
         if plan.confinement is not None:
             # A launcher, or an empty entry of PYTHONPATH or LD_LIBRARY_PATH, loads files from the current folder.
-            (directory := place / _EMPTY).mkdir(exist_ok=True)
+            directory = place / _EMPTY
+            directory.mkdir(exist_ok=True)
         with ExitStack() as stack:
             stack.callback(shutil.rmtree, place / allowed_columns.FOLDER, ignore_errors=True)
             # In a pod, people look for the output in `kubectl logs`.
@@ -196,7 +232,7 @@ class Learner:
         return os.path.lexists(self._state_dir / UNREACHABLE_FILE)
 
     def stop(self, reason: str | None = None) -> None:
-        """`reason`: for the controller, in place of the plan's. Does not wait."""
+        """Ask the learner to stop, without waiting. The controller hears `reason` in place of the plan's."""
         if self._deadline is None:
             self._deadline = time.monotonic() + _GRACE_SECONDS
             with suppress(OSError):
@@ -207,7 +243,7 @@ class Learner:
                 os.killpg(self._group, signal.SIGTERM)
 
     def ending(self) -> Ending | None:
-        """None while it runs. Afterwards, none of its processes is left."""
+        """Return how the learner has ended, or None while it runs. After its end, none of its processes is left."""
         status = self._process.exit_code()
         self._show_output()
         if self._deadline is None or time.monotonic() < self._deadline:
@@ -225,11 +261,14 @@ class Learner:
         meaning = LearnerExit(status)
         if meaning is LearnerExit.UNREACHABLE:
             return Ending(None, message, lasting=False)
-        return Ending(None if meaning.temporary or meaning is LearnerExit.UNEXPECTED else State.FAILED, message)
+        may_succeed_later = meaning.temporary or meaning is LearnerExit.UNEXPECTED
+        return Ending(None if may_succeed_later else State.FAILED, message)
 
     def _show_output(self) -> None:
+        if self._output is None:
+            return
         with suppress(OSError):
-            for line in self._output.read(_SHOWN_BYTES).splitlines() if self._output else ():
+            for line in self._output.read(_SHOWN_BYTES).splitlines():
                 _log.info("%s| %s", self._state_dir.parent.name, escaped(line.decode(errors="replace")))
 
     def _cause(self, status: int | None) -> str:

@@ -33,12 +33,16 @@ _TEXTS = {
 
 
 def notice(site: str, entry: Entry, later: Sequence[Entry]) -> dict[str, str] | None:
-    """None for what a person has done, and for an offer that no longer waits. It has no free text of a study."""
+    """Return the event for an entry, which has no free text of a study.
+
+    There is none for what a person has done, and for an offer that no longer waits.
+    """
     if entry.kind is Event.APPROVED and not (entry.by and entry.by.automatic):
         return None
     if entry.kind is Event.WAITING and any(each.study == entry.study and each.kind in _ANSWERS for each in later):
         return None
-    if not (text := entry.text or _TEXTS.get(entry.kind, "").format(entry.name, entry.study)):
+    text = entry.text or _TEXTS.get(entry.kind, "").format(entry.name, entry.study)
+    if not text:
         return None
     about = {"study": entry.name, "id": entry.study, "digest": entry.offer[:SHORT_DIGEST]} if entry.study else {}
     when = {"time": entry.at.isoformat(timespec="seconds")} if entry.at else {}
@@ -52,19 +56,33 @@ def similar_rows(folder: SiteFolder, site: Site, dataset: str) -> Iterator[Entry
         history = RowHistory.read(record_of(folder, site, dataset)) or RowHistory()
     except RecordError as error:
         raise OfferError(str(error)) from error
-    offered = {study.name for study in folder.studies()[0]} if history.notices else set()
-    for time, name, outcome in ((each.time, each.study, each.outcome) for each in history.notices):
-        # `metisfl join` shares the record, and there the controller chooses any name.
-        study, see = (f"the study {name}", f"site show {name}") if name in offered else ("a study", "ledger")
+    if not history.notices:
+        return
+    studies, _ = folder.studies()
+    offered = {study.name for study in studies}
+    for each in history.notices:
+        time = each.time
+        outcome = each.outcome
+        if each.study in offered:
+            study = f"the study {each.study}"
+            see = f"site show {each.study}"
+        else:  # `metisfl join` shares the record, and there the controller chooses any name.
+            study = "a study"
+            see = "ledger"
         text = f"{study} has nearly the rows of another analysis of {dataset}, and was {outcome}; see: metisfl {see}"
         key = f"{dataset} similar rows of {study} {outcome} {time}"
         yield Entry(kind=Event.SIMILAR_ROWS, key=key, at=datetime.fromisoformat(time), dataset=dataset, text=text)
 
 
 def deliver(folder: SiteFolder, site: Site) -> None:
-    """Raises OfferError if the command fails, and OSError. The next call then begins with the same event. All keys are
-    kept, because a journal that was restored or begun anew gets its entries back in another order."""
-    file, entries, told = folder.root / "notified", folder.entries(), set[str]()
+    """Give the command each event that it has not had yet.
+
+    Raises OfferError if the command fails, and OSError. The next call then begins with the same event. All keys are
+    kept, because a journal that was restored or begun anew gets its entries back in another order.
+    """
+    file = folder.root / "notified"
+    entries = folder.entries()
+    told = set[str]()
     with suppress(FileNotFoundError):
         told = set(file.read_text(encoding="utf-8", errors="replace").splitlines())
     for number, entry in enumerate(entries):

@@ -22,7 +22,8 @@ from metisfl_site.offers.settings import Site
 
 FILE = "problems.json"
 
-_LASTING_POLLS, _MAX_WAIT_SECONDS = 3, 300
+_LASTING_POLLS = 3
+_MAX_WAIT_SECONDS = 300
 _START = "the start of the service"
 
 
@@ -41,17 +42,18 @@ class _Problem(NamedTuple):
 
 
 class Problems:
-    """Any thread may call `note` and `clear`. Only one may call the other methods."""
+    """The service's current problems. Any thread may call `note` and `clear`, but only one the other methods."""
 
     def __init__(self, folder: SiteFolder) -> None:
-        self._folder, self._began = folder, time.monotonic()
+        self._folder = folder
+        self._began = time.monotonic()
         self._current: dict[str, _Problem] = {}
         self._stored = _Stored()
         with suppress(OSError, ValidationError):
             self._stored = _Stored.model_validate_json((folder.root / FILE).read_bytes())
 
     def note(self, subject: str, message: str, patience: float = 0) -> None:
-        """`patience`: further seconds for which the problem is normal."""
+        """Note that a problem exists. It is normal for `patience` seconds longer than other problems."""
         earlier = self._current.get(subject)
         self._current[subject] = _Problem(message, earlier.since if earlier else time.monotonic() + patience)
 
@@ -63,7 +65,10 @@ class Problems:
         return [f"{subject}: {message}" for subject, message in self._stored.lasting.items()]
 
     def deliver(self, site: Site) -> None:
-        """Raises OfferError and OSError if `spec.notify` fails. The next call then tries again."""
+        """Tell the steward of lasting problems and of their ends.
+
+        Raises OfferError and OSError if `spec.notify` fails. The next call then tries again.
+        """
         current = self._current.copy()
         threshold = time.monotonic() - min(_LASTING_POLLS * site.spec.poll_seconds, _MAX_WAIT_SECONDS)
         lasting = {subject: each.message for subject, each in current.items() if each.since <= threshold}
@@ -87,13 +92,15 @@ class Problems:
             self._store(told=[*self._stored.told, subject])
 
     def _send(self, kind: str, subject: str, text: str) -> None:
-        site, now = self._stored.site, datetime.now(UTC).isoformat(timespec="seconds")
+        site = self._stored.site
+        now = datetime.now(UTC).isoformat(timespec="seconds")
         event = {"event": kind, "site": site, "dataset": "", "subject": subject, "time": now, "text": f"{site}: {text}"}
         if self._stored.notify:
             notices.send(self._stored.notify, event, self._folder)
 
     def _store(self, **changes: object) -> None:
-        earlier, self._stored = self._stored, self._stored.model_copy(update=changes)
+        earlier = self._stored
+        self._stored = self._stored.model_copy(update=changes)
         if self._stored != earlier:
             with suppress(OSError):
                 write_private(self._folder.root / FILE, self._stored.model_dump_json().encode())

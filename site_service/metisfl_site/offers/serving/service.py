@@ -54,15 +54,16 @@ class _Started(NamedTuple):
 
 
 class Service:
-    """All that must survive this process is in the site's folder."""
+    """Runs a site's approved studies. All that must survive this process is in the site's folder."""
 
     def __init__(self, folder: SiteFolder) -> None:
-        """Raises OfferError and OSError."""
+        """Read the settings, and write the site's public file. Raises OfferError and OSError."""
         self._folder = folder
         self._site = _checked(folder, folder.settings())
         self._settings_read = folder.settings_file.stat().st_mtime_ns
         self._has_valid_settings = True
-        self._problems, self._data = Problems(folder), DataWatch(folder)
+        self._problems = Problems(folder)
+        self._data = DataWatch(folder)
         self._studies: dict[str, tuple[object, Study]] = {}
         self._learners: dict[str, _Started] = {}
         self._unwritten: dict[str, Progress] = {}
@@ -78,7 +79,7 @@ class Service:
         _log.info("serving %s; the coordinator needs %s, key %s", self._site.metadata.name, file, fingerprint)
 
     def run(self, stop: threading.Event) -> None:
-        """Returns after `stop` is set and all learners have ended."""
+        """Serve the site until `stop` is set, and return when all learners have ended."""
         # In a thread, so that a slow inbox does not delay the steward's commands.
         threading.Thread(target=self._poll, args=(stop,), daemon=True).start()
         while not stop.is_set():
@@ -100,7 +101,8 @@ class Service:
             self._compare_settings()
         with self._reporting(records.FILE):
             records.remember(self._folder, self._site)
-        studies, now = {}, datetime.now(UTC)
+        studies = {}
+        now = datetime.now(UTC)
         for key in {*self._folder.names(), *self._learners}:
             with self._reporting(f"files of {key}"):
                 self._collect(key)
@@ -108,9 +110,8 @@ class Service:
         for key in self._learners.keys() - studies.keys():
             self._learners[key].learner.stop()
         for study in sorted(studies.values(), key=self._turn):
-            self._say(
-                f"state of {study.key}", f"{study.key}: {study.state(now)} ({study.offer.short_digest})", logging.INFO
-            )
+            line = f"{study.key}: {study.state(now)} ({study.offer.short_digest})"
+            self._say(f"state of {study.key}", line, logging.INFO)
             self._note_silence(study, now)
             # Stopping comes first, because it must not depend on anything being written.
             with self._reporting(f"study {study.key}"):
@@ -122,9 +123,13 @@ class Service:
                     self._save(study.key)
 
     def _turn(self, study: Study) -> tuple[float, datetime]:
-        """All sites begin with the oldest offer, so that their limits do not make studies wait for each other. Studies
-        whose controllers do not answer come last, and take turns."""
-        return self._answered.get(study.key, 1.0) if _is_unreachable(study) else 0.0, study.offer.issued
+        """Return the key by which studies are started.
+
+        All sites begin with the oldest offer, so that their limits do not make studies wait for each other. Studies
+        whose controllers do not answer come last, and take turns.
+        """
+        last_contact = self._answered.get(study.key, 1.0) if _is_unreachable(study) else 0.0
+        return last_contact, study.offer.issued
 
     def _note_silence(self, study: Study, now: datetime) -> None:
         subject = f"the controller of {study.key}"
@@ -134,7 +139,7 @@ class Service:
             self._problems.clear(subject)
 
     def _read_settings(self) -> None:
-        """While the file is invalid, running learners keep the last valid settings, and no other study starts."""
+        """Read site.yaml if it has changed. While it is invalid, learners keep their settings, and no study starts."""
         try:
             changed = self._folder.settings_file.stat().st_mtime_ns
             site = self._site if changed == self._settings_read else self._folder.settings()
@@ -143,7 +148,8 @@ class Service:
             raise
         self._has_valid_settings = True
         if site is not self._site:
-            self._site, self._settings_read = site, changed
+            self._site = site
+            self._settings_read = changed
             self._folder.publish(site)
             _log.info("site.yaml has changed")
             _checked(self._folder, site)
@@ -151,7 +157,7 @@ class Service:
         confining.check(site)
 
     def _compare_settings(self) -> None:
-        """Tighter settings apply at once, also on a full disk. No learner starts before weaker ones are recorded."""
+        """Record weaker settings, before any learner gets them. Tighter ones apply at once, also on a full disk."""
         if self._compared is not self._site:
             weakening.record(self._folder, self._site)
             self._compared = self._site
@@ -168,18 +174,19 @@ class Service:
         if key in self._unwritten:
             self._folder.report(key, self._unwritten[key])
             del self._unwritten[key]
-        if self._recorded.get(key) != (changed := self._folder.changed_at(key)):
+        changed = self._folder.changed_at(key)
+        if self._recorded.get(key) != changed:
             self._folder.record(key)
             self._recorded[key] = changed
 
     def _follow(self, study: Study, now: datetime) -> None:
         """Stop a learner that is outdated, or else report how it is doing."""
         running = self._learners[study.key]
-        learner, started = running.learner, running.study
+        learner = running.learner
+        started = running.study
         if study.work(now) is not running.work or study.in_force != started.in_force:
-            learner.stop(
-                "Left" if study.state(now) in (*REJECTED, State.WITHDRAWN) and running.work is Work.LEARN else None
-            )
+            has_left = study.state(now) in (*REJECTED, State.WITHDRAWN) and running.work is Work.LEARN
+            learner.stop("Left" if has_left else None)
         elif running.work is Work.LEARN and not learner.is_stopping:
             plan = None
             with suppress(OfferError, OSError):
@@ -216,7 +223,8 @@ class Service:
             raise OfferError(f"it waits, because the data of {dataset} is being written or has disappeared")
 
     def _start_if_due(self, study: Study, now: datetime) -> None:
-        work, progress = study.work(now), study.progress
+        work = study.work(now)
+        progress = study.progress
         if work is not Work.LEARN and progress and progress.state in (State.RUNNING, State.UNREACHABLE):
             self._unwritten[study.key] = progress.model_copy(update={"state": State.APPROVED, "message": ""})
         if work is None or time.monotonic() < self._not_before.get(_attempt(study), 0):
@@ -236,15 +244,23 @@ class Service:
             return
         why = f"spec.maxRunning is reached; it waits for {' or '.join(running)} to end or be paused"
         self._report(study, _without_learner(study), why)
-        silent = [key for key, each in running.items() if each.is_cut_off]
-        if not any(each.is_stopping for each in running.values()):
-            for key in [key for key in silent if time.monotonic() - self._answered[key] >= _TURN_SECONDS][:1]:
-                running[key].stop()
+        self._free_a_place(running)
+
+    def _free_a_place(self, running: dict[str, Learner]) -> None:
+        """Stop the first learner whose controller has been silent for its turn, unless a learner is stopping."""
+        if any(learner.is_stopping for learner in running.values()):
+            return
+        for key, learner in running.items():
+            if learner.is_cut_off and time.monotonic() - self._answered[key] >= _TURN_SECONDS:
+                learner.stop()
+                return
 
     def _start(self, study: Study, work: Work) -> None:
-        folder, place = self._folder, self._folder.workplace(study.key)
+        folder = self._folder
+        place = self._folder.workplace(study.key)
         try:
-            plan = (Plan.to_join if work is Work.LEARN else Plan.to_tell)(folder, self._site, study)
+            make_plan = Plan.to_join if work is Work.LEARN else Plan.to_tell
+            plan = make_plan(folder, self._site, study)
             # In release 0.3.0, a study replaced another one of the same name.
             if study.progress and study.progress.started_uid and not study.has_started:
                 if place.exists():
@@ -262,13 +278,18 @@ class Service:
             data = self._data.identity(self._site, study)
             if work is Work.LEARN:
                 self._data.compare(self._site, study)
-            self._learners[study.key] = _Started(Learner(place, study.offer, plan), study, time.monotonic(), data)
+            learner = Learner(place, study.offer, plan)
+            self._learners[study.key] = _Started(learner=learner, study=study, at=time.monotonic(), data=data)
             self._answered[study.key] = time.monotonic()
         except (OfferError, OSError) as error:
             self._ended(study, work, Ending(State.FAILED, f"the learner cannot be started: {error}"))
 
     def _collect(self, key: str) -> None:
-        if key not in self._learners or (ending := self._learners[key].learner.ending()) is None:
+        """Report how a study's learner has ended, if it has."""
+        if key not in self._learners:
+            return
+        ending = self._learners[key].learner.ending()
+        if ending is None:
             return
         running = self._learners.pop(key)
         study = running.study
@@ -285,14 +306,16 @@ class Service:
 
     def _ended(self, study: Study, work: Work, ending: Ending) -> None:
         assert study.decision is not None
-        attempt, state = _attempt(study), ending.state
+        attempt = _attempt(study)
+        state = ending.state
         if work is Work.TELL:
             state = study.decision.state if ending.has_told else None
         elif state is None and ending.lasting and self._failures[attempt] + 1 >= _MAX_ATTEMPTS:
             state = State.FAILED
         if state is None:
             self._not_before[attempt] = time.monotonic() + _RETRIES.delay(self._failures[attempt])
-            self._failures[attempt] += ending.lasting or work is Work.TELL
+            if ending.lasting or work is Work.TELL:
+                self._failures[attempt] += 1
         _log.info("%s", escaped(f"{study.key}: {ending.message[:_MAX_MESSAGE]}"))
         if work is Work.LEARN:
             self._report(study, state or _without_learner(self._study(study.key)), ending.message)
@@ -302,15 +325,18 @@ class Service:
     def _report(
         self, study: Study, state: State, message: str = "", *, uid: str | None = None, confinement: str | None = None
     ) -> None:
-        """`_save` writes it. `uid`: the federation whose learner uses the study's folder from now on."""
+        """Note a study's progress for `_save`. `uid` is the federation whose learner uses its folder from now on."""
         assert study.decision is not None
         earlier = self._study(study.key).progress
         lasts = earlier is not None and (earlier.decided, earlier.state) == (study.decision.at, state)
+        started_uid = uid
+        if started_uid is None:
+            started_uid = earlier.started_uid if earlier else ""
         progress = Progress(
             decided=study.decision.at,
             state=state,
             message=message[:_MAX_MESSAGE],
-            started_uid=uid if uid is not None else earlier.started_uid if earlier else "",
+            started_uid=started_uid,
             since=earlier.since if earlier and lasts else datetime.now(UTC),
             issued=study.offer.issued,
             confinements=None if uid == "" else _confinements(earlier, confinement),
@@ -321,14 +347,18 @@ class Service:
     # ---- the inbox and the steward
 
     def _poll(self, stop: threading.Event) -> None:
-        """No error ends this, because the service would look well and never hear of a withdrawal again."""
+        """Fetch offers and attend to events until `stop` is set.
+
+        No error ends this, because the service would look well and never hear of a withdrawal again.
+        """
         refused: set[tuple[str, str]] = set()
         site = self._site
         while True:
             if site is not self._site:
                 # New settings may accept an offer that was refused. No entry of an index has an empty checksum.
                 refused = {(study, "") for study, _ in refused}
-                site, self._reviewed = self._site, set()
+                site = self._site
+                self._reviewed = set()
             self.fetch(refused)
             with self._reporting("approvals and events", Exception):
                 self.attend()
@@ -351,9 +381,10 @@ class Service:
     def attend(self) -> None:
         """Approve known code, and tell the steward what has happened. This may take minutes."""
         site = self._site
-        for key in self._folder.names() if site.spec.approval is ApprovalMode.KNOWN_CODE else ():
-            with self._reporting(f"approval of {key}"):
-                self._approve_if_known(key)
+        if site.spec.approval is ApprovalMode.KNOWN_CODE:
+            for key in self._folder.names():
+                with self._reporting(f"approval of {key}"):
+                    self._approve_if_known(key)
         for dataset in site.spec.datasets:
             with self._reporting(f"limits of {dataset}"):
                 if entries := list(limits.nearly_spent(self._folder, site, dataset, datetime.now(UTC))):
@@ -368,11 +399,13 @@ class Service:
     def _approve_if_known(self, key: str) -> None:
         if not self._has_valid_settings:
             return
-        study, site = self._folder.study(key), self._site
+        study = self._folder.study(key)
+        site = self._site
         if study.state(datetime.now(UTC)) is not State.WAITING or "approve" not in study.commands(datetime.now(UTC)):
             return
-        # An offer that was found wanting is reviewed again when something has happened.
-        if (review_of := (study.offer.digest, len(self._folder.entries()))) in self._reviewed:
+        # An offer that was not approved is reviewed again when the journal has grown.
+        review_of = (study.offer.digest, len(self._folder.entries()))
+        if review_of in self._reviewed:
             return
         fits = self._is_known(study) and review.fits(self._folder, site, study)
         fits = fits and not row_sets.preview(self._folder, site, study.offer).refused
@@ -385,8 +418,9 @@ class Service:
         self._reviewed.add(review_of)
 
     def _is_known(self, study: Study) -> bool:
-        """A new offer must not undo a decision against the code or the name."""
-        offer, (studies, unreadable) = study.offer, self._folder.studies()
+        """Return whether the study's code is approved. A new offer must not undo a decision against code or name."""
+        offer = study.offer
+        studies, unreadable = self._folder.studies()
         self._folder.record(*(each.key for each in studies))
         entries = self._folder.entries()
         paused = (each for each in studies if each.decision and each.decision.state is State.PAUSED)
@@ -428,13 +462,20 @@ def _checked(folder: SiteFolder, site: Site) -> Site:
 
 
 def _confinements(earlier: Progress | None, new: str | None) -> list[str] | None:
-    before = (earlier.confinements or [NOT_CONFINED] * bool(earlier.started_uid)) if earlier else []
-    applied = list(dict.fromkeys([*before, *filter(None, [new])]))
+    """Return each way in which a study's learners were confined, or None if none was."""
+    applied = []
+    if earlier and earlier.confinements:
+        applied.extend(earlier.confinements)
+    elif earlier and earlier.started_uid:
+        applied.append(NOT_CONFINED)
+    if new:
+        applied.append(new)
+    applied = list(dict.fromkeys(applied))
     return None if applied in ([], [NOT_CONFINED]) else applied
 
 
 def _attempt(study: Study) -> object:
-    """A new decision or a renewed offer is tried at once."""
+    """Return the key by which failures are counted. A new decision or a renewed offer is tried at once."""
     return study.key, study.decision and study.decision.at, study.offer.issued
 
 

@@ -37,23 +37,22 @@ _LEAST_STEP = 50
 
 
 def described(parameters: Mapping[str, str], policy: PolicySpec) -> dict[str, Any]:
-    """Only the columns that the policy allows. Raises TableError."""
+    """Describe the size of the table, and the columns that the policy allows. Raises TableError."""
     from metisfl_learner.tables.cells import Request
     from metisfl_learner.tables.draft import draft
     from metisfl_learner.tables.reading import examples_of, logged, read_rows
 
-    file, options, rules = (
-        Path(parameters["data"]),
-        FileOptions().overridden_by(parameters),
-        policy.table or TablePolicy(),
-    )
+    file = Path(parameters["data"])
+    options = FileOptions().overridden_by(parameters)
+    rules = policy.table or TablePolicy()
     drafted = {comparable(each["name"]): each for each in draft(file, None, options, _ignore)["columns"]}
     sheet = examples_of(file, Request([], options, _ignore, _ignore, logged(_ignore)), [])
     renamed = {comparable(each.heading): each.name for each in options.columns.values() if each.heading}
     names = [renamed.get(comparable(each)) or " ".join(each.split()) for each in sheet.headings if each.strip()]
     if _may_be_a_record(names, drafted):
         raise TableError("a heading looks like a value, so the first row may be data; if it is, set table.names")
-    allowed = {comparable(each) for each in (names if rules.columns is None else [*rules.columns, rules.person or ""])}
+    allowed_names = names if rules.columns is None else [*rules.columns, rules.person or ""]
+    allowed = set(map(comparable, allowed_names))
     shown = [name for name in names if comparable(name) in allowed]
     columns = {name: {"name": name, "type": drafted.get(comparable(name), {}).get("type", "Other")} for name in shown}
     # Which values are frequent is an exact statistic, and some policies allow none.
@@ -64,20 +63,25 @@ def described(parameters: Mapping[str, str], policy: PolicySpec) -> dict[str, An
             if columns[name]["type"] == "Category" and comparable(name) != comparable(rules.person or "")
         ]
         if categories:
-            identify, least = partial(_persons, person=rules.person), max(LEAST_COUNT, rules.min_count)
+            identify = partial(_persons, person=rules.person)
+            least = max(LEAST_COUNT, rules.min_count)
             rows = read_rows(file, categories, options, _ignore, identify=identify, others=names)
             assert rows.digests is not None
             for column in categories:
+                codes = rows.columns[column.name]
                 columns[column.name]["values"] = [
                     value
-                    for at, value in enumerate(column.values or ())
-                    if _are_many(rows.digests, np.flatnonzero(rows.columns[column.name] == at), least)
+                    for code, value in enumerate(column.values or ())
+                    if _are_many(rows.digests, np.flatnonzero(codes == code), least)
                 ]
     return {"rows": size_of(len(sheet.rows)), "columns": list(columns.values())}
 
 
 def _may_be_a_record(names: Sequence[str], drafted: Mapping[str, Any]) -> bool:
-    """A word above numbers is a heading. Without one, a heading that its column repeats is taken for a value."""
+    """Return whether the first row may be data.
+
+    A word above numbers is a heading. Without one, a heading that its column repeats is taken for a value.
+    """
     has_numbers = any(all(map(_NUMBER.fullmatch, each.get("values", ()))) for each in drafted.values())
     repeats = any(name in map(comparable, each.get("values", ())) for name, each in drafted.items())
     return any(map(_NUMBER.fullmatch, names)) or (repeats and not has_numbers)
@@ -93,7 +97,8 @@ def _persons(sheet: Sheet, converted: Columns, position: Callable[[str], int], p
         return row_digests(sheet, converted, position, person)[np.newaxis]
     ways = [np.arange(len(sheet.rows), dtype=np.uint64)]
     for heading, cells in zip(sheet.headings, sheet.columns, strict=True):
-        counts = np.unique(digests := cell_digests(cells), return_counts=True)[1]
+        digests = cell_digests(cells)
+        _, counts = np.unique(digests, return_counts=True)
         is_named = names_identifier(heading) and len(counts) > 2
         if is_named or (len(counts) > _MOST_CODES and 4 * counts.max() <= len(digests)):
             ways.append(digests)
@@ -102,13 +107,15 @@ def _persons(sheet: Sheet, converted: Columns, position: Callable[[str], int], p
 
 def _are_many(persons: Digests, rows: NDArray[np.intp], least: int) -> bool:
     """Whether the rows belong to `least` or more persons in every way. The first rows usually show that."""
-    return all(any(len(np.unique(way[part])) >= least for part in (rows[: 20 * least], rows)) for way in persons)
+    first_rows = rows[: 20 * least]
+    return all(len(np.unique(way[first_rows])) >= least or len(np.unique(way[rows])) >= least for way in persons)
 
 
 def size_of(rows: int) -> dict[str, int]:
-    """To one significant digit, and no finer than in steps of 50."""
+    """Return the range of a number of rows, to one significant digit, and no finer than in steps of 50."""
     step = max(_LEAST_STEP, 10 ** (len(str(rows)) - 1))
-    return {"atLeast": rows // step * step, "below": (rows // step + 1) * step}
+    at_least = rows // step * step
+    return {"atLeast": at_least, "below": at_least + step}
 
 
 def _ignore(_: object) -> None:
@@ -117,13 +124,13 @@ def _ignore(_: object) -> None:
 
 def main() -> None:
     question = json.load(sys.stdin)
+    answer: str | dict[str, Any]
     try:
         problem = lacking("tables", *TABLES)
-        answer = (
-            f"reading a table {problem}"
-            if problem
-            else described(question["parameters"], PolicySpec.model_validate_json(question["policy"]))
-        )
+        if problem:
+            answer = f"reading a table {problem}"
+        else:
+            answer = described(question["parameters"], PolicySpec.model_validate_json(question["policy"]))
     except TableError as error:
         answer = str(error)
     json.dump(answer, sys.stdout)

@@ -36,7 +36,8 @@ _BLOCK_ROWS = 10_000
 
 def copy_columns(parameters: Mapping[str, str], columns: Sequence[str], folder: str | None) -> dict[str, str]:
     """See `allowed_columns.copy`. The columns keep their order. Raises TableError and OSError."""
-    source, options = Path(parameters["data"]), FileOptions().overridden_by(parameters)
+    source = Path(parameters["data"])
+    options = FileOptions().overridden_by(parameters)
     headings = headings_of(columns, options)
     warnings: list[str] = []
     before = source.stat()
@@ -88,8 +89,9 @@ def _part(sheet: Sheet, kept: Sequence[int], options: FileOptions) -> Sheet:
 
 
 def _without_other_options(parameters: Mapping[str, str], columns: Sequence[str]) -> dict[str, str]:
-    """A learner refuses options for a column that its file does not have."""
-    keys, kept = set(map(column_key, columns)), {}
+    """Drop the options of columns that are not copied, because a learner refuses those for a column that it lacks."""
+    keys = set(map(column_key, columns))
+    kept = {}
     for name, value in parameters.items():
         column = name.removeprefix(PREFIX).partition(".")[2]
         if not (name.startswith(PREFIX) and column) or column_key(column) in keys:
@@ -152,7 +154,7 @@ def _write_workbook(kept: Sequence[int], source: Path, target: Path, sheet: Shee
 
 
 def _workbook_rows(source: Path, kept: Sequence[int], sheet: Sheet, options: FileOptions) -> Iterator[Sequence[Any]]:
-    """The values are read again, because `sheet` has dates and times as text."""
+    """Yield the rows of the copy. The values are read again, because `sheet` has dates and times as text."""
     from openpyxl import load_workbook
 
     if not options.names:
@@ -169,7 +171,8 @@ def _text_rows(sheet: Sheet, options: FileOptions) -> Iterator[Sequence[str]]:
     if not options.names:
         yield sheet.headings
     for start in range(0, len(sheet.rows), _BLOCK_ROWS):
-        yield from zip(*(cells.texts[start : start + _BLOCK_ROWS].to_pylist() for cells in sheet.columns), strict=True)
+        block = [cells.texts[start : start + _BLOCK_ROWS].to_pylist() for cells in sheet.columns]
+        yield from zip(*block, strict=True)
 
 
 def ignore(_: object) -> None:

@@ -35,7 +35,8 @@ def refused(policy: str, parameters: Mapping[str, str], records: str) -> tuple[s
     """See `SimilarRows.preview`. `policy`: a `PolicyFile` with the study's terms, as JSON. `records`: their folder."""
     file = PolicyFile.model_validate_json(policy)
     assert file.approved is not None
-    terms, record = learner_terms(file.approved), Record(Path(records), file.spec.dataset)
+    terms = learner_terms(file.approved)
+    record = Record(Path(records), file.spec.dataset)
     return SimilarRows(terms, file.spec, record, Ledger(), _log).preview(_used_rows(terms, parameters))
 
 
@@ -47,7 +48,9 @@ def _used_rows(terms: Terms, parameters: Mapping[str, str]) -> UsedRows:
         clips=terms.private_statistics,
         split_key=os.environ.get(LearnerVariable.SPLIT_KEY, ""),
     )
-    data, options, warn = parameters["data"], FileOptions().overridden_by(parameters), logged(_log.info)
+    data = parameters["data"]
+    options = FileOptions().overridden_by(parameters)
+    warn = logged(_log.info)
     if not terms.analyses:
         with suppress(StatisticsNeeded):
             tables.read(data, Share.of(0, None), options, None, _log, warn)
@@ -55,7 +58,8 @@ def _used_rows(terms: Terms, parameters: Mapping[str, str]) -> UsedRows:
     try:
         tables.read_for_analyses(data, options, _log, warn)
     except StatisticsNeeded as needed:
-        contribution, used_rows = needed.contribution, needed.used_rows
+        contribution = needed.contribution
+        used_rows = needed.used_rows
     contribution.answer(Census().model_dump_json())
     assert used_rows is not None
     return used_rows()

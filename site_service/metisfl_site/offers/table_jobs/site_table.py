@@ -29,14 +29,15 @@ _MAX_PROBLEMS = 5
 def problems(
     table: TableSpec, parameters: Mapping[str, str], *, clips: bool, analyses: Sequence[AnalysisSpec] = ()
 ) -> list[tuple[str, str]]:
-    """Reading ends at the first problem, so it is repeated without that column."""
+    """Return the problems of the table. Reading ends at the first one, so it is repeated without that column."""
     found: list[tuple[str, str]] = []
     read: Callable[..., Rows] = partial(read_clipped, outcomes=table.outcomes) if clips else read_rows
     columns = list(recipe_of(table).table.columns)
     names = [table.person, *(column.name for column in columns)]
     while columns and len(found) < _MAX_PROBLEMS:
         try:
-            options, identify = FileOptions().overridden_by(parameters), partial(row_digests, person=table.person)
+            options = FileOptions().overridden_by(parameters)
+            identify = partial(row_digests, person=table.person)
             rows = read(parameters["data"], columns, options, lambda _: None, identify=identify, others=names)
             return found or _of_expressions(rows, table, analyses, clips=clips)
         except TableError as error:
@@ -65,7 +66,8 @@ def _of_expressions(
 
 def main() -> None:
     question = json.load(sys.stdin)
-    table, analyses = read_table(question["table"]), read_analyses(question["analyses"])
+    table = read_table(question["table"])
+    analyses = read_analyses(question["analyses"])
     json.dump(problems(table, question["parameters"], clips=question["clips"], analyses=analyses), sys.stdout)
 
 

@@ -62,12 +62,7 @@ def _rows(kind: Message, terms: StudyTerms, dataset: Dataset) -> Iterator[str]:
         case Message.SUMS:
             yield from _sums(terms, dataset)
         case Message.READY:
-            if not terms.analyses:
-                yield row("sizes", "the numbers of training and test examples, and the names and shapes of tensors")
-            if terms.kind.facts.has_model:
-                yield row("names", "the names of the model's classes and input columns, as readable text")
-                yield row("", "if the code takes these names from the data, they can show a rare class at this site")
-                yield row("", "checksums of its vocabularies, and of the tensors that it does not train")
+            yield from _ready(terms)
         case Message.STATISTICS:
             yield from _statistics(terms)
         case Message.FROZEN:
@@ -79,11 +74,7 @@ def _rows(kind: Message, terms: StudyTerms, dataset: Dataset) -> Iterator[str]:
             if terms.trains and terms.scheme is Scheme.SWARM:
                 yield row("merged", "the encrypted mean of several sites' updates, if this site is asked to merge")
         case Message.UPDATE:
-            if terms.trains:
-                yield row("updates", f"trained weights, at most {terms.most_trainings} times with repeated tasks")
-                yield row("", _PROTECTION[terms.scheme].format(terms.min_contributors))
-                yield row("", _noise(terms))
-                yield row("", "with each update: the numbers of examples and steps, and the training time")
+            yield from _updates(terms)
         case Message.MASKING:
             if terms.scheme.facts.masked:
                 yield row("mask keys", "public keys and shares of secrets for the masks, which contain no data")
@@ -93,14 +84,34 @@ def _rows(kind: Message, terms: StudyTerms, dataset: Dataset) -> Iterator[str]:
         case Message.CODE:
             yield row("software", "the checksum of the code, the release of MetisFL and the name of the framework")
         case Message.WARNING:
-            yield row("warnings", "their names" + (", and the message" if dataset.share_errors else ", no message"))
+            yield row("warnings", f"their names, {_message_or_none(dataset)}")
         case Message.LEAVE:
             yield row("presence", "when this site connects, its progress, and why it pauses, declines or leaves")
         case Message.FAILURE:
-            details = ", and the message" if dataset.share_errors else ", no message"
-            yield row("errors", f"type, file and line{details}")
+            yield row("errors", f"type, file and line, {_message_or_none(dataset)}")
         case _:
             assert_never(kind)
+
+
+def _message_or_none(dataset: Dataset) -> str:
+    return "and the message" if dataset.share_errors else "no message"
+
+
+def _ready(terms: StudyTerms) -> Iterator[str]:
+    if not terms.analyses:
+        yield row("sizes", "the numbers of training and test examples, and the names and shapes of tensors")
+    if terms.kind.facts.has_model:
+        yield row("names", "the names of the model's classes and input columns, as readable text")
+        yield row("", "if the code takes these names from the data, they can show a rare class at this site")
+        yield row("", "checksums of its vocabularies, and of the tensors that it does not train")
+
+
+def _updates(terms: StudyTerms) -> Iterator[str]:
+    if terms.trains:
+        yield row("updates", f"trained weights, at most {terms.most_trainings} times with repeated tasks")
+        yield row("", _PROTECTION[terms.scheme].format(terms.min_contributors))
+        yield row("", _noise(terms))
+        yield row("", "with each update: the numbers of examples and steps, and the training time")
 
 
 def _sums(terms: StudyTerms, dataset: Dataset) -> Iterator[str]:
@@ -118,22 +129,26 @@ def _sums(terms: StudyTerms, dataset: Dataset) -> Iterator[str]:
         yield row("", "with a baseline: the events and the time at risk in each piece")
     yield row("trust", _TRUSTED)
     yield row("results", _results(terms, dataset))
-    yield from (row("" if index else "limits", limit) for index, limit in enumerate(_LIMITS))
+    first_limit, *other_limits = _LIMITS
+    yield row("limits", first_limit)
+    yield from (row("", limit) for limit in other_limits)
 
 
 def _statistics(terms: StudyTerms) -> Iterator[str]:
     if (terms.where and terms.has_statistics) or any(terms.where or each.where for each in terms.analyses or ()):
         yield row("criteria", "how many rows each has excluded, even if few; results merge small counts")
-    if terms.has_statistics and terms.table is not None:
-        how = "masked" if terms.scheme.facts.masked else "not masked"
-        what = "counts, means, spreads and histograms of the columns"
-        what += ", and of the rows per person" if terms.table.person else ""
-        exact = f"{what}, {how}; table.minCount is {terms.table.min_count}"
-        private = f"counts, means and spreads of the columns, with noise from this site, {how}"
-        yield row("statistics", private if terms.table.is_private else exact)
-        if not terms.table.is_private:
-            yield row("trust", _TRUSTED)
-            yield row("limits", "bins, and a column that is constant at each site, can show one site's counts")
+    if not terms.has_statistics or terms.table is None:
+        return
+    how = "masked" if terms.scheme.facts.masked else "not masked"
+    if terms.table.is_private:
+        yield row("statistics", f"counts, means and spreads of the columns, with noise from this site, {how}")
+        return
+    what = "counts, means, spreads and histograms of the columns"
+    if terms.table.person:
+        what += ", and of the rows per person"
+    yield row("statistics", f"{what}, {how}; table.minCount is {terms.table.min_count}")
+    yield row("trust", _TRUSTED)
+    yield row("limits", "bins, and a column that is constant at each site, can show one site's counts")
 
 
 def _metrics(terms: StudyTerms, dataset: Dataset) -> Iterator[str]:
@@ -155,7 +170,7 @@ def _metrics(terms: StudyTerms, dataset: Dataset) -> Iterator[str]:
 
 
 def _results(terms: StudyTerms, dataset: Dataset) -> str:
-    """What docs/privacy/disclosure.md promises."""
+    """Describe what the results withhold, as docs/privacy/disclosure.md promises it."""
     if not terms.scheme.facts.masked:
         sites = "may show this site's own sums"
     elif dataset.policy.show_own_sums:

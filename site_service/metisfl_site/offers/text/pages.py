@@ -102,7 +102,8 @@ class _Markup(str):
 
 
 def study_page(reading: Reading, now: datetime) -> str:
-    offer, site = reading.study.offer, reading.site.metadata.name
+    offer = reading.study.offer
+    site = reading.site.metadata.name
     terms = offer.terms
     problems = [f"It breaks a rule of this site: {each.summary}" for each in reading.conflicts]
     problems += [f"The data do not fit: {each.summary}" for each in reading.lacking]
@@ -143,34 +144,45 @@ def study_page(reading: Reading, now: datetime) -> str:
 
 
 def report_page(account: Account) -> str:
-    overview = [(each.label, each.study.offer.terms.dataset, each.state, each.has_sent) for each in account.studies]
-    left = [
+    parts = []
+    if account.period.is_limited:
+        parts.append(_tag("p", account.coverage))
+    if account.problems:
+        parts += [_tag("h2", "This account is incomplete"), _list(account.problems)]
+    parts += [_tag("h2", "Overview"), _overview(account)]
+    parts.extend(_limits(account))
+    parts.append(_tag("h2", "Who decided what, and what was sent"))
+    for study in account.studies:
+        parts.extend(_study(study))
+    footnote = f"What was sent is taken from each study's ledger. {_TRUST_IN_REPORT} {_DIGEST}"
+    parts.append(_tag("p", _tag("small", footnote)))
+    title = f"Studies at {account.site.metadata.name} {account.period}".rstrip()
+    return _page(title, account.at, *parts)
+
+
+def _overview(account: Account) -> _Markup:
+    if not account.studies:
+        return _tag("p", "No study was active." if account.period.is_limited else "No study has been offered.")
+    rows = [(each.label, each.study.offer.terms.dataset, each.state, each.has_sent) for each in account.studies]
+    return _table(("Study", "Data set", "State", "Was anything sent?"), rows)
+
+
+def _limits(account: Account) -> Iterator[_Markup]:
+    rows = [
         (dataset, _LIMITS.get(limit.name, limit.name), limit.text, _remaining(limit))
         for dataset, found in account.limits.items()
         for limit in found
     ]
-    weakened = [f"{when(entry)}: {entry.text}" for entry in account.weakened]
-    return _page(
-        f"Studies at {account.site.metadata.name} {account.period}".rstrip(),
-        account.at,
-        *([_tag("p", account.coverage)] if account.period.is_limited else []),
-        *([_tag("h2", "This account is incomplete"), _list(account.problems)] if account.problems else []),
-        _tag("h2", "Overview"),
-        _table(("Study", "Data set", "State", "Was anything sent?"), overview)
-        if overview
-        else _tag("p", "No study was active." if account.period.is_limited else "No study has been offered."),
-        _tag("h2", "What remains of each limit"),
-        _tag("p", "This site's limits hold for a data set, over all studies together."),
-        _table(("Data set", "Limit", "Use", "Remaining"), left),
-        *([_tag("h2", "Limits that were weakened"), _list(weakened)] if weakened else []),
-        _tag("h2", "Who decided what, and what was sent"),
-        *(part for each in account.studies for part in _study(each)),
-        _tag("p", _tag("small", f"What was sent is taken from each study's ledger. {_TRUST_IN_REPORT} {_DIGEST}")),
-    )
+    yield _tag("h2", "What remains of each limit")
+    yield _tag("p", "This site's limits hold for a data set, over all studies together.")
+    yield _table(("Data set", "Limit", "Use", "Remaining"), rows)
+    if account.weakened:
+        yield _tag("h2", "Limits that were weakened")
+        yield _list(f"{when(entry)}: {entry.text}" for entry in account.weakened)
 
 
 def _study(account: StudyAccount) -> Iterator[_Markup]:
-    """Each approved version is described, because the newest offer may never have run."""
+    """Yield a study's section. It describes each approved version, because the newest offer may never have run."""
     yield _tag("h3", account.label)
     yield _tag("p", _STATES[account.state])
     for offer in account.approved or [account.study.offer]:
@@ -202,10 +214,10 @@ def _trust(gaps: Sequence[Gap] | None) -> str:
 def _remaining(limit: limits.Limit) -> str:
     if limit.most is None:
         return "–"
-    # Values of ε do not add up, so their difference is not what remains.
-    return (
-        f"{limit.share_left:.0%}" if limit.name == limits.EPSILON else f"{max(0, limit.most - (limit.used or 0)):.0f}"
-    )
+    if limit.name == limits.EPSILON:  # Values of ε do not add up, so their difference is not what remains.
+        return f"{limit.share_left:.0%}"
+    left = max(0, limit.most - (limit.used or 0))
+    return f"{left:.0f}"
 
 
 def _stated(offer: Offer) -> list[tuple[str, str]]:
@@ -228,9 +240,9 @@ def _data(terms: StudyTerms) -> str:
     person = f" The column “{terms.table.person}” tells persons apart, and stays here." if terms.table.person else ""
     derived = "".join(f" The column “{each.name}” is computed as {each.value}." for each in terms.derived or ())
     where = f" Only rows are used where {terms.where}." if terms.where else ""
-    where += "".join(
-        f" “{each.name}” uses only rows where {each.where}." for each in terms.analyses or () if each.where
-    )
+    for analysis in terms.analyses or ():
+        if analysis.where:
+            where += f" “{analysis.name}” uses only rows where {analysis.where}."
     names = ", ".join(column.name for column in terms.table.columns)
     return f"These columns of the data set “{terms.dataset}”: {names}.{person}{derived}{where}"
 
@@ -324,7 +336,10 @@ def _in_plain_words(kind: Message, terms: StudyTerms, dataset: Dataset) -> Itera
 
 
 def _history(entries: Sequence[Entry], *, named: bool) -> _Markup:
-    rows = [(when(e), f"{e.name}: {what(e)}" if named else what(e), who(e), e.offer[:SHORT_DIGEST]) for e in entries]
+    rows = []
+    for entry in entries:
+        event = f"{entry.name}: {what(entry)}" if named else what(entry)
+        rows.append((when(entry), event, who(entry), entry.offer[:SHORT_DIGEST]))
     return _table(("When", "What", "Who", "Digest"), rows)
 
 
@@ -334,12 +349,18 @@ def _rows(lines: Iterable[str]) -> list[tuple[str, str]]:
 
 
 def _facts(rows: Iterable[tuple[str, str]]) -> _Markup:
-    return _tag("table", _tag("tbody", *(_tag("tr", _tag("th", label), _tag("td", text)) for label, text in rows)))
+    body = [_tag("tr", _tag("th", label), _tag("td", text)) for label, text in rows]
+    return _tag("table", _tag("tbody", *body))
 
 
 def _table(headings: Sequence[str], rows: Iterable[Sequence[str]]) -> _Markup:
-    head = _tag("thead", _tag("tr", *(_tag("th", each) for each in headings)))
-    return _tag("table", head, _tag("tbody", *(_tag("tr", *(_tag("td", cell) for cell in row)) for row in rows)))
+    head = _table_row("th", headings)
+    body = [_table_row("td", row) for row in rows]
+    return _tag("table", _tag("thead", head), _tag("tbody", *body))
+
+
+def _table_row(cell_tag: str, cells: Sequence[str]) -> _Markup:
+    return _tag("tr", *(_tag(cell_tag, cell) for cell in cells))
 
 
 def _list(items: Iterable[str]) -> _Markup:
@@ -347,12 +368,16 @@ def _list(items: Iterable[str]) -> _Markup:
 
 
 def _tag(name: str, *content: str) -> _Markup:
-    inner = "".join(each if isinstance(each, _Markup) else _text(each) for each in content)
+    inner = "".join(map(_as_markup, content))
     return _Markup(f"<{name}>{inner}</{name}>")
 
 
+def _as_markup(content: str) -> str:
+    return content if isinstance(content, _Markup) else _text(content)
+
+
 def _text(text: str) -> str:
-    """Persian and Indic words have invisible joiners between their letters, which must not be spelt out."""
+    """Escape text for HTML. The invisible joiners between the letters of Persian and Indic words are kept."""
     parts = _JOINER.split(text)
     parts[::2] = map(summary.escaped, parts[::2])
     return html.escape("".join(parts))

@@ -22,7 +22,10 @@ from metisfl_site.offers.text.leaving import leaving
 
 @dataclass(frozen=True)
 class Reading:
-    """`earlier`: the approved offer to compare with. `decisions`: about studies with this name or this code."""
+    """What a steward reads about a study.
+
+    `earlier` is the approved offer to compare with. `decisions` are those about studies with this name or this code.
+    """
 
     site: Site
     study: Study
@@ -40,13 +43,17 @@ class Reading:
     preview: row_sets.Preview
     rights: list[str]
     gaps: list[Gap] | None
-    """None if the study would not be confined."""
+    """The gaps of the study's confinement, or None if it would not be confined."""
 
     @classmethod
     def of(cls, folder: SiteFolder, site: Site, study: Study) -> Reading:
-        """Takes seconds, and reads the site's table. Raises OfferError and OSError."""
-        offer, now, served = study.offer, datetime.now(UTC), folder.is_served()
-        state, remarks, code = study.state(now, served=served), [study.remark(now, served=served)], offer.code_digest
+        """Review a study. This takes seconds, because it reads the site's table. Raises OfferError and OSError."""
+        offer = study.offer
+        now = datetime.now(UTC)
+        served = folder.is_served()
+        state = study.state(now, served=served)
+        remarks = [study.remark(now, served=served)]
+        code = offer.code_digest
         entries = []
         try:
             folder.record(study.key)
@@ -63,6 +70,7 @@ class Reading:
         rights += _applied(study)
         if not unbound:
             rights += _about_copy(folder, site, offer, is_confined=is_confined)
+        decisions = [entry for entry in entries if entry.kind in DECISIONS]
         return cls(
             site=site,
             study=study,
@@ -72,7 +80,7 @@ class Reading:
             can_approve=can_approve,
             dataset=site.spec.datasets.get(offer.terms.dataset, Dataset()),
             earlier=review.closest(offer, folder.approved()),
-            decisions=[e for e in entries if e.kind in DECISIONS and (e.name == study.name or e.code == code)],
+            decisions=[entry for entry in decisions if entry.name == study.name or entry.code == code],
             conflicts=conflicts,
             lacking=review.lacking_data(folder, site, offer),
             packages=review.missing_packages(offer),
@@ -83,8 +91,9 @@ class Reading:
         )
 
     def lines(self, folder: SiteFolder, *, whole: bool) -> Iterator[str]:
-        """`whole`: with all of the code. Every line must pass through `summary.escaped`."""
-        offer, earlier = self.study.offer, self.earlier
+        """Yield lines for a terminal; with `whole`, all of the code. Every line must pass through `summary.escaped`."""
+        offer = self.study.offer
+        earlier = self.earlier
         # The code comes first, so that the summary remains on the screen.
         yield from summary.code(offer, earlier, whole=whole)
         yield ""
@@ -92,7 +101,8 @@ class Reading:
         if self.remark:
             yield f"  {self.remark}"
         yield from (f"  {line}" for line in self.similar_rows)
-        yield from (f"  {label:<12} {text}" for label, text in (offer.statement.rows() if offer.statement else ()))
+        if offer.statement:
+            yield from (f"  {label:<12} {text}" for label, text in offer.statement.rows())
         yield from summary.asked(offer, folder.parameters(self.dataset))
         if earlier is not None and (changed := summary.changed_terms(offer.terms, earlier.terms)):
             yield f"Settings that differ from those approved for {earlier.terms.study}: {', '.join(changed)}"
@@ -101,28 +111,36 @@ class Reading:
             yield from (f"  {decision_line(entry)}" for entry in self.decisions[-5:])
         yield "What leaves this site:"
         yield from leaving(offer.terms, self.dataset)
-        is_own_code = self.lacking and not offer.terms.analyses
-        for title, lines in (
-            ("Conflicts with the policy", [*(each.detail for each in self.conflicts), *self.preview.lines()]),
-            ("Problems with the data" + (", as the file is" if is_own_code else ""), [e.detail for e in self.lacking]),
-            ("Missing packages", self.packages),
-        ):
-            yield f"{title}:{'' if lines else ' none'}"
-            yield from (f"  {line}" for line in lines)
+        yield from self._problem_lines()
         yield ""
         yield from self.rights
         if self.can_approve:
-            how = (
-                "It cannot be approved while it conflicts with the policy. Afterwards"
-                if self.conflicts
-                else "To approve"
-            )
-            where = "" if folder.root == Path.cwd() else f" --dir {shlex.quote(str(folder.root))}"
-            if self.preview.refused:
-                how, where = "To approve it with an exception for these rows", f" {row_sets.OPTION}{where}"
-            yield f"{how}: metisfl site approve {self.label} {offer.short_digest}{where}"
+            yield self._how_to_approve(folder)
         else:
             yield f"Digest: {offer.short_digest}; id: {self.study.id}; files: {folder.workplace(self.study.key)}"
+
+    def _problem_lines(self) -> Iterator[str]:
+        conflicts = [conflict.detail for conflict in self.conflicts]
+        yield from _section("Conflicts with the policy", conflicts + self.preview.lines())
+        title = "Problems with the data"
+        if self.lacking and not self.study.offer.terms.analyses:
+            title += ", as the file is"  # The study's own code may prepare it.
+        yield from _section(title, [lack.detail for lack in self.lacking])
+        yield from _section("Missing packages", self.packages)
+
+    def _how_to_approve(self, folder: SiteFolder) -> str:
+        command = f"metisfl site approve {self.label} {self.study.offer.short_digest}"
+        where = "" if folder.root == Path.cwd() else f" --dir {shlex.quote(str(folder.root))}"
+        if self.preview.refused:
+            return f"To approve it with an exception for these rows: {command} {row_sets.OPTION}{where}"
+        if self.conflicts:
+            return f"It cannot be approved while it conflicts with the policy. Afterwards: {command}{where}"
+        return f"To approve: {command}{where}"
+
+
+def _section(title: str, lines: list[str]) -> Iterator[str]:
+    yield f"{title}:" if lines else f"{title}: none"
+    yield from (f"  {line}" for line in lines)
 
 
 def _about_copy(folder: SiteFolder, site: Site, offer: Offer, *, is_confined: bool) -> Iterator[str]:

@@ -14,6 +14,7 @@ from metisfl_site.offers.format.offer import Offer
 
 ONLY_BUILT_IN = "The study runs only MetisFL's built-in statistics and analyses, which keep to this site's policy."
 
+_SHOWN_NAMES = {"scheme": "protection"}
 _MAX_DIFFED_LINES = 5000
 LABEL_END = 14
 """Where the label of a row ends."""
@@ -21,7 +22,11 @@ LABEL_END = 14
 
 def escaped(text: str) -> str:
     """One line without characters that move the cursor, change the direction of text, or are invisible."""
-    return "".join(each if each.isprintable() else ascii(each)[1:-1] for each in text.expandtabs())
+    return "".join(map(_printable, text.expandtabs()))
+
+
+def _printable(character: str) -> str:
+    return character if character.isprintable() else ascii(character).strip("'")
 
 
 def asked(offer: Offer, own_parameters: Mapping[str, str]) -> Iterator[str]:
@@ -32,23 +37,13 @@ def asked(offer: Offer, own_parameters: Mapping[str, str]) -> Iterator[str]:
     else:
         yield row("script", f"{shlex.join([terms.script.file, *terms.script.arguments])}, after spec.scriptLauncher")
     for name, value in sorted({**terms.parameters, **own_parameters}.items()):
-        yield row("parameter", f"{name} = {value!r}, set by {'this site' if name in own_parameters else 'the study'}")
-    if (table := terms.table) is None:
-        yield row("columns", "not declared: the code decides what it reads")
-    else:
-        yield row("columns", ", ".join(repr(column.name) for column in table.columns))
-        for each in terms.derived or ():
-            values = f", with the values {each.values!r}" if each.values else ""
-            yield row("derived", f"{each.name!r} = {each.value}{values}")
-        if terms.where:
-            yield row("only rows", f"where {terms.where}")
-        if table.target:
-            yield row("predicts", repr(table.target) + (f", the time until {table.event!r}" if table.event else ""))
-        if table.person:
-            yield row("person", f"{table.person!r}, whose values stay here")
+        setter = "this site" if name in own_parameters else "the study"
+        yield row("parameter", f"{name} = {value!r}, set by {setter}")
+    yield from _columns(terms)
     for entry in terms.analyses or ():
         fields = entry.model_dump(mode="json", by_alias=True, exclude_none=True, exclude={"name", "type"})
-        yield row("analysis", ", ".join([f"{entry.name}: {entry.type}", *(f"{k} {v!r}" for k, v in fields.items())]))
+        settings = [f"{name} {value!r}" for name, value in fields.items()]
+        yield row("analysis", ", ".join([f"{entry.name}: {entry.type}", *settings]))
     if terms.kind.facts.has_model:
         yield row("rounds", f"at most {terms.rounds}" + ("" if terms.trains else ", in which this site only evaluates"))
         if terms.trains:
@@ -59,10 +54,29 @@ def asked(offer: Offer, own_parameters: Mapping[str, str]) -> Iterator[str]:
     yield row("connects to", offer.bundle.spec.endpoint)
 
 
+def _columns(terms: StudyTerms) -> Iterator[str]:
+    table = terms.table
+    if table is None:
+        yield row("columns", "not declared: the code decides what it reads")
+        return
+    yield row("columns", ", ".join(repr(column.name) for column in table.columns))
+    for derived in terms.derived or ():
+        values = f", with the values {derived.values!r}" if derived.values else ""
+        yield row("derived", f"{derived.name!r} = {derived.value}{values}")
+    if terms.where:
+        yield row("only rows", f"where {terms.where}")
+    if table.target:
+        event = f", the time until {table.event!r}" if table.event else ""
+        yield row("predicts", f"{table.target!r}{event}")
+    if table.person:
+        yield row("person", f"{table.person!r}, whose values stay here")
+
+
 def code(offer: Offer, earlier: Offer | None, *, whole: bool) -> Iterator[str]:
     """The difference to the code of `earlier`. Without one, or with `whole`, all of the code."""
     files = offer.files
-    size = f"{plural(len(files), 'file')}, {plural(sum(len(_lines(each)) for each in files.values()), 'line')}"
+    line_count = sum(len(_lines(content)) for content in files.values())
+    size = f"{plural(len(files), 'file')}, {plural(line_count, 'line')}"
     if not files:
         yield "Code: none is sent. The study uses what is installed at this site."
     elif earlier is None or whole:
@@ -82,22 +96,30 @@ def code(offer: Offer, earlier: Offer | None, *, whole: bool) -> Iterator[str]:
 def changed_terms(terms: StudyTerms, earlier: StudyTerms) -> list[str]:
     """The names of the fields that differ."""
     new, old = (each.model_dump(by_alias=True, exclude={"study", "federation_uid"}) for each in (terms, earlier))
-    return ["protection" if name == "scheme" else name for name in new if new[name] != old[name]]
+    changed = [name for name in new if new[name] != old[name]]
+    return [_SHOWN_NAMES.get(name, name) for name in changed]
 
 
 def _difference(name: str, old: bytes | None, new: bytes | None) -> Iterator[str]:
-    yield f"  {'new' if old is None else 'removed' if new is None else 'changed'} file {name}"
-    before, after = _lines(old or b""), _lines(new or b"")
+    if old is None:
+        yield f"  new file {name}"
+    elif new is None:
+        yield f"  removed file {name}"
+    else:
+        yield f"  changed file {name}"
+    before = _lines(old or b"")
+    after = _lines(new or b"")
     if old and new and before == after:
         yield "    only the ends of lines differ"
     elif max(len(before), len(after)) > _MAX_DIFFED_LINES:  # difflib takes quadratic time.
         yield from (f"    +{line}" for line in after)
     else:
-        yield from (f"    {line}" for line in list(difflib.unified_diff(before, after, lineterm=""))[2:])
+        diff = list(difflib.unified_diff(before, after, lineterm=""))
+        yield from (f"    {line}" for line in diff[2:])
 
 
 def _lines(content: bytes) -> list[str]:
-    """As Python divides source code, which is not as `str.splitlines` does."""
+    """Split source code into lines as Python does, which is not as `str.splitlines` does."""
     lines = re.split(r"\r\n|\r|\n", content.decode())
     return lines if lines[-1] else lines[:-1]
 
