@@ -17,7 +17,7 @@ DEADLINE_SECONDS = 4.0
 
 
 class ControllerApi(Protocol):
-    """Both methods raise ControllerApiError. `token`: the token that the controller requires, if any."""
+    """A client of controllers. Both methods raise ControllerApiError. `token` is the controller's, if any."""
 
     def read(self, host: str, token: str | None) -> FederationDocument:
         """The status document of the controller at this address."""

@@ -34,13 +34,13 @@ CHATTY_LOGGERS = ("kopf.objects", "kopf.activities.probe", "aiohttp.access", "ht
 
 
 def _is_needed(record: logging.LogRecord) -> bool:
-    """kopf warns of a kind that the cluster does not have, but Kueue is optional."""
+    """Filter out kopf's warning that the cluster lacks a kind other than Federation, because Kueue is optional."""
     message = record.getMessage()
     return not message.startswith("Unresolved resources") or PLURAL in message
 
 
 def _is_not_reported_yet(runtime: Runtime, record: logging.LogRecord) -> bool:
-    """kopf logs each attempt of each watch in a namespace whose refusal the resync has already reported."""
+    """Filter out kopf's message about each attempt of a watch in a namespace whose refusal is already reported."""
     message = record.getMessage()
     return not any(f"/namespaces/{namespace}/" in message for namespace in runtime.resync.refused)
 
@@ -66,8 +66,8 @@ async def start(settings: kopf.OperatorSettings, memo: kopf.Memo, **_: Any) -> N
     settings.watching.connect_timeout = 10
     settings.networking.connect_timeout = 10
     settings.networking.request_timeout = 30
-    settings.posting.enabled = False  # the reconciler tells what happened, once, in words of its own
-    settings.scanning.disabled = bool(chosen.namespaces)  # only the whole cluster lets itself be looked over
+    settings.posting.enabled = False  # The reconciler creates its own events.
+    settings.scanning.disabled = bool(chosen.namespaces)  # Scanning needs permissions in the whole cluster.
     if chosen.namespaces:
         # Each namespace has its own watches. kopf would end the process if one of them gave up.
         settings.networking.error_backoffs = _EndlessBackoffs()
@@ -106,7 +106,7 @@ def leader(memo: kopf.Memo, **_: Any) -> bool:
 
 
 async def object_changed(event: kopf.RawEvent, memo: kopf.Memo, **_: Any) -> None:
-    """Asynchronous, because kopf would run another function in a thread."""
+    """Pass an event of a watch to the runtime. This is asynchronous, because kopf would otherwise use a thread."""
     memo.runtime.receive(event)
 
 

@@ -72,7 +72,8 @@ class OperatorMetrics:
     @contextmanager
     def reconciling(self, monotonic: Callable[[], float] = time.monotonic) -> Iterator[None]:
         """Counts and times the block. Exceptions are passed on."""
-        began, result = monotonic(), "success"
+        began = monotonic()
+        result = "success"
         try:
             yield
         except InvalidFederationError:
@@ -86,7 +87,7 @@ class OperatorMetrics:
             self._seconds.observe(monotonic() - began)
 
     def follow(self, index: Callable[[], Mapping[Key, WatchedFederation]], lag_seconds: Callable[[], float]) -> None:
-        """Gauges whose values are computed when they are scraped."""
+        """Register the gauges whose values are computed when they are scraped."""
         self._lag.set_function(lag_seconds)
 
         def count(state: str) -> float:

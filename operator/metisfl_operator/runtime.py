@@ -51,7 +51,8 @@ class Runtime:
 
     @classmethod
     def create(cls, settings: Settings) -> Runtime:
-        client, loop = KubeClient.connect(), asyncio.get_running_loop()
+        client = KubeClient.connect()
+        loop = asyncio.get_running_loop()
         lease = _lease(client, settings)
         leads = lease.is_held if lease else lambda: True
         cache = ObjectCache(replace(client, may_write=leads), settings.namespaces)
@@ -88,7 +89,16 @@ class Runtime:
         metrics.follow_namespaces(settings.namespaces, lambda namespace: namespace in resync.refused)
         metrics.leader.set_function(leads)
         leadership = Leadership(lease, queue, cache) if lease else None
-        return cls(queue, cache, index, resync, metrics, settings.metrics_port, leads, leadership)
+        return cls(
+            queue=queue,
+            cache=cache,
+            index=index,
+            resync=resync,
+            metrics=metrics,
+            metrics_port=settings.metrics_port,
+            leads=leads,
+            leadership=leadership,
+        )
 
     def receive(self, event: Mapping[str, Any]) -> None:
         self.cache.receive(event)

@@ -18,13 +18,16 @@ MOVED: Mapping[str, tuple[str, tuple[str, ...]]] = {
 }
 
 NEWER_FIELDS: Mapping[str, Mapping[str, int]] = {"PodDisruptionBudget": {"unhealthyPodEvictionPolicy": 27}}
-"""By kind: fields of the spec, with the first minor version of Kubernetes that has them. Earlier ones refuse them."""
+"""For each kind, the spec fields that older servers refuse, each with the first minor version that has it."""
 
 
 @dataclass
 class ApiVersions:
-    """`resources` returns the plurals of the kinds in a group and version, such as policy/v1; empty if the server does
-    not have it."""
+    """Finds and remembers the API version of each kind in `MOVED`.
+
+    `resources` returns the plurals of the kinds in a group and version, such as policy/v1. The result is empty if the
+    server does not have that version.
+    """
 
     resources: Callable[[str], set[str]]
     monotonic: Callable[[], float] = time.monotonic

@@ -20,16 +20,19 @@ from metisfl_operator.api_server.kinds import KINDS
 from metisfl_operator.names import FIELD_MANAGER
 from metisfl_operator.resources.metadata import Manifest
 
-CONNECT_SECONDS, READ_SECONDS = 5, 20
+CONNECT_SECONDS = 5
+READ_SECONDS = 20
 _TIMEOUT = (CONNECT_SECONDS, READ_SECONDS)
 _LOG_BYTES = 1 << 20
 PAGE_SIZE = 500
-"""Objects in one response to a list. It limits the memory that the response needs."""
+"""The number of objects in one response to a list. It limits the memory that the response needs."""
 
 
 class KubeError(Exception):
-    """A response other than success, with the server's message. `code`: the HTTP status; 0 if there was no response.
-    `fields`: paths of invalid fields in the object."""
+    """A response other than success, with the server's message.
+
+    `code` is the HTTP status, or 0 if there was no response. `fields` has the paths of the object's invalid fields.
+    """
 
     def __init__(self, code: int, message: str, fields: Sequence[str] = ()) -> None:
         super().__init__(message)
@@ -85,7 +88,7 @@ class KubeClient:
 
     dynamic: DynamicClient
     may_write: Callable[[], bool] = lambda: True
-    """Asked before each write, because a replica can lose its leadership during a pass."""
+    """Returns whether writing is allowed. It is called before each write, because leadership can end during a pass."""
 
     @classmethod
     def connect(cls) -> KubeClient:
@@ -118,7 +121,7 @@ class KubeClient:
         return self.get(kind, namespace, name)
 
     def list(self, kind: str, namespace: str, labels: str = "", fields: str = "") -> list[Manifest]:
-        """An empty namespace means all namespaces. Returns nothing if the server does not have this kind."""
+        """List objects, in all namespaces if `namespace` is empty. There are none if the server lacks this kind."""
         return [*self.scan(kind, namespace, labels, fields)]
 
     def scan(self, kind: str, namespace: str, labels: str = "", fields: str = "") -> Iterator[Manifest]:
@@ -142,7 +145,8 @@ class KubeClient:
 
     def log(self, namespace: str, pod: str, query: Mapping[str, str]) -> bytes:
         """The log of a pod, or its last megabyte."""
-        path, text = self._path("Pod", namespace, pod, "log"), b""
+        path = self._path("Pod", namespace, pod, "log")
+        text = b""
         with _translated_errors():
             response = self.dynamic.request(
                 "get", path, query_params=[*query.items()], serialize=False, _request_timeout=_TIMEOUT
@@ -168,7 +172,7 @@ class KubeClient:
         return self._merge(manifest)
 
     def merge_status(self, manifest: Manifest) -> Manifest:
-        """A null in `manifest` removes the field."""
+        """Merge `manifest` into the object's status. A null removes the field."""
         return self._merge(manifest, "status")
 
     def create(self, manifest: Manifest) -> Manifest:
@@ -227,7 +231,9 @@ class KubeClient:
         kind = manifest["kind"]
         if kind in NEWER_FIELDS:
             manifest = without_newer_fields(manifest, self._minor_version)
-        return {**manifest, "apiVersion": self._version(kind)} if KINDS[kind].plural in MOVED else manifest
+        if KINDS[kind].plural in MOVED:
+            return {**manifest, "apiVersion": self._version(kind)}
+        return manifest
 
     def _path(self, kind: str, namespace: str, *rest: str) -> str:
         row = KINDS[kind]
@@ -269,7 +275,7 @@ def _plain(_: DynamicClient, data: Manifest) -> Manifest:
 
 
 def _kube_error(error: ApiException) -> KubeError:
-    """With the message of the Status object in the response, or else the response itself."""
+    """Convert the client's error, using the message of the Status object in the response if there is one."""
     code = int(error.status or 0)
     try:
         answer = json.loads(error.body)

@@ -19,10 +19,12 @@ log = logging.getLogger(__name__)
 
 
 class Leadership:
-    """Pauses and resumes `queue`."""
+    """Resumes `queue` while this replica holds the Lease, and pauses it otherwise."""
 
     def __init__(self, lease: Lease, queue: ReconcileQueue, cache: ObjectCache) -> None:
-        self._lease, self._queue, self._cache = lease, queue, cache
+        self._lease = lease
+        self._queue = queue
+        self._cache = cache
         # A renewal must not wait for a thread that reconciles.
         self._thread = ThreadPoolExecutor(1, "lease")
         self.refusal = ""
@@ -30,24 +32,25 @@ class Leadership:
         queue.pause()
 
     async def run(self) -> None:
-        """Until cancelled."""
+        """Take part in the election until the task is cancelled."""
         log.info("waiting for Lease %s as %s", self._lease.metadata["name"], self._lease.identity)
         leads = False
         while True:
             await self._call(self._lease.acquire_or_renew)
-            led, leads = leads, self._lease.is_held()
-            if leads and not led:
+            has_led = leads
+            leads = self._lease.is_held()
+            if leads and not has_led:
                 log.info("this replica is now the leader")
                 # The watches may not have reported the last writes of the previous leader yet.
                 self._cache.invalidate()
                 self._queue.resume()
-            elif led and not leads:
+            elif has_led and not leads:
                 log.warning("this replica is no longer the leader")
                 self._queue.pause()
             await asyncio.sleep(RENEW_SECONDS)
 
     async def resign(self) -> None:
-        """Call this after `run` and all passes have ended."""
+        """Release the Lease. Call this after `run` and all passes have ended."""
         await self._call(self._lease.release)
         self._thread.shutdown()
 

@@ -23,11 +23,11 @@ DURATION_SECONDS = 25
 
 @dataclass
 class Lease:
-    """One replica's view. Each replica measures time by itself, so the clocks of nodes need not agree."""
+    """One replica's view of the Lease. Each replica measures time by itself, so the clocks of nodes need not agree."""
 
     kube: Kube
     metadata: Manifest
-    """Of the Lease: at least its name and namespace."""
+    """The metadata of the Lease, with at least its name and namespace."""
     identity: str
     monotonic: Callable[[], float] = time.monotonic
     _seen: Manifest | None = field(default=None, init=False)
@@ -39,7 +39,7 @@ class Lease:
         return self.monotonic() < self._held_until
 
     def acquire_or_renew(self) -> None:
-        """Call this every RENEW_SECONDS. Raises KubeError."""
+        """Take the Lease if it is free or has expired, or renew it. Call this every RENEW_SECONDS. Raises KubeError."""
         if self._holder != self.identity:
             self._read()
         began = self.monotonic()
@@ -64,10 +64,11 @@ class Lease:
     def _read(self) -> None:
         found = self.kube.get("Lease", self.metadata["namespace"], self.metadata["name"])
         if found != self._seen:
-            self._seen, self._seen_at = found, self.monotonic()
+            self._seen = found
+            self._seen_at = self.monotonic()
 
     def _write(self, spec: Manifest) -> bool:
-        """Returns False if somebody else has changed the Lease since it was seen."""
+        """Write the Lease, and return False if somebody else has changed it since it was seen."""
         manifest = {"apiVersion": "coordination.k8s.io/v1", "kind": "Lease", "metadata": self.metadata, "spec": spec}
         try:
             if self._seen is None:
@@ -76,7 +77,8 @@ class Lease:
                 version = {"resourceVersion": self._seen["metadata"]["resourceVersion"]}
                 self._seen = self.kube.overwrite({**manifest, "metadata": self.metadata | version})
         except KubeError as error:
-            if error.code != 409 and (error.code != 404 or self._seen is None):
+            was_deleted = error.code == 404 and self._seen is not None
+            if error.code != 409 and not was_deleted:
                 raise
             self._seen = None
         return self._seen is not None

@@ -24,11 +24,11 @@ def instances(owner: Owner, observed: Observed) -> dict[str, str]:
         if kind == KIND
     }
     workloads = {child["metadata"]["uid"] for (kind, _), child in observed.children.items() if kind == "StatefulSet"}
-    return groups | {
-        pods.learner_id(pod, owner.name): pod["metadata"]["uid"]
-        for pod in observed.pods_of(names.LEARNER)
-        if any(reference.get("uid") in workloads for reference in _owners(pod))
-    }
+    learners = {}
+    for pod in observed.pods_of(names.LEARNER):
+        if any(reference.get("uid") in workloads for reference in _owners(pod)):
+            learners[pods.learner_id(pod, owner.name)] = pod["metadata"]["uid"]
+    return groups | learners
 
 
 @dataclass
@@ -44,11 +44,12 @@ class Announcements:
         if observed.address is None or observed.document is None:
             self._told.pop(owner.uid, None)
             return ""
-        news = (observed.document.incarnation, instances(owner, observed))
+        current_instances = instances(owner, observed)
+        news = (observed.document.incarnation, current_instances)
         if self._told.get(owner.uid) == news:
             return ""
         try:
-            self.controllers.announce(observed.address, observed.token, news[1])
+            self.controllers.announce(observed.address, observed.token, current_instances)
         except ControllerApiError as error:
             return str(error)
         self._told[owner.uid] = news

@@ -39,10 +39,9 @@ def apply(
     lacking: dict[str, set[str]] = {"PersistentVolumeClaim": set(), "Secret": set()}
     wanted = list(manifests)
     for manifest in wanted:
-        kind, name = manifest["kind"], manifest["metadata"]["name"]
-        if kind == "StatefulSet" and (
-            lacking["PersistentVolumeClaim"] & mounted_claims(manifest) or lacking["Secret"] & mounted_secrets(manifest)
-        ):
+        kind = manifest["kind"]
+        name = manifest["metadata"]["name"]
+        if kind == "StatefulSet" and _mounts_any(manifest, lacking):
             continue
         current = observed.child(kind, name)
         if kind == "StatefulSet" and current is not None and gains_templates(manifest, current):
@@ -57,11 +56,18 @@ def apply(
     return refused
 
 
+def _mounts_any(stateful_set: Manifest, names_by_kind: dict[str, set[str]]) -> bool:
+    claims = names_by_kind["PersistentVolumeClaim"]
+    secrets = names_by_kind["Secret"]
+    return bool(claims & mounted_claims(stateful_set) or secrets & mounted_secrets(stateful_set))
+
+
 def _refusal(
     kube: Kube, owner: Owner, manifest: Manifest, current: Manifest | None, answers: NormalizedObjects
 ) -> Problem | None:
     """Apply one object. Returns the problem if it was refused."""
-    kind, name = manifest["kind"], manifest["metadata"]["name"]
+    kind = manifest["kind"]
+    name = manifest["metadata"]["name"]
     # The observed objects come from lists, whose items have no apiVersion.
     content = {key: value for key, value in manifest.items() if key != "apiVersion"}
     if current is not None and (holds(content, current) or answers.unchanged(content, current)):
@@ -94,7 +100,13 @@ def stop_pods(kube: Kube, observed: Observed) -> None:
 def holds(wanted: Any, current: Any) -> bool:
     """Whether `current` contains everything in `wanted`. The server adds defaults."""
     if isinstance(wanted, dict) and isinstance(current, dict):
-        return all(holds(value, current[key]) if key in current else value in ({}, []) for key, value in wanted.items())
+        for key, value in wanted.items():
+            if key in current:
+                if not holds(value, current[key]):
+                    return False
+            elif value not in ({}, []):  # The server drops empty values.
+                return False
+        return True
     if isinstance(wanted, list) and isinstance(current, list):
         return len(wanted) == len(current) and all(holds(a, b) for a, b in zip(wanted, current, strict=True))
     return bool(wanted == current)

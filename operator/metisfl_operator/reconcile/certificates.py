@@ -55,11 +55,12 @@ class ProvidedSecrets:
 
 
 def provided_secrets(kube: Kube, federation: Federation, owner: Owner) -> ProvidedSecrets:
-    """Raises KubeError."""
+    """Read the Secrets that cert-manager or the user provides. Raises KubeError."""
     tls = federation.spec.security.tls
     if tls.mode not in (TlsMode.CERT_MANAGER, TlsMode.SECRET):
         return ProvidedSecrets()
-    server, issuer = names.server_secret(owner.name, tls), names.issuer_secret(owner.name, tls)
+    server = names.server_secret(owner.name, tls)
+    issuer = names.issuer_secret(owner.name, tls)
     return ProvidedSecrets(kube.peek("Secret", owner.namespace, server), kube.peek("Secret", owner.namespace, issuer))
 
 
@@ -85,7 +86,7 @@ def certificate_requests(federation: Federation, owner: Owner) -> list[Manifest]
 def wanted_secrets(
     federation: Federation, owner: Owner, children: Children, given: ProvidedSecrets, now: datetime
 ) -> list[Manifest]:
-    """`children`: the federation's existing objects. Raises CertificatesError."""
+    """Return the Secrets that the federation should have, given its existing `children`. Raises CertificatesError."""
     token = token_of(children, owner.name) or secrets.token_urlsafe(_TOKEN_BYTES)
     wanted = [secret(owner, names.token_secret(owner.name), {TOKEN_FILE: token.encode()})]
     match federation.spec.security.tls.mode:
@@ -100,10 +101,12 @@ def wanted_secrets(
 
 def _generated(federation: Federation, owner: Owner, children: Children, now: datetime) -> list[Manifest]:
     """All certificates, with an authority that the operator creates."""
-    tls, groups = federation.spec.security.tls, _groups(federation)
+    tls = federation.spec.security.tls
+    groups = _groups(federation)
     lifetimes = Lifetimes(timedelta(seconds=tls.certificate_seconds), timedelta(seconds=tls.bootstrap_seconds))
     try:
-        held, server_names = held_certificates(children, owner.name, groups), tls.server_names(owner.identity)
+        held = held_certificates(children, owner.name, groups)
+        server_names = tls.server_names(owner.identity)
         complete = renewed(held, owner.identity, groups, lifetimes, now, server_names)
     except PemError as error:
         # A new root would cut off every learner that has the old one, so users have to decide this.
@@ -116,8 +119,10 @@ def _provided_issuer_bootstraps(
     federation: Federation, owner: Owner, children: Children, given: ProvidedSecrets, now: datetime
 ) -> list[Manifest]:
     """Bootstrap certificates that an authority provided by the user or cert-manager signs."""
-    tls, groups = federation.spec.security.tls, _groups(federation)
-    secret_name, host = names.server_secret(owner.name, tls), tls.server_name(owner.identity)
+    tls = federation.spec.security.tls
+    groups = _groups(federation)
+    secret_name = names.server_secret(owner.name, tls)
+    host = tls.server_name(owner.identity)
     server, server_roots = _read_provided(secret_name, given.server)
     if not is_for_host(server.certificates[0], host):
         words = f"its certificate is not for {host}; see security.tls.secret.serverName"

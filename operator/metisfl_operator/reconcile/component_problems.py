@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 
 from metisfl.api import LearnerDocument
 from metisfl_operator import names
@@ -15,14 +15,16 @@ from metisfl_operator.reconcile.situation import Situation
 from metisfl_operator.resources.metadata import Manifest
 
 _TELLING_CHARACTERS = 40
-"""The end of a container's output has the error."""
+"""The number of characters at the end of a container's output that identify its error."""
 
 
 def component_problems(situation: Situation, component: str, *, evaluators: bool = False) -> list[Problem]:
     """Problems of the pods and workloads of a component, either of evaluators or of all others. Connected learners have
     none, unless they are evicted again and again. If there are only evaluators, they count as both."""
     evaluators = evaluators or (component == names.LEARNER and situation.federation.spec.evaluates_only)
-    observed, owner, document = situation.observed, situation.owner, situation.document
+    observed = situation.observed
+    owner = situation.owner
+    document = situation.document
     learners: Sequence[LearnerDocument] = ()
     if document is not None and component == names.LEARNER:
         learners = document.evaluators if evaluators else document.learners
@@ -45,16 +47,9 @@ def component_problems(situation: Situation, component: str, *, evaluators: bool
         if problem:
             with_problems.add(learner)
         found.append(problem)
-    explained = {each.subject for each in found if each} | {
-        pods.name_of(pod) for pod in observed.pods if pods.runs(pod)
-    }
-    removed = {each.subject: each for each in recent_removals(situation) if each.subject not in explained}
-    for (kind, name), child in observed.children.items():
-        of_component = child["metadata"].get("labels", {}).get(names.LABEL_COMPONENT) == component
-        if kind == "StatefulSet" and of_component and (_group_of(child) in evaluating) == evaluators:
-            # By name, because such a pod often does not exist at the moment.
-            found += [removed.get(f"{name}-{ordinal}") for ordinal in range(child["spec"].get("replicas", 0))]
-            found.append(pods.workload_rejection(child, observed.events_of(child)))
+    explained = {problem.subject for problem in found if problem}
+    explained |= {pods.name_of(pod) for pod in observed.pods if pods.runs(pod)}
+    found.extend(_workload_problems(situation, component, explained, evaluators=evaluators))
     if component == names.LEARNER and not evaluators:
         found += group_problems(observed)
     found += [
@@ -63,6 +58,22 @@ def component_problems(situation: Situation, component: str, *, evaluators: bool
         if learner.message and not learner.connected and learner.id not in with_problems
     ]
     return [problem for problem in found if problem]
+
+
+def _workload_problems(
+    situation: Situation, component: str, explained: set[str], *, evaluators: bool
+) -> Iterator[Problem | None]:
+    """Yield why StatefulSets cannot create pods, and the recent removals of their pods that are not `explained`."""
+    observed = situation.observed
+    evaluating = {group.name for group in situation.federation.spec.evaluator_groups}
+    removed = {each.subject: each for each in recent_removals(situation) if each.subject not in explained}
+    for (kind, name), child in observed.children.items():
+        of_component = child["metadata"].get("labels", {}).get(names.LABEL_COMPONENT) == component
+        if kind == "StatefulSet" and of_component and (_group_of(child) in evaluating) == evaluators:
+            # By name, because such a pod often does not exist at the moment.
+            for ordinal in range(child["spec"].get("replicas", 0)):
+                yield removed.get(f"{name}-{ordinal}")
+            yield pods.workload_rejection(child, observed.events_of(child))
 
 
 def causes_of_failure(situation: Situation, known: str) -> list[Problem]:

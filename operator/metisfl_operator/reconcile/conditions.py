@@ -43,9 +43,11 @@ def conditions(situation: Situation) -> list[Condition]:
         ConditionType.PROGRESSING: _progressing(situation, controller, learners),
         ConditionType.SECURED: _secured(situation),
         ConditionType.SUSPENDED: _suspended(situation),
-        **({ConditionType.QUEUED: situation.queued} if situation.queued else {}),
-        **({ConditionType.UPGRADE_AVAILABLE: situation.upgrade} if situation.upgrade else {}),
     }
+    if situation.queued:
+        judged[ConditionType.QUEUED] = situation.queued
+    if situation.upgrade:
+        judged[ConditionType.UPGRADE_AVAILABLE] = situation.upgrade
     stated = [dated(kind, judgement, situation) for kind, judgement in judged.items()]
     return [*stated, *_delivered(situation), *_warnings(situation), *_outcome(situation)]
 
@@ -54,9 +56,13 @@ def blocked(
     generation: int, progressing: Judgement, queued: Judgement | None, previous: FederationStatus, now: datetime
 ) -> list[Condition]:
     """The previous conditions, except for Queued, and for Progressing, which explains why the spec is not applied."""
-    judged = {**({ConditionType.QUEUED: queued} if queued else {}), ConditionType.PROGRESSING: progressing}
-    kept = [c for c in previous.conditions if c.type not in judged]
-    return [*kept, *(_dated(kind, judgement, generation, previous, now) for kind, judgement in judged.items())]
+    judged = {}
+    if queued:
+        judged[ConditionType.QUEUED] = queued
+    judged[ConditionType.PROGRESSING] = progressing
+    kept = [condition for condition in previous.conditions if condition.type not in judged]
+    new = [_dated(kind, judgement, generation, previous, now) for kind, judgement in judged.items()]
+    return kept + new
 
 
 def dated(kind: ConditionType, judgement: Judgement, situation: Situation) -> Condition:
@@ -67,7 +73,7 @@ def dated(kind: ConditionType, judgement: Judgement, situation: Situation) -> Co
 def _dated(
     kind: ConditionType, judgement: Judgement, generation: int, previous: FederationStatus, now: datetime
 ) -> Condition:
-    """The transition time only changes with the status."""
+    """Return the condition with its generation and its transition time, which only changes with the status."""
     status = ConditionStatus.TRUE if judgement.holds else ConditionStatus.FALSE
     before = find(previous.conditions, kind)
     since = before.last_transition_time if before and before.status == status else now.replace(microsecond=0)
@@ -86,7 +92,8 @@ def find(among: Iterable[Condition], kind: ConditionType) -> Condition | None:
 
 
 def _controller_available(situation: Situation) -> Judgement:
-    observed, owner = situation.observed, situation.owner
+    observed = situation.observed
+    owner = situation.owner
     if situation.loss is not None:
         return situation.loss
     if situation.stage is Lifecycle.SUSPENDED:
@@ -140,18 +147,19 @@ def _learners_ready(situation: Situation) -> Judgement:
 
 
 def _absent_sites(situation: Situation, count: str) -> Judgement:
-    """Only the controller knows which sites have joined before."""
+    """Tell sites that are away from those that have never joined. Only the controller knows which have joined."""
     if situation.document is None and situation.previous.start_time is not None:
         return Judgement(False, Reason.STARTING, count)
     away = situation.away
     states = [f"{each.id} has joined before and is now {(each.state or 'away').lower()}" for each in away]
     words = [count, *shortened(states, _SHOWN_CAUSES)]
-    if not (new := [group for group in situation.absent if all(each.group != group for each in away)]):
+    groups_away = {learner.group for learner in away}
+    never_joined = [group for group in situation.absent if group not in groups_away]
+    if not never_joined:
         return Judgement(False, Reason.SITES_AWAY, "; ".join(words))
-    advice = f"give each site its bundle: metisfl bundle {situation.owner.name} --group {new[0]}"
-    return Judgement(
-        False, Reason.WAITING_FOR_SITES, "; ".join([*words, f"no learner has joined from {', '.join(new)}", advice])
-    )
+    words.append(f"no learner has joined from {', '.join(never_joined)}")
+    words.append(f"give each site its bundle: metisfl bundle {situation.owner.name} --group {never_joined[0]}")
+    return Judgement(False, Reason.WAITING_FOR_SITES, "; ".join(words))
 
 
 def _progressing(situation: Situation, controller: Judgement, learners: Judgement) -> Judgement:
@@ -185,7 +193,8 @@ def _progressing(situation: Situation, controller: Judgement, learners: Judgemen
 
 def _completed(situation: Situation) -> str:
     """Says why more rounds in the spec have no effect, if there are any."""
-    spec, ending = situation.federation.spec, Ending.of(situation.document, situation.previous)
+    spec = situation.federation.spec
+    ending = Ending.of(situation.document, situation.previous)
     if ending is None or spec.parent or not spec.kind.facts.has_model or ending.rounds >= spec.termination.max_rounds:
         return "The federation is complete"
     edit = how_to_continue(ending.reason, ending.rounds, spec.termination)
@@ -200,8 +209,10 @@ def _valid_reason(reason: str) -> str:
 
 def _suspended(situation: Situation) -> Judgement:
     if situation.federation.spec.suspend:
-        limited = situation.federation.spec.termination.max_duration_seconds is not None
-        return Judgement(True, Reason.SUSPENDED, f"spec.suspend is true{f'; {DURATION_GOES_ON}' if limited else ''}")
+        message = "spec.suspend is true"
+        if situation.federation.spec.termination.max_duration_seconds is not None:
+            message += f"; {DURATION_GOES_ON}"
+        return Judgement(True, Reason.SUSPENDED, message)
     return Judgement(False, Reason.NOT_SUSPENDED, "spec.suspend is false")
 
 
@@ -230,17 +241,18 @@ def _warnings(situation: Situation) -> list[Condition]:
     """Warnings, if there are any. If the controller does not respond, its last report is used."""
     if situation.document is None:
         previous = find(situation.previous.conditions, ConditionType.WARNINGS)
-        lines = (
-            [line for line in previous.message.splitlines() if not line.startswith(_OWN_WARNINGS)] if previous else []
-        )
+        reported_before = previous.message.splitlines() if previous else []
+        lines = [line for line in reported_before if not line.startswith(_OWN_WARNINGS)]
     else:
         more = f": metisfl ui {situation.owner.name}"
         lines = shortened(warning_lines(situation.document.warnings), _SHOWN_WARNINGS, more)
     lines += [*eviction_warnings(situation), *situation.ignored_labels]
     if situation.queued and situation.queued.reason == Reason.QUEUE_IGNORED:
         lines.append(f"{Reason.QUEUE_IGNORED}: {situation.queued.message}")
+    if not lines:
+        return []
     reported = Judgement(True, Reason.WARNINGS_REPORTED, "\n".join(lines))
-    return [dated(ConditionType.WARNINGS, reported, situation)] if lines else []
+    return [dated(ConditionType.WARNINGS, reported, situation)]
 
 
 def _secured(situation: Situation) -> Judgement:
@@ -260,7 +272,8 @@ def _secured(situation: Situation) -> Judgement:
 def _outcome(situation: Situation) -> list[Condition]:
     """Complete and Failed. If the controller does not respond, its last report is used, with the generation it referred
     to."""
-    document, kinds = situation.document, (ConditionType.COMPLETE, ConditionType.FAILED)
+    document = situation.document
+    kinds = (ConditionType.COMPLETE, ConditionType.FAILED)
     if document is None:
         said = [find(situation.previous.conditions, kind) for kind in kinds]
         if all(said):
@@ -275,7 +288,7 @@ def _outcome(situation: Situation) -> list[Condition]:
     elif state is FederationState.FAILED:
         complete = Judgement(False, Reason.FAILED, "The run has failed")
         failed = Judgement(True, word or Reason.FAILED, _with_causes(situation, message))
-    return [dated(kind, judgement, situation) for kind, judgement in zip(kinds, (complete, failed), strict=True)]
+    return [dated(ConditionType.COMPLETE, complete, situation), dated(ConditionType.FAILED, failed, situation)]
 
 
 def _with_causes(situation: Situation, message: str) -> str:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 
 from metisfl.federation.partitions import PartitionPlan
-from metisfl.spec import Federation
+from metisfl.spec import Federation, LearnerGroup
 from metisfl_operator import names
 from metisfl_operator.reconcile.editions import Rollout
 from metisfl_operator.reconcile.existing import blocked_by_claims, class_conflict, fit_to_existing, settings_at_start
@@ -30,7 +30,7 @@ from metisfl_operator.settings import Settings
 
 @dataclass(frozen=True)
 class Desired:
-    """`manifests`: in the order in which to apply them."""
+    """The objects that a federation should have. `manifests` is in the order in which to apply them."""
 
     manifests: list[Manifest]
     learners: int
@@ -78,59 +78,106 @@ def desired(
     placement: Placement | None = None,
     upgrade: Upgrade | None = None,
 ) -> Desired:
+    """Return the objects that the federation should have in this stage, fitted to those that exist."""
     rollout = rollout or Rollout()
-    controller, edition = federation.spec.controller, rollout.edition
-    annotations = (
-        rollout.annotations | fields_annotation(federation.spec) | (placement.annotations if placement else {})
-    )
-    annotations |= upgrade.annotations if upgrade else {}
+    edition = rollout.edition
+    annotations = _annotations(federation, rollout, placement, upgrade)
     configuration = config_map(owner, controller_config(federation, owner), plan, annotations)
-    manifests = [configuration]
+
+    manifests = []
+    if federation.spec.controller.storage.existing_claim is None and stage is not Lifecycle.STATE_LOST:
+        manifests.append(volume_claim(owner, federation, plan))
     if edition.source is not None and edition.source.copy is not None:
-        manifests.insert(0, edition.source.copy)
-    if controller.storage.existing_claim is None and stage is not Lifecycle.STATE_LOST:
-        manifests.insert(0, volume_claim(owner, federation, plan))
+        manifests.append(edition.source.copy)
+    manifests.append(configuration)
+    manifests += _around_controller(federation, owner, settings, stage)
+    controller_settings = settings if stage.learners_run else settings_at_start(settings, owner, observed)
+    replicas = 0 if rollout.held else stage.controller_replicas
+    manifests.append(controller_set(owner, federation, controller_settings, replicas, edition))
+
+    for group in federation.spec.learner_groups:
+        if group.external or group.aggregator is not None:
+            continue
+        size = _awaited(group, plan, stage)
+        if observed is not None and not _has_read(observed, configuration):
+            size = min(size, _current_replicas(observed, names.learners_name(owner.name, group.name)))
+        claims = learner_claims(owner, group, size)
+        manifests += claims
+        if not blocked_by_claims(claims, observed):
+            manifests.append(learner_set(owner, federation, group, settings, 0 if rollout.held else size, edition))
+    for below in group_federations(owner, federation, plan, edition):
+        manifests.append(_with_suspension(below, stage, in_queue=placement is not None))
+
+    if upgrade is not None:
+        manifests = [upgrade.pods.completed(manifest, owner) for manifest in manifests]
+    if placement is not None:
+        manifests = [placement.applied_to(manifest) for manifest in manifests]
+    conflicts = [class_conflict(manifest, observed) for manifest in manifests]
+    return Desired(
+        manifests=[stamped(fit_to_existing(manifest, observed), owner) for manifest in manifests],
+        learners=_awaited_learners(federation, plan, stage),
+        short_of_partitions=_short_of_partitions(federation, plan),
+        class_conflicts=[conflict for conflict in conflicts if conflict],
+    )
+
+
+def _annotations(
+    federation: Federation, rollout: Rollout, placement: Placement | None, upgrade: Upgrade | None
+) -> dict[str, str]:
+    """Return the annotations of the controller's ConfigMap, in which the operator keeps its decisions."""
+    annotations = rollout.annotations | fields_annotation(federation.spec)
+    if placement is not None:
+        annotations |= placement.annotations
+    if upgrade is not None:
+        annotations |= upgrade.annotations
+    return annotations
+
+
+def _around_controller(federation: Federation, owner: Owner, settings: Settings, stage: Lifecycle) -> list[Manifest]:
+    """Return the network policies, the objects that lead to the controller, and its disruption budget."""
+    manifests = []
     if settings.network is not None:
         manifests += network_policies(owner, federation, settings.network)
     if stage is not Lifecycle.EXPIRED:
         is_early = settings.template_version >= 2
         manifests.append(controller_service(owner, tls=federation.spec.security.tls.enabled, before_ready=is_early))
         manifests += exposure(owner, federation)
-    if controller.protect_from_eviction and stage is Lifecycle.RUNNING:
+    if federation.spec.controller.protect_from_eviction and stage is Lifecycle.RUNNING:
         manifests.append(disruption_budget(owner))
-    of_controller = settings if stage.learners_run else settings_at_start(settings, owner, observed)
-    replicas = 0 if rollout.held else stage.controller_replicas
-    manifests.append(controller_set(owner, federation, of_controller, replicas, edition))
-    learners, short_of_partitions = 0, {}
+    return manifests
+
+
+def _with_suspension(group_federation: Manifest, stage: Lifecycle, *, in_queue: bool) -> Manifest:
+    suspend = stage.suspends_groups or group_federation["spec"].get("suspend", False)
+    # In a queue, the field is also set if it is false, because `stopping.stop` may have set it outside of an apply.
+    if suspend or in_queue:
+        return {**group_federation, "spec": {**group_federation["spec"], "suspend": suspend}}
+    return group_federation
+
+
+def _room(group: LearnerGroup, plan: PartitionPlan) -> int:
+    """Return how many learners a group can have. Evaluators need no partition of the data."""
+    return group.size if group.evaluates_only else plan.room(group.name)
+
+
+def _awaited(group: LearnerGroup, plan: PartitionPlan, stage: Lifecycle) -> int:
+    return min(group.awaited, _room(group, plan)) if stage.learners_run else 0
+
+
+def _awaited_learners(federation: Federation, plan: PartitionPlan, stage: Lifecycle) -> int:
+    """Return the number of learners to wait for. Evaluators only count if the federation has no other learners."""
+    spec = federation.spec
+    counted = [group for group in spec.learner_groups if spec.evaluates_only or not group.evaluates_only]
+    return sum(_awaited(group, plan, stage) for group in counted)
+
+
+def _short_of_partitions(federation: Federation, plan: PartitionPlan) -> dict[str, int]:
+    short = {}
     for group in federation.spec.learner_groups:
-        room = group.size if group.evaluates_only else plan.room(group.name)
+        room = _room(group, plan)
         if group.size > room:
-            short_of_partitions[group.name] = room
-        awaited = min(group.awaited, room) if stage.learners_run else 0
-        learners += 0 if group.evaluates_only and not federation.spec.evaluates_only else awaited
-        if group.external or group.aggregator is not None:
-            continue
-        if observed is not None and not _has_read(observed, configuration):
-            awaited = min(awaited, _current_replicas(observed, names.learners_name(owner.name, group.name)))
-        claims = learner_claims(owner, group, awaited)
-        manifests += claims
-        if not blocked_by_claims(claims, observed):
-            manifests.append(learner_set(owner, federation, group, settings, 0 if rollout.held else awaited, edition))
-    for below in group_federations(owner, federation, plan, edition):
-        # In a queue also if it is false, because `stopping.stop` may have set it outside of an apply.
-        suspend = stage.suspends_groups or below["spec"].get("suspend", False)
-        manifests.append({**below, "spec": {**below["spec"], "suspend": suspend}} if suspend or placement else below)
-    if upgrade is not None:
-        manifests = [upgrade.pods.completed(manifest, owner) for manifest in manifests]
-    if placement is not None:
-        manifests = [placement.applied_to(manifest) for manifest in manifests]
-    class_conflicts = [problem for manifest in manifests if (problem := class_conflict(manifest, observed))]
-    return Desired(
-        [stamped(fit_to_existing(manifest, observed), owner) for manifest in manifests],
-        learners,
-        short_of_partitions,
-        class_conflicts,
-    )
+            short[group.name] = room
+    return short
 
 
 def _adopted_without_plan(claim: Manifest, federation: Federation, owner: Owner) -> bool:

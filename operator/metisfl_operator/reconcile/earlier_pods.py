@@ -16,7 +16,7 @@ _IDS = ("runAsUser", "runAsGroup", "fsGroup")
 
 
 def settings_in_use(kube: Kube, owner: Owner, spec: FederationSpec, current: PodSettings) -> PodSettings:
-    """Settings that no pod shows are taken from `current`. Raises KubeError."""
+    """Return the settings that the existing pods show, and take the others from `current`. Raises KubeError."""
     given = spec.model_dump(mode="json", by_alias=True, exclude_none=True)
     found: dict[str, Any] = {}
     for template, options, learner_image in _templates(kube, owner.namespace, owner.name, given):
@@ -28,7 +28,8 @@ def settings_in_use(kube: Kube, owner: Owner, spec: FederationSpec, current: Pod
                 found["image_pull_policy"] = container["imagePullPolicy"]
                 if container["startupProbe"]["periodSeconds"] > 1:
                     found["template_version"] = 1
-                found |= {} if options.get("image") else {"controller_image": container["image"]}
+                if not options.get("image"):
+                    found["controller_image"] = container["image"]
             elif container["name"] in (names.LEARNER, names.AGGREGATOR) and not learner_image:
                 found["learner_image"] = container["image"]
         for key in _IDS:
@@ -37,7 +38,8 @@ def settings_in_use(kube: Kube, owner: Owner, spec: FederationSpec, current: Pod
         # Those operators added none of these. Pods have them if the record was deleted with its ConfigMap.
         for part in ("labels", "annotations"):
             present = template["metadata"].get(part, {})
-            found[part] = {key: present[key] for key in found.get(part, getattr(current, part)) if key in present}
+            candidates = found.get(part, getattr(current, part))
+            found[part] = {key: present[key] for key in candidates if key in present}
         has_secret = {"name": names.pull_secret(owner.name)} in pod.get("imagePullSecrets", ())
         found["pull_secret"] = found.get("pull_secret") or has_secret
     return current.model_copy(update=found)
@@ -46,7 +48,8 @@ def settings_in_use(kube: Kube, owner: Owner, spec: FederationSpec, current: Pod
 def _templates(kube: Kube, namespace: str, name: str, spec: Manifest) -> Iterator[tuple[Manifest, Manifest, str]]:
     """The pod templates of a federation and its groups. Each comes with its options in the spec, and with the image
     that the spec names for its learner or aggregator."""
-    selector, groups = f"{names.LABEL_FEDERATION}={name}", spec["learnerGroups"]
+    selector = f"{names.LABEL_FEDERATION}={name}"
+    groups = spec["learnerGroups"]
     templates = {
         each["metadata"]["name"]: each["spec"]["template"] for each in kube.list("StatefulSet", namespace, selector)
     }

@@ -32,7 +32,8 @@ from metisfl_operator.resources.source import Source, origin_of
 _PINNED = f"{API_GROUP}/source"
 _RETRY = f"{API_GROUP}/retry-requested-at"
 _EDITED = f"{API_GROUP}/termination-edited"
-"""Stays set, because a controller may reach its old limit before the kubelet has given it the new one."""
+"""Marks an edit of the termination. It stays set, because a controller may reach its old limit before the kubelet has
+given it the new one."""
 
 
 @dataclass(frozen=True)
@@ -41,26 +42,29 @@ class Rollout:
 
     edition: Edition = FIRST_EDITION
     annotations: dict[str, str] = field(default_factory=dict)
-    """For the controller's ConfigMap."""
+    """The annotations that store this decision on the controller's ConfigMap."""
 
     held: bool = False
-    """No pod may run now."""
+    """Whether no pod may run now."""
 
     continuing: bool = False
-    """The end that the status or an old controller reports no longer holds."""
+    """Whether the end that the status or an old controller reports no longer holds."""
 
     def current(self, observed: Observed, previous: FederationStatus) -> tuple[Observed, FederationStatus]:
-        """Both without what refers to an earlier edition."""
+        """Return the observations and the last status without what refers to an earlier edition."""
         if self.held or self.continuing:
             observed = observed.without_controller()
-        return observed, without_ending(previous) if self.continuing else previous
+        if self.continuing:
+            previous = without_ending(previous)
+        return observed, previous
 
 
 def rollout(
     kube: Kube, owner: Owner, federation: Federation, observed: Observed, previous: FederationStatus, now: datetime
 ) -> Rollout:
-    """Raises KubeError."""
-    spec, configuration = federation.spec, observed.child("ConfigMap", names.controller_name(owner.name))
+    """Decide which edition the pods should have, and whether they must wait for older pods. Raises KubeError."""
+    spec = federation.spec
+    configuration = observed.child("ConfigMap", names.controller_name(owner.name))
     stored = _annotations(configuration)
     before = (accepted_federation(configuration) or federation).spec.termination
     edited = _EDITED in stored or before != spec.termination
@@ -76,15 +80,18 @@ def rollout(
         source = _source(kube, owner, federation, stored, frozen=frozen)
         goes_on = retried or (ending is not None and source is not None and source.name != stored.get(_PINNED))
     else:
-        goes_on = ending is not None and (
-            edited and continues(ending.reason, ending.rounds, before, spec.termination) if ending.complete else retried
-        )
+        if ending is None:
+            goes_on = False
+        elif ending.complete:
+            goes_on = edited and continues(ending.reason, ending.rounds, before, spec.termination)
+        else:
+            goes_on = retried
         source = _source(kube, owner, federation, stored, frozen=ending is not None and not goes_on, fresh=goes_on)
     if goes_on:
-        endings = filter(None, [ending, _ending_of_parent(observed)])
-        # A group may end at any moment after its parent, so it continues in any case.
-        latest = [int(now.timestamp())] if spec.parent else []
-        continued = max(*(each.next_second for each in endings), *latest, continued or 0)
+        times = [each.next_second for each in (ending, _ending_of_parent(observed)) if each]
+        if spec.parent:  # A group may end at any moment after its parent, so it continues in any case.
+            times.append(int(now.timestamp()))
+        continued = max(*times, continued or 0)
 
     edition = Edition(source, continued)
     marks = {
@@ -94,10 +101,11 @@ def rollout(
         CONTINUE_ANNOTATION: edition.annotations.get(CONTINUE_ANNOTATION),
     }
     not_continued = _any_differs(observed.pods, edition, CONTINUE_ANNOTATION, now)
+    has_other_code = _any_differs([*observed.pods, *observed.pods_below], edition, SOURCE_ANNOTATION, now)
     return Rollout(
-        edition,
-        {key: value for key, value in marks.items() if value is not None},
-        held=not_continued or _any_differs([*observed.pods, *observed.pods_below], edition, SOURCE_ANNOTATION, now),
+        edition=edition,
+        annotations={key: value for key, value in marks.items() if value is not None},
+        held=not_continued or has_other_code,
         continuing=goes_on or (not_continued and continued is not None and ending is None),
     )
 
@@ -110,14 +118,18 @@ def is_retried(spec: FederationSpec, configuration: Manifest | None) -> bool:
 def _source(
     kube: Kube, owner: Owner, federation: Federation, stored: dict[str, str], *, frozen: bool, fresh: bool = False
 ) -> Source | None:
-    """`frozen`: keep the code of a run that has ended. `fresh`: do not read the user's ConfigMap from the cache."""
+    """Return the learners' code, if it is in a ConfigMap.
+
+    With `frozen`, a run that has ended keeps its code. With `fresh`, the user's ConfigMap is not read from the cache.
+    """
     reference = federation.spec.learner.source_ref
     pinned = kube.peek("ConfigMap", owner.namespace, stored[_PINNED]) if _PINNED in stored else None
     if frozen:
         return Source.of(owner, pinned) if pinned else None
     if reference is None:
         return None
-    found = (kube.get if fresh or pinned is None else kube.peek)("ConfigMap", owner.namespace, reference.name)
+    read = kube.get if fresh or pinned is None else kube.peek
+    found = read("ConfigMap", owner.namespace, reference.name)
     if found is None and pinned is not None and origin_of(pinned) == reference.name:
         found = pinned
     return Source.of(owner, found) if found else None
@@ -128,12 +140,15 @@ def _ending_of_parent(observed: Observed) -> Ending | None:
 
 
 def _any_differs(pods: Iterable[Manifest], edition: Edition, key: str, now: datetime) -> bool:
-    """Pods that should have ended by now do not count, as their node may never report again."""
-    return any(
-        _annotations(pod).get(key) != edition.annotations.get(key)
-        for pod in pods
-        if (deadline := pod["metadata"].get("deletionTimestamp")) is None or now <= datetime.fromisoformat(deadline)
-    )
+    """Return whether a pod has another value of this annotation than the edition."""
+    wanted = edition.annotations.get(key)
+    return any(_annotations(pod).get(key) != wanted for pod in pods if not _is_overdue(pod, now))
+
+
+def _is_overdue(pod: Manifest, now: datetime) -> bool:
+    """Return whether a pod should have ended by now. Its node may never report again, so nothing waits for it."""
+    deadline = pod["metadata"].get("deletionTimestamp")
+    return deadline is not None and now > datetime.fromisoformat(deadline)
 
 
 def _annotations(manifest: Manifest | None) -> dict[str, str]:

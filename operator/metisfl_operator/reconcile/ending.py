@@ -20,7 +20,7 @@ class Ending:
 
     @classmethod
     def of(cls, document: FederationDocument | None, status: FederationStatus) -> Ending | None:
-        """None if the run has not ended."""
+        """Return the end that the controller or else the status reports, or None if the run has not ended."""
         if document is not None:
             if not document.state.final or document.completion_time is None:
                 return None
@@ -33,12 +33,12 @@ class Ending:
         return None
 
     def is_before(self, seconds: int | None) -> bool:
-        """`seconds`: since the epoch."""
+        """Return whether the run has ended before this time, in seconds since the epoch."""
         return seconds is not None and self.time.timestamp() < seconds
 
     @property
     def next_second(self) -> int:
-        """The first time that this is before. A status has no fractions of seconds."""
+        """The first whole second after the end. A status has no fractions of seconds."""
         return int(self.time.timestamp()) + 1
 
 

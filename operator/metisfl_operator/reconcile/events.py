@@ -11,7 +11,8 @@ from metisfl_operator.api_server.kube import Kube, KubeError
 from metisfl_operator.reconcile.reasons import Reason
 from metisfl_operator.resources.metadata import Manifest
 
-NORMAL, WARNING = "Normal", "Warning"
+NORMAL = "Normal"
+WARNING = "Warning"
 
 # Intermediate states. Only the changes that follow them are reported.
 _QUIET = {

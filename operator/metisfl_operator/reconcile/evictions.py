@@ -41,7 +41,9 @@ def repeated_evictions(situation: Situation) -> list[Problem]:
     opened = situation.document.round if situation.document else None
     if opened is not None:
         return _removals(situation, Reason.EVICTED, opened.started_at.replace(microsecond=0), _REPEATED)
-    return [] if situation.previous.start_time else _removals(situation, Reason.EVICTED, None, _REPEATED)
+    if situation.previous.start_time:
+        return []
+    return _removals(situation, Reason.EVICTED, since=None, least=_REPEATED)
 
 
 def recent_removals(situation: Situation) -> list[Problem]:
@@ -62,9 +64,11 @@ def _removals(situation: Situation, reason: Reason, since: datetime | None, leas
     for event in sorted(events, key=pods.last_seen):
         if since is None or pods.last_seen(event) >= since:
             pod = event["involvedObject"]
-            causes.setdefault(pod["name"], {})[pod.get("uid", "")] = " ".join(event.get("message", "").split())
-    return [
-        Problem(reason, name, f"{verb} {plural(len(each), 'time')}: {[*each.values()][-1]}")
-        for name, each in sorted(causes.items())
-        if len(each) >= least
-    ]
+            messages_by_uid = causes.setdefault(pod["name"], {})
+            messages_by_uid[pod.get("uid", "")] = " ".join(event.get("message", "").split())
+    problems = []
+    for name, messages_by_uid in sorted(causes.items()):
+        messages = list(messages_by_uid.values())
+        if len(messages) >= least:
+            problems.append(Problem(reason, name, f"{verb} {plural(len(messages), 'time')}: {messages[-1]}"))
+    return problems

@@ -46,7 +46,8 @@ def fit_to_existing(manifest: Manifest, observed: Observed | None) -> Manifest:
 def class_conflict(manifest: Manifest, observed: Observed | None) -> Problem | None:
     """The problem if a claim has another storage class than the spec. The class cannot be changed, and the operator
     must not delete claims. If a claim has no volume yet, the user can delete it, and it is created again."""
-    name, namespace = manifest["metadata"]["name"], manifest["metadata"]["namespace"]
+    name = manifest["metadata"]["name"]
+    namespace = manifest["metadata"]["namespace"]
     current = observed.child("PersistentVolumeClaim", name) if observed else None
     if not current or manifest["kind"] != "PersistentVolumeClaim":
         return None
@@ -54,14 +55,19 @@ def class_conflict(manifest: Manifest, observed: Observed | None) -> Problem | N
     before = current["metadata"].get("annotations", {}).get(CLASS_ANNOTATION, wanted)
     if before == wanted:
         return None
-    was, will = (f"storage class {each!r}" if each else "the default storage class" for each in (before, wanted))
+    old_class = _class_words(before)
     if has_volume(current) and names.LABEL_GROUP in manifest["metadata"]["labels"]:
         return None  # learners that are yet to come get volumes of the new class
     if has_volume(current):
-        words = f"has a volume of {was}, which cannot be changed; revert the edit"
+        words = f"has a volume of {old_class}, which cannot be changed; revert the edit"
         return Problem(Reason.APPLY_REJECTED, f"PersistentVolumeClaim {name}", words)
-    words = f"is empty and still waits for {was}; to use {will}: kubectl delete pvc {name} -n {namespace}"
+    command = f"kubectl delete pvc {name} -n {namespace}"
+    words = f"is empty and still waits for {old_class}; to use {_class_words(wanted)}: {command}"
     return Problem(Reason.VOLUME_UNAVAILABLE, f"PersistentVolumeClaim {name}", words)
+
+
+def _class_words(storage_class: str) -> str:
+    return f"storage class {storage_class!r}" if storage_class else "the default storage class"
 
 
 def blocked_by_claims(claims: list[Manifest], observed: Observed | None) -> bool:
@@ -69,6 +75,7 @@ def blocked_by_claims(claims: list[Manifest], observed: Observed | None) -> bool
 
     Until then, the group has no StatefulSet, which would create the claims again with the old class of its templates.
     """
-    class_conflicts = [claim for claim in claims if class_conflict(claim, observed)]
-    found = (observed.child("PersistentVolumeClaim", each["metadata"]["name"]) for each in claims) if observed else ()
-    return bool(class_conflicts) and not any(claim and has_volume(claim) for claim in found)
+    if observed is None or not any(class_conflict(claim, observed) for claim in claims):
+        return False
+    existing = [observed.child("PersistentVolumeClaim", claim["metadata"]["name"]) for claim in claims]
+    return not any(claim and has_volume(claim) for claim in existing)

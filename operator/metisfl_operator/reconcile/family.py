@@ -26,7 +26,8 @@ def following_parent(
 
     The aggregator passes the end on, too, but only if it is running and its group is ready.
     """
-    parent, document = observed.parent, observed.document
+    parent = observed.parent
+    document = observed.document
     if parent is None or federation.spec.parent is None:
         return observed, previous
     # The group's controller counts versions, of which each of the parent's rounds makes two.
@@ -40,7 +41,9 @@ def following_parent(
         ended = {"state": state, "reason": RunReason.PARENT_ENDED, "message": message, "completion_time": ending.time}
         document = document.model_copy(update=ended)
     own = Ending.of(None, previous)
-    outcomes = _outcomes(previous) if own else [_inherited(condition, message) for condition in _outcomes(parent)]
+    outcomes = _outcomes(previous)
+    if own is None:
+        outcomes = [_inherited(condition, message) for condition in _outcomes(parent)]
     # No edit of a group continues it, so its end also holds for its current generation.
     current = [
         each.model_copy(update={"observed_generation": federation.metadata.generation or 0}) for each in outcomes
@@ -52,7 +55,8 @@ def following_parent(
 def group_problems(observed: Observed) -> list[Problem]:
     """The most informative problem of each group that has one."""
     groups = {name: read_status(child) for (kind, name), child in sorted(observed.children.items()) if kind == KIND}
-    return [problem for name, status in groups.items() if (problem := _problem(name, status))]
+    problems = [_problem(name, status) for name, status in groups.items()]
+    return [problem for problem in problems if problem]
 
 
 def _problem(name: str, status: FederationStatus) -> Problem | None:

@@ -31,8 +31,11 @@ _THREADS = 4
 
 
 def keep_logs(kube: Kube, owner: Owner, observed: Observed) -> None:
-    """Call this before the learners are scaled to zero. It replaces the logs of an earlier stop, and does nothing if
-    the learners are already stopping. Failures are only logged."""
+    """Store the end of the learners' logs. Call this before the learners are scaled to zero.
+
+    It replaces the logs of an earlier stop, and does nothing if the learners are already stopping. Failures are only
+    logged.
+    """
     wanted = [source for pod in _running_learners(observed) for source in _sources(owner, pod)]
     deadline = time.monotonic() + _SECONDS
 
@@ -68,11 +71,10 @@ def _running_learners(observed: Observed) -> list[Manifest]:
         for (kind, _), child in observed.children.items()
         if kind == "StatefulSet" and child["spec"].get("replicas", 0)
     }
-    found = [
-        pod
-        for pod in observed.pods_of(names.LEARNER)
-        if any(reference["uid"] in workloads for reference in pod["metadata"].get("ownerReferences", []))
-    ]
+    found = []
+    for pod in observed.pods_of(names.LEARNER):
+        if any(reference["uid"] in workloads for reference in pod["metadata"].get("ownerReferences", [])):
+            found.append(pod)
     return sorted(found, key=lambda pod: pods.pod_problem(pod) is None)
 
 
@@ -81,7 +83,8 @@ def _sources(owner: Owner, pod: Manifest) -> Iterator[tuple[str, str, dict[str, 
     status = pod.get("status", {})
     waiting = [each for each in status.get("initContainerStatuses", []) if not each.get("ready")]
     own = [each for each in status.get("containerStatuses", []) if each["name"] == names.LEARNER]
-    learner, name = pods.learner_id(pod, owner.name), pods.name_of(pod)
+    learner = pods.learner_id(pod, owner.name)
+    name = pods.name_of(pod)
     for container in [*waiting, *own][:1]:
         query = {"container": container["name"], "tailLines": str(LINES)}
         yield log_entry(learner, previous=False), name, query

@@ -11,8 +11,11 @@ from metisfl.spec.status import ConditionStatus, ConditionType, FederationStatus
 
 
 class Lifecycle(Enum):
-    """RUNNING: controller and learners. FINISHED: only the controller. All others: no pods, and the volume is
-    kept. NOT_STARTED: spec.startDeadlineSeconds has passed. STATE_LOST: see `lost_state`."""
+    """The stage of a federation, which determines its pods.
+
+    RUNNING has the controller and the learners, and FINISHED only the controller. All others have no pods, and keep
+    the volume. NOT_STARTED means that spec.startDeadlineSeconds has passed. For STATE_LOST, see `lost_state`.
+    """
 
     RUNNING = "running"
     SUSPENDED = "suspended"
@@ -39,7 +42,7 @@ class Lifecycle(Enum):
 def lifecycle(
     federation: Federation, document: FederationDocument | None, previous: FederationStatus, now: datetime
 ) -> Lifecycle:
-    """Based on the controller's status, or if it does not respond, on its last report about this spec."""
+    """Return the stage that follows from the controller's status or, without one, from its last report on this spec."""
     if federation.spec.suspend:
         return Lifecycle.SUSPENDED
     if document is not None:

@@ -74,7 +74,10 @@ def _recorded_loss(status: FederationStatus) -> Judgement | None:
 
 
 def _has_results(federation: Federation, status: FederationStatus) -> bool:
-    """Statistics and analyses have no model. The end of a group says nothing, because it is copied from the parent."""
+    """Return whether the status reports a model, or the results of statistics or analyses.
+
+    The end of a group says nothing, because it is copied from the parent.
+    """
     if status.global_model is not None:
         return True
     if federation.spec.kind.facts.has_model or federation.spec.parent is not None:
@@ -84,7 +87,7 @@ def _has_results(federation: Federation, status: FederationStatus) -> bool:
 
 
 def _is_another_run(document: FederationDocument, status: FederationStatus) -> bool:
-    """An earlier snapshot of the same volume has the same start time, and is not another run."""
+    """Return whether the controller reports another run. An earlier snapshot of its volume has the same start time."""
     if status.global_model is None:
         return not document.state.final
     if document.global_model is None:

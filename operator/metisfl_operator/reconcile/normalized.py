@@ -20,7 +20,7 @@ class NormalizedObjects:
     """By kind and name: digest of the desired object and of the server's version of it."""
 
     def keep(self, wanted: Manifest, answer: Manifest) -> None:
-        """`answer`: the object that the server returned after `wanted` was written."""
+        """Remember `answer`, the object that the server has returned after `wanted` was written."""
         self._known[_key(wanted)] = _digest(wanted, answer)
 
     def unchanged(self, wanted: Manifest, current: Manifest) -> bool:

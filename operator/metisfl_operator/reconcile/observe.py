@@ -24,7 +24,7 @@ from metisfl_operator.resources.secrets import token_of
 
 @dataclass(frozen=True)
 class Observed:
-    """`children`: by (kind, name). `events`: about pods and workloads with problems."""
+    """What a pass has read. `children` is by kind and name. `events` are about pods and workloads with problems."""
 
     children: dict[tuple[str, str], Manifest]
     pods: list[Manifest] = field(default_factory=list)
@@ -58,15 +58,39 @@ class Observed:
 
 
 def observe(kube: Kube, controllers: ControllerApi, owner: Owner, spec: FederationSpec) -> Observed:
-    """Raises KubeError if the API server does not respond. If the controller does not respond, that is part of the
-    result."""
+    """Read a federation's objects and pods, and ask its controller for its status.
+
+    Raises KubeError if the API server does not respond. If the controller does not respond, that is part of the result.
+    """
+    children = _children(kube, owner, spec)
+    own_pods = kube.list("Pod", owner.namespace, labels=f"{names.LABEL_FEDERATION}={owner.name}")
+    address = _address(owner, children, own_pods)
+    token = token_of(children, owner.name)
+    document, no_answer = (None, "") if address is None else _ask_controller(controllers, owner, address, token)
+    parent = kube.peek(KIND, owner.namespace, spec.parent.federation) if spec.parent else None
+    groups = [name for kind, name in children if kind == KIND]
+    return Observed(
+        children=children,
+        pods=own_pods,
+        events=_events(kube, owner, children, own_pods),
+        document=document,
+        no_answer=no_answer,
+        address=address,
+        token=token,
+        parent=read_status(parent) if parent else None,
+        pods_below=_pods_of_groups(kube, owner.namespace, groups),
+        pod_warnings=_pod_warnings(kube, owner, children),
+    )
+
+
+def _children(kube: Kube, owner: Owner, spec: FederationSpec) -> dict[tuple[str, str], Manifest]:
+    """Return the objects that the federation owns or holds, by kind and name."""
     selector = f"{names.LABEL_FEDERATION}={owner.name}"
-    children = {
-        (kind, child["metadata"]["name"]): {**child, "kind": kind}
-        for kind in OWNED_KINDS
-        for child in kube.list(kind, owner.namespace, labels=selector)
-        if owned_by(child, owner) or held_by(child, owner)
-    }
+    children = {}
+    for kind in OWNED_KINDS:
+        for child in kube.list(kind, owner.namespace, labels=selector):
+            if owned_by(child, owner) or held_by(child, owner):
+                children[kind, child["metadata"]["name"]] = {**child, "kind": kind}
     existing_claim = spec.controller.storage.existing_claim
     if existing_claim and (claim := kube.peek("PersistentVolumeClaim", owner.namespace, existing_claim)):
         children["PersistentVolumeClaim", existing_claim] = claim
@@ -74,24 +98,9 @@ def observe(kube: Kube, controllers: ControllerApi, owner: Owner, spec: Federati
     # Also by name: if a Secret has lost its label, it would count as missing, and be overwritten with another root.
     if spec.security.tls.mode is TlsMode.AUTO and ("Secret", root) not in children:
         secret = kube.get("Secret", owner.namespace, root)
-        children |= {("Secret", root): {**secret, "kind": "Secret"}} if secret and owned_by(secret, owner) else {}
-    found = kube.list("Pod", owner.namespace, labels=selector)
-    address, token = _address(owner, children, found), token_of(children, owner.name)
-    document, no_answer = (None, "") if address is None else _ask_controller(controllers, owner, address, token)
-    parent = kube.peek(KIND, owner.namespace, spec.parent.federation) if spec.parent else None
-    groups = [name for kind, name in children if kind == KIND]
-    return Observed(
-        children,
-        found,
-        _events(kube, owner, children, found),
-        document,
-        no_answer,
-        address,
-        token,
-        read_status(parent) if parent else None,
-        _pods_of_groups(kube, owner.namespace, groups),
-        _pod_warnings(kube, owner, children),
-    )
+        if secret and owned_by(secret, owner):
+            children["Secret", root] = {**secret, "kind": "Secret"}
+    return children
 
 
 def _pod_warnings(kube: Kube, owner: Owner, children: dict[tuple[str, str], Manifest]) -> list[Manifest]:
@@ -157,8 +166,10 @@ def _ask_controller(
 def _events(
     kube: Kube, owner: Owner, children: dict[tuple[str, str], Manifest], found: list[Manifest]
 ) -> list[Manifest]:
-    """Events are the only source that explains why a pod cannot be created or its volumes cannot be mounted. They are
-    only read if a pod has a problem that its status does not explain."""
+    """Return the warnings about pods and StatefulSets whose status does not explain their problem.
+
+    Events are the only source that says why a pod cannot be created, or why its volumes cannot be mounted.
+    """
     short = [
         child
         for (kind, _), child in children.items()

@@ -53,7 +53,8 @@ def take_over(kube: Kube, owner: Owner, federation: Federation) -> Problem | Non
     listed = [{**each, "kind": kind} for kind in OWNED_KINDS for each in kube.search(kind, owner.namespace, selector)]
     left = [each for each in listed if _is_left(each, owner)]
     # The proof comes last, so that the next pass completes an interrupted one.
-    for each in sorted(left, key=lambda each: (each["kind"], each["metadata"]["name"]) == ("ConfigMap", name)):
+    left.sort(key=lambda each: (each["kind"], each["metadata"]["name"]) == ("ConfigMap", name))
+    for each in left:
         _own(kube, owner, each, before.metadata.uid)
     log.info("%s/%s: took over %d objects without an owner", owner.namespace, owner.name, len(left))
     return None
@@ -74,7 +75,8 @@ def made_by_statefulset(found: Manifest, wanted: Manifest, owner: Owner) -> bool
 
     Such a claim has no owner, has the labels of the StatefulSet's selector, and is not older than the Federation.
     """
-    meta, group = found["metadata"], wanted["metadata"].get("labels", {}).get(names.LABEL_GROUP)
+    meta = found["metadata"]
+    group = wanted["metadata"].get("labels", {}).get(names.LABEL_GROUP)
     labels = meta.get("labels", {})
     return (
         wanted["kind"] == _CLAIM
@@ -107,20 +109,22 @@ def _is_left(found: Manifest, owner: Owner) -> bool:
     meta = found["metadata"]
     labels = meta.get("labels", {})
     # A claim that a StatefulSet has made and the Secret with logs have no label managed-by.
-    made = labels.get(names.LABEL_MANAGED_BY) == names.FIELD_MANAGER or (
-        labels.get(names.LABEL_COMPONENT) == names.LEARNER
-        and (found["kind"] == _CLAIM or meta["name"] == names.logs_secret(owner.name))
+    is_learner_data = labels.get(names.LABEL_COMPONENT) == names.LEARNER and (
+        found["kind"] == _CLAIM or meta["name"] == names.logs_secret(owner.name)
     )
-    unowned = not meta.get("ownerReferences") and "deletionTimestamp" not in meta
-    return made and unowned and labels.get(names.LABEL_FEDERATION) == owner.name
+    is_ours = labels.get(names.LABEL_MANAGED_BY) == names.FIELD_MANAGER or is_learner_data
+    is_unowned = not meta.get("ownerReferences") and "deletionTimestamp" not in meta
+    return is_ours and is_unowned and labels.get(names.LABEL_FEDERATION) == owner.name
 
 
 def _incomplete_restore(kube: Kube, owner: Owner, federation: Federation) -> Problem | None:
     """The problem if the root certificate or the controller's claim is back, but the proof is not."""
     controller = names.controller_name(owner.name)
-    needed = [("Secret", names.root_secret(owner.name))] if federation.spec.security.tls.enabled else []
+    needed = []
     if federation.spec.controller.storage.existing_claim is None:
-        needed.insert(0, (_CLAIM, controller))
+        needed.append((_CLAIM, controller))
+    if federation.spec.security.tls.enabled:
+        needed.append(("Secret", names.root_secret(owner.name)))
     for kind, name in needed:
         found = kube.get(kind, owner.namespace, name)
         if found and _is_left(found, owner) and not _is_retained(found):
@@ -135,7 +139,7 @@ def _is_retained(found: Manifest) -> bool:
 
 
 def _own(kube: Kube, owner: Owner, found: Manifest, original_uid: str) -> None:
-    """Raises KubeError, also if the object has changed since it was read."""
+    """Make the federation the owner or holder of an object. Raises KubeError, also if it has changed meanwhile."""
     meta = {key: found["metadata"][key] for key in ("name", "namespace", "resourceVersion")}
     if not _is_retained(found):
         meta |= {"ownerReferences": [owner.reference()], "annotations": {RESTORED_ANNOTATION: original_uid}}

@@ -87,12 +87,14 @@ def pod_problem(pod: Manifest, events: Iterable[Manifest] = ()) -> Problem | Non
 
 def not_scheduled(pod: Manifest, now: datetime) -> Problem | None:
     """The problem of a pod that has waited for a scheduler to look at it. Kubernetes reports no error for that."""
-    spec, meta = pod.get("spec", {}), pod["metadata"]
+    spec = pod.get("spec", {})
+    meta = pod["metadata"]
     if spec.get("nodeName") or "deletionTimestamp" in meta or "creationTimestamp" not in meta:
         return None
     if now - datetime.fromisoformat(meta["creationTimestamp"]) < _SCHEDULER_PATIENCE:
         return None
-    if gates := [gate["name"] for gate in spec.get("schedulingGates", ())]:
+    gates = [gate["name"] for gate in spec.get("schedulingGates", ())]
+    if gates:
         return _container_problem(pod, Reason.NOT_SCHEDULED, f"waits for the scheduling gate {', '.join(gates)}")
     if _condition(pod, "PodScheduled").get("status") == "True":
         return None
@@ -124,8 +126,9 @@ def learner_id(pod: Manifest, federation: str) -> str:
 
 
 def _of_node(pod: Manifest) -> Problem | None:
-    """What concerns the whole pod. The states of its containers are missing or out of date then."""
-    reason, message = (pod.get("status", {}).get(key, "") for key in ("reason", "message"))
+    """Return a problem of the whole pod. The states of its containers are missing or out of date then."""
+    reason = pod.get("status", {}).get("reason", "")
+    message = pod.get("status", {}).get("message", "")
     if reason == "Evicted":
         return _container_problem(pod, Reason.EVICTED, f"evicted: {message}")
     if reason and reason != "NodeLost":
@@ -138,7 +141,7 @@ def _of_node(pod: Manifest) -> Problem | None:
 
 
 def _of_container(pod: Manifest, status: Manifest, exit_reason: Reason | None = None) -> Problem | None:
-    """`exit_reason`: for containers whose exit statuses are not the product's."""
+    """Return a container's problem. `exit_reason` is for containers whose exit statuses are not the product's."""
     waiting = status.get("state", {}).get("waiting", {})
     if waiting.get("reason") not in _USUAL_WAITS:
         words = waiting.get("message") or waiting["reason"]
@@ -147,7 +150,8 @@ def _of_container(pod: Manifest, status: Manifest, exit_reason: Reason | None = 
     ended = status.get("state", {}).get("terminated") or status.get("lastState", {}).get("terminated")
     if not ended or ended.get("exitCode") == 0:
         return None
-    code, words = int(ended.get("exitCode", 1)), _last_output(ended.get("message") or "")
+    code = int(ended.get("exitCode", 1))
+    words = _last_output(ended.get("message") or "")
     if ended.get("reason") == "OOMKilled":
         return _container_problem(pod, Reason.OUT_OF_MEMORY, "killed for using more memory than its limit allows")
     if ended.get("reason") in ("ContainerCannotRun", "StartError"):

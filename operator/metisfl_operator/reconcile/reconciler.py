@@ -117,8 +117,10 @@ class Reconciler:
         self._announcements = Announcements(self.controllers)
 
     def reconcile(self, namespace: str, name: str) -> float | None:
-        """One pass. Returns the seconds until the next one, or None if none is needed. Raises InvalidFederationError
-        for an invalid spec, and KubeError for errors that may be temporary."""
+        """Make one pass over a Federation, and return the seconds until the next one, or None if none is needed.
+
+        Raises InvalidFederationError for an invalid spec, and KubeError for errors that may be temporary.
+        """
         manifest = self.kube.peek(KIND, namespace, name)
         if manifest is None or "deletionTimestamp" in manifest["metadata"]:
             # The children are deleted through their owner references. Creating them again would interfere.
@@ -126,60 +128,65 @@ class Reconciler:
             return None
         if not is_ours(manifest):
             return None
+
+        # Read the spec, and take over the objects that a restore has left without an owner.
         meta = manifest["metadata"]
         owner = Owner(name, namespace, meta["uid"], meta["creationTimestamp"], instance=instance_of(manifest))
-        try:
-            federation = parse_federation(manifest)
-            if problems := cluster_problems(federation):
-                raise SpecError(problems)
-        except SpecError as error:
-            self._report_blocked(owner, manifest, Reason.INVALID_SPEC, error.problems)
-            raise InvalidFederationError(str(error)) from error
+        federation = self._parse(owner, manifest)
         if problem := take_over(self.kube, owner, federation):
             self._report_blocked(owner, manifest, problem.reason, [problem.message])
             return ACTIVE_SECONDS
         owner = with_chosen_metadata(with_identity(self.kube, owner), manifest, self.settings.metadata)
+
+        # Observe what exists, and compare the spec with the one that was accepted last.
         observed = observe(self.kube, self.controllers, owner, federation.spec)
+        previous = read_status(manifest)
         configuration = observed.child("ConfigMap", names.controller_name(name))
         if unknown := unknown_fields(configuration):
-            stop_pods(self.kube, observed)
-            words = f"this operator does not know {', '.join(unknown)}, which the spec has set; upgrade the operator"
-            self._report_blocked(owner, manifest, Reason.NEWER_RELEASE_NEEDED, [words])
+            self._stop_for_newer_release(owner, manifest, observed, unknown)
             return ACTIVE_SECONDS
-        accepted = accepted_federation(configuration)
-        if accepted is not None and (fixed := immutable_changes(accepted, federation)):
-            self._report_blocked(owner, manifest, Reason.INVALID_SPEC, fixed)
-            raise InvalidFederationError("; ".join(fixed))
-        previous = read_status(manifest)
+        self._check_fixed_fields(owner, manifest, federation, configuration)
         if is_loss_accepted(owner, federation, observed, previous):
             self._report(owner, previous, start_over(self.kube, owner, federation, observed, previous))
             return 0.0
+
+        # Make the cluster match the spec, and write the status.
         subject = Subject(owner, manifest, with_default_ttl(federation, self.settings.ttl_seconds_after_finished))
         situation = self._reconcile(subject, Facts(observed, previous))
-        is_kept = self._keeps_status(owner, situation.observed, situation.previous)
-        status = situation.previous if is_kept else status_of(situation)
-        self._report(owner, previous, status)
-        if is_kept and _is_starting(previous):
-            return STARTING_SECONDS
-        # A new status is an input of the next pass, and may not have been written yet.
-        return next_pass_seconds(situation) if status == previous else ACTIVE_SECONDS
+        return self._report_and_schedule(situation, previous)
 
     def _reconcile(self, subject: Subject, facts: Facts) -> Situation:
+        """Decide which pods should run, ask the queue, apply the desired objects, and return what to report."""
         owner = subject.owner
         federation = subject.federation
+        # Choose the images and pod settings. A federation that has started keeps its own.
         upgrade = upgrade_of(self.kube, owner, subject.manifest, federation, *facts, self.settings)
         settings = upgrade.pods.applied_to(self.settings)
-        is_busy = self._keeps_status(owner, *facts)
+
+        # Decide the stage from the spec and the controller's status, and assign the data to the groups.
+        is_busy = self._keeps_status(owner, facts.observed, facts.previous)
         decision = decide_stage(self.kube, subject, facts, self.now(), controller_is_busy=is_busy)
         observed = decision.facts.observed
         try:
             plan = plan_for(federation, observed, owner)
         except PlanError as error:
             return self._without_plan(subject, decision, upgrade, error)
+
+        # No pod may run while the federation waits for quota.
         admission = self._admit(subject, decision, settings, plan)
         stage = Lifecycle.QUEUED if admission.waits else decision.stage
+
+        # Build the objects of that stage, and apply those that differ.
         wanted = desired(
-            federation, owner, settings, plan, stage, observed, decision.rollout, admission.placement, upgrade
+            federation=federation,
+            owner=owner,
+            settings=settings,
+            plan=plan,
+            stage=stage,
+            observed=observed,
+            rollout=decision.rollout,
+            placement=admission.placement,
+            upgrade=upgrade,
         )
         problems = self._carry_out(subject, decision, stage, admission, plan, wanted)
         return Situation(
@@ -199,8 +206,46 @@ class Reconciler:
             loss=decision.loss,
         )
 
+    def _parse(self, owner: Owner, manifest: Manifest) -> Federation:
+        """Parse the Federation. If it is invalid, report that and raise InvalidFederationError."""
+        try:
+            federation = parse_federation(manifest)
+            if problems := cluster_problems(federation):
+                raise SpecError(problems)
+        except SpecError as error:
+            self._report_blocked(owner, manifest, Reason.INVALID_SPEC, error.problems)
+            raise InvalidFederationError(str(error)) from error
+        return federation
+
+    def _stop_for_newer_release(self, owner: Owner, manifest: Manifest, observed: Observed, unknown: list[str]) -> None:
+        """Stop the pods of a federation that a newer operator has run with these unknown fields, and report that."""
+        stop_pods(self.kube, observed)
+        words = f"this operator does not know {', '.join(unknown)}, which the spec has set; upgrade the operator"
+        self._report_blocked(owner, manifest, Reason.NEWER_RELEASE_NEEDED, [words])
+
+    def _check_fixed_fields(
+        self, owner: Owner, manifest: Manifest, federation: Federation, configuration: Manifest | None
+    ) -> None:
+        """If an edit has changed a field that cannot change, report that and raise InvalidFederationError."""
+        accepted = accepted_federation(configuration)
+        if accepted is None:
+            return
+        if changes := immutable_changes(accepted, federation):
+            self._report_blocked(owner, manifest, Reason.INVALID_SPEC, changes)
+            raise InvalidFederationError("; ".join(changes))
+
+    def _report_and_schedule(self, situation: Situation, previous: FederationStatus) -> float:
+        """Write the status, and return the seconds until the next pass."""
+        is_kept = self._keeps_status(situation.owner, situation.observed, situation.previous)
+        status = situation.previous if is_kept else status_of(situation)
+        self._report(situation.owner, previous, status)
+        if is_kept and _is_starting(previous):
+            return STARTING_SECONDS
+        # A new status is an input of the next pass, and may not have been written yet.
+        return next_pass_seconds(situation) if status == previous else ACTIVE_SECONDS
+
     def _without_plan(self, subject: Subject, decision: Decision, upgrade: Upgrade, error: PlanError) -> Situation:
-        """Nothing is applied, because a new plan could assign the data to other learners."""
+        """Report an unreadable plan and apply nothing, because a new plan could assign the data to other learners."""
         owner = subject.owner
         problem = Problem(Reason.PLAN_UNREADABLE, f"PersistentVolumeClaim of {owner.name}", str(error))
         return Situation(
@@ -218,14 +263,22 @@ class Reconciler:
         )
 
     def _admit(self, subject: Subject, decision: Decision, settings: Settings, plan: PartitionPlan) -> Admission:
+        """Ask the federation's queue, if it has one, whether its pods may run."""
         observed, previous = decision.facts
-        pods = decision.rollout
-        needs = partial(pod_sets, subject.owner, subject.federation, settings, plan, pods.edition)
-        gate = Gate(self.kube, subject.owner, subject.manifest, observed, needs, self.now(), settings.require_queue)
-        obstacles = decision.obstacles if pods.held else ()
+        rollout = decision.rollout
+        gate = Gate(
+            kube=self.kube,
+            owner=subject.owner,
+            manifest=subject.manifest,
+            observed=observed,
+            pod_sets=partial(pod_sets, subject.owner, subject.federation, settings, plan, rollout.edition),
+            now=self.now(),
+            requires_queue=settings.require_queue,
+        )
+        obstacles = decision.obstacles if rollout.held else ()
         ending = Ending.of(observed.document, previous)
         is_complete = ending is not None and ending.complete
-        admission = gate.admission(decision.stage, obstacles, complete=is_complete, continuing=pods.continuing)
+        admission = gate.admission(decision.stage, obstacles, complete=is_complete, continuing=rollout.continuing)
         return replace(admission, ignored_labels=gate.ignored_labels())
 
     def _carry_out(
@@ -256,7 +309,7 @@ class Reconciler:
     def _apply(
         self, owner: Owner, federation: Federation, observed: Observed, manifests: list[Manifest]
     ) -> list[Problem]:
-        """Secrets first, because pods need them to start."""
+        """Apply the Secrets, which pods need in order to start, and then `manifests`. Return what was refused."""
         answers = self._memory(owner).answers
         requests = certificate_requests(federation, owner)
         try:
@@ -295,7 +348,8 @@ class Reconciler:
         return self._memories.setdefault((owner.namespace, owner.name), Memory())
 
     def _report_blocked(self, owner: Owner, manifest: Manifest, reason: Reason, problems: Iterable[str]) -> None:
-        generation, previous = manifest["metadata"].get("generation", 0), read_status(manifest)
+        generation = manifest["metadata"].get("generation", 0)
+        previous = read_status(manifest)
         message = "; ".join(problems)
         queued = while_blocked(self.kube, owner, manifest, reason, message, self.now())
         conditions = blocked(generation, Judgement(False, reason, message), queued, previous, self.now())
@@ -314,7 +368,7 @@ class Reconciler:
             self._emit(owner, notice)
 
     def _emit(self, owner: Owner, notice: Notice) -> None:
-        """The status has already been written, so a lost event does no harm."""
+        """Log a notice and record it as an Event. The status has already been written, so a lost Event does no harm."""
         where = {"namespace": owner.namespace, "federation": owner.name}
         level = logging.INFO if notice.kind == NORMAL else logging.WARNING
         message = f"{owner.namespace}/{owner.name}: {notice.reason}: {notice.message}"

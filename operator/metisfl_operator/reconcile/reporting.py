@@ -18,10 +18,15 @@ def write_status(kube: Kube, owner: Owner, status: FederationStatus) -> str:
     try:
         kube.merge_status(manifest)
     except KubeError as error:
-        # Such as `metrics` of status.metrics[0].value.
-        refused = {found[1] for field in error.fields if (found := re.match(r"status\.(\w+)", field))}
+        refused = _refused_parts(error)
         if not refused or "conditions" in refused:
             raise
         kube.merge_status({**manifest, "status": {**manifest["status"], **dict.fromkeys(refused)}})
         return str(error)
     return ""
+
+
+def _refused_parts(error: KubeError) -> set[str]:
+    """Return the parts of the status with an invalid field, such as `metrics` for status.metrics[0].value."""
+    matches = [re.match(r"status\.(\w+)", field) for field in error.fields]
+    return {match[1] for match in matches if match}

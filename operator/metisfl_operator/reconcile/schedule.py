@@ -10,18 +10,19 @@ from metisfl_operator.reconcile.reasons import Reason
 from metisfl_operator.reconcile.situation import Situation
 
 STARTING_SECONDS = 0.2
-"""While a new controller is ready and its Service does not reach it yet. Learners cannot enrol until it does."""
+"""The interval while a new controller is ready and its Service does not reach it. Learners cannot enrol until then."""
 ACTIVE_SECONDS = 5.0
-"""While pods run or stop, because progress inside of a controller causes no event."""
+"""The interval while pods run or stop, because progress inside of a controller causes no event."""
 QUIET_SECONDS = 60.0
-"""For a controller that serves results, and for a problem with an object that is not watched."""
+"""The interval for a controller that serves results, and for a problem with an object that is not watched."""
 IDLE_SECONDS = 36_000.0
 
 _HOLDS_QUOTA = (Reason.ADMITTED, Reason.RELEASING_QUOTA, Reason.REQUEUING)
 
 
 def next_pass_seconds(situation: Situation) -> float:
-    observed, queued = situation.observed, situation.queued.reason if situation.queued else None
+    observed = situation.observed
+    queued = situation.queued.reason if situation.queued else None
     if situation.stage.learners_run or queued in _HOLDS_QUOTA or not situation.workload_is_settled:
         return ACTIVE_SECONDS
     if situation.stage is Lifecycle.FINISHED:

@@ -77,10 +77,10 @@ class Situation:
 
     def _external(self) -> dict[str, int]:
         """Number of connected learners in each external group."""
-        spec, there = self.federation.spec, Counter(learner.group for learner in self._members if learner.connected)
-        return {
-            group.name: there[group.name] for group in spec.training_groups or spec.learner_groups if group.external
-        }
+        spec = self.federation.spec
+        connected = Counter(learner.group for learner in self._members if learner.connected)
+        groups = spec.training_groups or spec.learner_groups
+        return {group.name: connected[group.name] for group in groups if group.external}
 
     @property
     def _members(self) -> Sequence[LearnerDocument]:

@@ -42,7 +42,7 @@ class Facts(NamedTuple):
 class Decision:
     stage: Lifecycle
     facts: Facts
-    """They lack what no longer holds, such as the end of a run that continues."""
+    """The facts without what no longer holds, such as the end of a run that continues."""
     rollout: Rollout
     obstacles: tuple[Problem, ...] = ()
     """What the learners need in order to start, and do not have."""
@@ -51,7 +51,10 @@ class Decision:
 
 
 def decide_stage(kube: Kube, subject: Subject, facts: Facts, now: datetime, *, controller_is_busy: bool) -> Decision:
-    """`controller_is_busy`: whether the controller has only just stopped responding. Raises KubeError."""
+    """Decide the federation's stage, its edition, and what keeps its learners from starting. Raises KubeError.
+
+    `controller_is_busy` says whether the controller has only just stopped responding.
+    """
     owner = subject.owner
     federation = subject.federation
     loss = state_loss(kube, owner, federation, *facts)
@@ -59,11 +62,13 @@ def decide_stage(kube: Kube, subject: Subject, facts: Facts, now: datetime, *, c
         kept = Facts(facts.observed.without_controller(), facts.previous)
         return Decision(Lifecycle.STATE_LOST, kept, rollout(kube, owner, federation, *kept, now), loss=loss)
     in_time = _with_start_deadline(federation, facts, now, controller_is_busy=controller_is_busy)
-    pods = rollout(kube, owner, federation, *in_time, now)
-    of_edition = pods.current(*in_time)
-    current = Facts(*following_parent(federation, *of_edition, pods.edition.continue_before))
-    decision = Decision(_stage(subject, current, now), current, pods)
-    return _with_obstacles(kube, subject, decision, now) if decision.stage.learners_run else decision
+    next_rollout = rollout(kube, owner, federation, in_time.observed, in_time.previous, now)
+    observed, previous = next_rollout.current(in_time.observed, in_time.previous)
+    current = Facts(*following_parent(federation, observed, previous, next_rollout.edition.continue_before))
+    decision = Decision(_stage(subject, current, now), current, next_rollout)
+    if decision.stage.learners_run:
+        return _with_obstacles(kube, subject, decision, now)
+    return decision
 
 
 def _with_start_deadline(federation: Federation, facts: Facts, now: datetime, *, controller_is_busy: bool) -> Facts:

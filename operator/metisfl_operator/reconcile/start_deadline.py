@@ -26,7 +26,8 @@ def checked(
     federation: Federation, document: FederationDocument | None, status: FederationStatus, now: datetime
 ) -> FederationStatus:
     """The last status, with the failure if the deadline has just passed."""
-    seconds, by_type = federation.spec.start_deadline_seconds, {each.type: each for each in status.conditions}
+    seconds = federation.spec.start_deadline_seconds
+    by_type = {each.type: each for each in status.conditions}
     stops = [by_type[kind] for kind in _STOPS if kind in by_type]
     has_started = status.start_time or (document and (document.start_time or document.state.final))
     if seconds is None or has_started or federation.spec.suspend or ConditionType.FAILED not in by_type:

@@ -32,8 +32,9 @@ _MAX_METRICS = 64
 
 
 def status_of(situation: Situation) -> FederationStatus:
-    """If the controller does not respond, its last figures are kept. They describe the volume, which still exists."""
-    document, previous = situation.document, situation.previous
+    """Return the status. If the controller does not respond, its last figures are kept, as its volume still exists."""
+    document = situation.document
+    previous = situation.previous
     figures: dict[str, Any] = {
         "current_round": previous.current_round,
         "metrics": previous.metrics,
@@ -66,7 +67,7 @@ def due(new: FederationStatus, old: FederationStatus, seconds_since_write: float
 
 
 def status_manifest(owner: Owner, status: FederationStatus) -> Manifest:
-    """For a merge patch, in which null removes a field and lists are replaced.
+    """Return the status as a merge patch, in which null removes a field and lists are replaced.
 
     Server-side apply would keep the old order of lists, and would leave nulls where a whole list or object is removed.
     """
@@ -96,46 +97,52 @@ def _comparable(among: Iterable[Condition]) -> set[tuple[str, str, str, int]]:
 
 
 def _figures(document: FederationDocument, target: str | None) -> dict[str, Any]:
-    model = document.global_model
-    return {
-        "current_round": document.current_round,
-        "metrics": _metrics(document.metrics, target),
-        "global_model": model
-        and GlobalModelStatus(version=model.version, sha256=model.sha256, location=model.location),
-        "privacy": document.privacy
-        and PrivacyStatus(
+    model = None
+    if document.global_model is not None:
+        reported = document.global_model
+        model = GlobalModelStatus(version=reported.version, sha256=reported.sha256, location=reported.location)
+    privacy = None
+    if document.privacy is not None:
+        privacy = PrivacyStatus(
             epsilon=decimal_text(document.privacy.epsilon),
             incomplete=bool(document.privacy.unknown) or None,
             scope=document.privacy.scope[:1000] or None,
-        ),
+        )
+    return {
+        "current_round": document.current_round,
+        "metrics": _metrics(document.metrics, target),
+        "global_model": model,
+        "privacy": privacy,
         "start_time": document.start_time and document.start_time.replace(microsecond=0),
         "completion_time": document.completion_time and document.completion_time.replace(microsecond=0),
     }
 
 
 def _metrics(values: Iterable[MetricValue], target: str | None) -> list[MetricStatus]:
-    """Ordered by name, except that the target metric comes first."""
-    ordered = sorted({value.name: value for value in values}.values(), key=lambda v: (v.name != target, v.name))
-    return [
-        MetricStatus(
-            name=each.name, value=decimal_text(each.value), error=decimal_text(each.error) if each.error else None
-        )
-        for each in ordered[:_MAX_METRICS]
-    ]
+    """Return the metrics ordered by name, except that the target metric comes first."""
+    by_name = {value.name: value for value in values}
+    ordered = sorted(by_name.values(), key=lambda value: (value.name != target, value.name))
+    return [_metric_status(value) for value in ordered[:_MAX_METRICS]]
+
+
+def _metric_status(metric: MetricValue) -> MetricStatus:
+    error = decimal_text(metric.error) if metric.error else None
+    return MetricStatus(name=metric.name, value=decimal_text(metric.value), error=error)
 
 
 def _evaluators(situation: Situation) -> EvaluatorsStatus | None:
-    spec, document, previous = situation.federation.spec, situation.document, situation.previous.evaluators
+    spec = situation.federation.spec
+    document = situation.document
+    previous = situation.previous.evaluators
     if not spec.evaluator_groups:
         return None
     desired = spec.awaited_evaluators if situation.stage.learners_run else 0
-    ready = sum(each.connected for each in document.evaluators) if document else 0
+    evaluators = document.evaluators if document else []
+    ready = sum(evaluator.connected for evaluator in evaluators)
     metrics, version = (previous.metrics, previous.version) if previous else ([], None)
     if document is not None and document.evaluator_metrics:
-        metrics, version = (
-            _metrics(document.evaluator_metrics, _target(situation)),
-            document.evaluator_metrics[0].version,
-        )
+        metrics = _metrics(document.evaluator_metrics, _target(situation))
+        version = document.evaluator_metrics[0].version
     return EvaluatorsStatus(
         desired=desired,
         ready=min(ready, desired),
@@ -147,7 +154,7 @@ def _evaluators(situation: Situation) -> EvaluatorsStatus | None:
 
 
 def _max_rounds(situation: Situation) -> int | None:
-    """The API server fills in the default for every federation, so the spec cannot be shown as it is."""
+    """Return the limit on rounds, if it applies. The API server fills in the default for every kind of federation."""
     spec = situation.federation.spec
     return spec.termination.max_rounds if spec.kind.facts.has_rounds and spec.parent is None else None
 

@@ -40,7 +40,7 @@ class Upgrade:
 
     @property
     def annotations(self) -> dict[str, str]:
-        """For the controller's ConfigMap."""
+        """The annotations that store these settings on the controller's ConfigMap."""
         request = {REQUEST_ANNOTATION: self.request} if self.request else {}
         return {_SETTINGS_ANNOTATION: self.pods.model_dump_json(), **request}
 
@@ -54,8 +54,9 @@ def upgrade_of(
     previous: FederationStatus,
     settings: Settings,
 ) -> Upgrade:
-    """`manifest`: the Federation. Raises KubeError."""
-    spec, current = federation.spec, PodSettings.of(settings, owner)
+    """Decide which settings the pods should have. `manifest` is the Federation. Raises KubeError."""
+    spec = federation.spec
+    current = PodSettings.of(settings, owner)
     configuration = observed.child("ConfigMap", names.controller_name(owner.name))
     kept = _stored(configuration) or settings_in_use(kube, owner, spec, current)
     if spec.parent is not None:
@@ -80,11 +81,12 @@ def _has_started(owner: Owner, observed: Observed, previous: FederationStatus) -
 
 
 def _unused_images(spec: FederationSpec) -> set[str]:
-    is_unused = {
-        "controller_image": spec.controller.image is not None,
-        "learner_image": all(group.external or group.image for group in spec.learner_groups),
-    }
-    return {name for name in is_unused if is_unused[name]}
+    unused = set()
+    if spec.controller.image is not None:
+        unused.add("controller_image")
+    if all(group.external or group.image for group in spec.learner_groups):
+        unused.add("learner_image")
+    return unused
 
 
 def _available(owner: Owner, kept: PodSettings, current: PodSettings) -> Judgement:

@@ -32,8 +32,8 @@ def claim_name(federation_name: str, federation: Federation) -> str:
 
 
 def volume_claim(owner: Owner, federation: Federation, plan: PartitionPlan) -> Manifest:
-    """Created by the operator and not from a StatefulSet's template, because such claims would not be deleted with
-    their owner.
+    """Return the claim for the controller's volume. One from a StatefulSet's template would not be deleted with its
+    owner.
 
     The plan is stored here, because this object exists exactly as long as the model that was trained with it.
     """

@@ -21,8 +21,9 @@ EARLIER_TOKEN = "earlier-token"
 """File with the API token of the federation that provides the initial model."""
 
 _TOKEN = f"{pod.ACCESS_DIRECTORY}/{TOKEN_FILE}"
+_GRACE_SECONDS = 60
 _START_SECONDS = 300
-"""Kernels are compiled before the first response, which takes time on a busy node."""
+"""The time that a controller has to start. It first compiles kernels, which takes time on a busy node."""
 
 CONFIG_ANNOTATION = f"{API_GROUP}/config"
 
@@ -30,14 +31,20 @@ CONFIG_ANNOTATION = f"{API_GROUP}/config"
 def controller_set(
     owner: Owner, federation: Federation, settings: Settings, replicas: int, edition: Edition = FIRST_EDITION
 ) -> Manifest:
-    """The pod is replaced if settings change that its process only reads at startup. The controller reads other changes
-    from the file."""
+    """Return the controller's StatefulSet.
+
+    Its pod is replaced if settings change that its process only reads at startup. It reads other changes from its file.
+    """
     name = names.controller_name(owner.name)
     labels = names.labels(owner.name, names.CONTROLLER)
     selector = names.selector_labels(owner.name, names.CONTROLLER)
     spec = federation.spec
-    source = spec.controller.source_ref
     read_once = [spec.controller.memory_budget, spec.security.tls.model_dump(mode="json")]
+    annotations = {CONFIG_ANNOTATION: digest(read_once), **edition.annotations}
+    container = _container(owner, federation, settings, edition)
+    volumes = _volumes(owner, federation, settings, edition)
+    sidecars = [aggregator(owner, federation, spec.parent, settings, _TOKEN)] if spec.parent else []
+    pod_spec = pod.pod_spec(container, volumes, _GRACE_SECONDS, settings.run_as_user, *sidecars)
     return {
         "apiVersion": "apps/v1",
         "kind": "StatefulSet",
@@ -48,33 +55,38 @@ def controller_set(
             # With OrderedReady, a pod that never became ready would not be replaced after its problem is fixed.
             "podManagementPolicy": "Parallel",
             "selector": {"matchLabels": selector},
-            "template": pod.template(
-                spec.controller,
-                labels,
-                {CONFIG_ANNOTATION: digest(read_once), **edition.annotations},
-                pod.pod_spec(
-                    _container(owner, federation, settings, edition),
-                    [
-                        {
-                            "name": pod.STATE_VOLUME,
-                            "persistentVolumeClaim": {"claimName": claim_name(owner.name, federation)},
-                        },
-                        {"name": pod.CONFIG_VOLUME, "configMap": {"name": name}},
-                        _access(owner, federation),
-                        pod.scratch(),
-                        *([{"name": pod.SOURCE_VOLUME, "configMap": {"name": source.name}}] if source else []),
-                        *_learner_code(federation, settings, edition).volumes,
-                        *(parent_volumes(federation, spec.parent) if spec.parent else []),
-                        *spec.controller.volumes,
-                    ],
-                    60,
-                    settings.run_as_user,
-                    *([aggregator(owner, federation, spec.parent, settings, _TOKEN)] if spec.parent else []),
-                ),
-                selector,
-            ),
+            "template": pod.template(spec.controller, labels, annotations, pod_spec, selector),
         },
     }
+
+
+def _volumes(owner: Owner, federation: Federation, settings: Settings, edition: Edition) -> list[Manifest]:
+    spec = federation.spec
+    volumes: list[Manifest] = [
+        {"name": pod.STATE_VOLUME, "persistentVolumeClaim": {"claimName": claim_name(owner.name, federation)}},
+        {"name": pod.CONFIG_VOLUME, "configMap": {"name": names.controller_name(owner.name)}},
+        _access(owner, federation),
+        pod.scratch(),
+    ]
+    if spec.controller.source_ref:
+        volumes.append({"name": pod.SOURCE_VOLUME, "configMap": {"name": spec.controller.source_ref.name}})
+    volumes += _learner_code(federation, settings, edition).volumes
+    if spec.parent:
+        volumes += parent_volumes(federation, spec.parent)
+    return [*volumes, *spec.controller.volumes]
+
+
+def _mounts(federation: Federation, settings: Settings, edition: Edition) -> list[Manifest]:
+    mounts = [
+        pod.mount(pod.STATE_VOLUME, pod.STATE_DIRECTORY),
+        pod.mount(pod.CONFIG_VOLUME, pod.CONFIG_DIRECTORY, read_only=True),
+        pod.mount(pod.ACCESS_VOLUME, pod.ACCESS_DIRECTORY, read_only=True),
+        pod.mount(pod.SCRATCH_VOLUME, pod.SCRATCH_DIRECTORY),
+    ]
+    if federation.spec.controller.source_ref:
+        mounts.append(pod.mount(pod.SOURCE_VOLUME, pod.CONTROLLER_SOURCE_DIRECTORY, read_only=True))
+    mounts += _learner_code(federation, settings, edition).mounts
+    return [*mounts, *federation.spec.controller.volume_mounts]
 
 
 def _container(owner: Owner, federation: Federation, settings: Settings, edition: Edition) -> Manifest:
@@ -92,19 +104,7 @@ def _container(owner: Owner, federation: Federation, settings: Settings, edition
             {"name": "http", "containerPort": names.HTTP_PORT, "protocol": "TCP"},
         ],
         resources=pod.resources(spec.resources),
-        volumeMounts=[
-            pod.mount(pod.STATE_VOLUME, pod.STATE_DIRECTORY),
-            pod.mount(pod.CONFIG_VOLUME, pod.CONFIG_DIRECTORY, read_only=True),
-            pod.mount(pod.ACCESS_VOLUME, pod.ACCESS_DIRECTORY, read_only=True),
-            pod.mount(pod.SCRATCH_VOLUME, pod.SCRATCH_DIRECTORY),
-            *(
-                [pod.mount(pod.SOURCE_VOLUME, pod.CONTROLLER_SOURCE_DIRECTORY, read_only=True)]
-                if spec.source_ref
-                else []
-            ),
-            *_learner_code(federation, settings, edition).mounts,
-            *spec.volume_mounts,
-        ],
+        volumeMounts=_mounts(federation, settings, edition),
         startupProbe=_probe("/healthz", period=start_period, failures=_START_SECONDS // start_period),
         livenessProbe=_probe("/healthz", period=20, failures=6),
         readinessProbe=_probe("/readyz", period=5, failures=3),
@@ -112,7 +112,8 @@ def _container(owner: Owner, federation: Federation, settings: Settings, edition
 
 
 def _environment(owner: Owner, federation: Federation, settings: Settings, edition: Edition) -> list[Manifest]:
-    spec, earlier = federation.spec.controller, federation.spec.initial_model.federation
+    spec = federation.spec.controller
+    earlier = federation.spec.initial_model.federation
     return pod.env(
         {
             ControllerVariable.FEDERATION_FILE: f"{pod.CONFIG_DIRECTORY}/{names.CONFIG_FILE}",
@@ -141,7 +142,7 @@ def _environment(owner: Owner, federation: Federation, settings: Settings, editi
 
 
 def _learner_code(federation: Federation, settings: Settings, edition: Edition) -> Code:
-    """The controller compares the code of external sites with that of the learners' ConfigMap, and never runs it."""
+    """Return the learners' code, with which the controller compares that of external sites. It never runs it."""
     has_sites = any(group.external for group in federation.spec.learner_groups)
     if edition.source is None or not has_sites or settings.template_version < 2:
         return Code()
@@ -177,7 +178,7 @@ def _keys(secret: str, paths: Mapping[str, str]) -> Manifest:
 
 
 def _variables_from(federation: Federation) -> Manifest:
-    """The last source of a variable takes precedence, and `env` over all of them."""
+    """Return the container's `envFrom`. The last source of a variable takes precedence, and `env` over all of them."""
     sources = list(federation.spec.controller.env_from)
     tracking = federation.spec.tracking
     for part in (federation.spec.output, tracking.mlflow if tracking else None):

@@ -7,7 +7,7 @@ from metisfl_operator.resources.metadata import Manifest, Owner, metadata
 
 
 def disruption_budget(owner: Owner) -> Manifest:
-    """Valid for policy/v1, and for policy/v1beta1 on servers before 1.21."""
+    """Return the budget, in a form that is valid for policy/v1, and for policy/v1beta1 on servers before 1.21."""
     return {
         "apiVersion": "policy/v1",
         "kind": "PodDisruptionBudget",

@@ -13,7 +13,7 @@ _MAX_MESSAGE_LENGTH = 1024
 
 
 def event(owner: Owner, kind: str, reason: str, message: str, now: datetime) -> Manifest:
-    """`kind` is Normal or Warning. The name is derived from the content, so the same event always has the same name."""
+    """Return an Event of `kind` Normal or Warning. The same content always gives the same name."""
     name = f"{owner.name}.{digest([owner.uid, kind, reason, message])}"
     moment = now.strftime("%Y-%m-%dT%H:%M:%SZ")
     return {

@@ -38,12 +38,14 @@ def exposed(federation: Federation, service: Manifest | None) -> str | None:
     """host:port that sites connect to; None if there is no address yet. `service`: the exposing Service, as
     observed."""
     expose = federation.spec.controller.expose
-    host, port = expose.host, expose.port
+    host = expose.host
+    port = expose.port
     match expose.type:
         case ExposeType.NODE_PORT:
             port = port or _node_port(service)
         case ExposeType.LOAD_BALANCER:
-            host, port = host or _load_balancer_address(service), port or names.GRPC_PORT
+            host = host or _load_balancer_address(service)
+            port = port or names.GRPC_PORT
         case ExposeType.INGRESS | ExposeType.GATEWAY:
             port = port or TLS_PORT
         case ExposeType.CLUSTER_IP:
@@ -54,7 +56,7 @@ def exposed(federation: Federation, service: Manifest | None) -> str | None:
 
 
 def _service(owner: Owner, expose: ExposeSpec, *, tls: bool) -> Manifest:
-    """In addition to the Service for the cluster, whose address does not change. The REST API is not exposed."""
+    """Return the Service for sites, which does not expose the REST API. The one for the cluster keeps its address."""
     node_port = {} if expose.node_port is None else {"nodePort": expose.node_port}
     ranges = expose.load_balancer_source_ranges
     return {

@@ -29,7 +29,7 @@ def instance_of(group: Manifest) -> str:
 def group_federations(
     owner: Owner, federation: Federation, plan: PartitionPlan, edition: Edition = FIRST_EDITION
 ) -> list[Manifest]:
-    """One for each aggregator. They run the parent's edition of the code, continue with it, and are deleted with it."""
+    """Return a Federation for each aggregator. They run the parent's edition of the code, and are deleted with it."""
     return [
         {
             "apiVersion": below.api_version,
@@ -56,7 +56,7 @@ def _spec(below: Federation, parent: Federation, edition: Edition) -> Manifest:
 
 
 def aggregator(owner: Owner, federation: Federation, parent: ParentSpec, settings: Settings, token: str) -> Manifest:
-    """The container beside the group's controller. `token`: file with the token of its REST side."""
+    """Return the container beside the group's controller. `token` is the file with the token of its REST API."""
     tls = federation.spec.security.tls.enabled
     return pod.container(
         names.AGGREGATOR,
@@ -91,7 +91,7 @@ def aggregator(owner: Owner, federation: Federation, parent: ParentSpec, setting
 
 
 def parent_volumes(federation: Federation, parent: ParentSpec) -> list[Manifest]:
-    """What the aggregator enrols at the parent with."""
+    """Return the volume with the certificate with which the aggregator enrols at the parent, if TLS is enabled."""
     if not federation.spec.security.tls.enabled:
         return []
     secret = {

@@ -30,7 +30,7 @@ def learner_set(
     replicas: int,
     edition: Edition = FIRST_EDITION,
 ) -> Manifest:
-    """All pods start at the same time. They connect to the controller, and accept no connections."""
+    """Return a group's StatefulSet. All its pods start at the same time, and accept no connections."""
     labels = names.labels(owner.name, names.LEARNER, group.name)
     code = _code(federation, group, settings, edition.source)
     volumes = [pod.scratch(), *group.volumes]

@@ -59,12 +59,16 @@ def metadata(owner: Owner, name: str, labels: Mapping[str, str]) -> Manifest:
 
 def decorated(manifest: Manifest, labels: Mapping[str, str], annotations: Mapping[str, str]) -> Manifest:
     """An object or a pod template with more labels and annotations. Its own take precedence."""
-    meta, more = manifest["metadata"], {"labels": labels, "annotations": annotations}
-    return {**manifest, "metadata": meta | {key: {**more[key], **meta.get(key, {})} for key in more if more[key]}}
+    meta = dict(manifest["metadata"])
+    if labels:
+        meta["labels"] = {**labels, **meta.get("labels", {})}
+    if annotations:
+        meta["annotations"] = {**annotations, **meta.get("annotations", {})}
+    return {**manifest, "metadata": meta}
 
 
 def digest(content: object) -> str:
-    """Short and stable: the same content has the same digest in every process."""
+    """Return a short digest of JSON content, which is the same in every process."""
     text = json.dumps(content, sort_keys=True, separators=(",", ":"), ensure_ascii=True)
     return hashlib.sha256(text.encode()).hexdigest()[:16]
 

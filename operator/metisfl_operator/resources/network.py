@@ -86,10 +86,10 @@ def _output_egress(federation: Federation) -> list[Manifest]:
     if output is None or output.url.startswith("file:"):
         return []
     servers = _CREDENTIALS_FROM.get(output.url.partition(":")[0], [])
-    return [
-        {"ports": [_tcp(443)]},
-        *({"to": [{"ipBlock": {"cidr": cidr}}], "ports": [_tcp(port) for port in ports]} for cidr, ports in servers),
-    ]
+    rules: list[Manifest] = [{"ports": [_tcp(443)]}]
+    for cidr, ports in servers:
+        rules.append({"to": [{"ipBlock": {"cidr": cidr}}], "ports": [_tcp(port) for port in ports]})
+    return rules
 
 
 def _tracking_egress(federation: Federation) -> list[Manifest]:
@@ -117,7 +117,7 @@ def _port_of(url: str) -> int:
 
 
 def _parent_egress(parent: ParentSpec | None) -> list[Manifest]:
-    """For the aggregator in the pod."""
+    """Return the rule that lets the aggregator in the controller's pod reach its parent."""
     if parent is None:
         return []
     pods = {"podSelector": {"matchLabels": names.selector_labels(parent.federation, names.CONTROLLER)}}
@@ -127,7 +127,7 @@ def _parent_egress(parent: ParentSpec | None) -> list[Manifest]:
 def _policy(
     owner: Owner, component: str, selector: Manifest, ingress: list[Manifest], egress: list[Manifest] | None
 ) -> Manifest:
-    """Without `egress`, all outgoing connections are allowed."""
+    """Return a NetworkPolicy. Without `egress`, it allows all outgoing connections."""
     name = names.controller_name(owner.name) if component == names.CONTROLLER else names.all_learners_name(owner.name)
     return {
         "apiVersion": "networking.k8s.io/v1",

@@ -76,11 +76,15 @@ def template(
     notes = {**options.pod_annotations, **annotations}
     combined = {**spec, **_placement(options, selector)}
     combined["securityContext"] = {**spec["securityContext"], **(options.security_context or {})}
-    # The user's come first, as they may prepare what the product's need.
-    if init_containers := [*map(_init_container, options.init_containers), *spec.get("initContainers", ())]:
+    # The user's init containers come first, because they may prepare what the product's need.
+    init_containers = [*map(_init_container, options.init_containers), *spec.get("initContainers", ())]
+    if init_containers:
         combined["initContainers"] = init_containers
+    meta = {"labels": {**options.pod_labels, **labels}}
+    if notes:
+        meta["annotations"] = notes
     return {
-        "metadata": {"labels": {**options.pod_labels, **labels}, **({"annotations": notes} if notes else {})},
+        "metadata": meta,
         "spec": combined,
     }
 
@@ -104,11 +108,11 @@ def merged_env(own: list[Manifest], options: PodOptions) -> list[Manifest]:
 def resources(given: Manifest | None) -> Manifest:
     """Requests and limits with all amounts as strings, because some API server versions refuse numbers in a merge
     patch."""
-    found = DEFAULT_RESOURCES if given is None else given
-    return {
-        key: {name: str(amount) for name, amount in value.items()} if isinstance(value, dict) else value
-        for key, value in found.items()
-    }
+    converted = dict(DEFAULT_RESOURCES if given is None else given)
+    for key, amounts in converted.items():
+        if isinstance(amounts, dict):
+            converted[key] = {name: str(amount) for name, amount in amounts.items()}
+    return converted
 
 
 def env_from(options: PodOptions) -> Manifest:

@@ -40,7 +40,7 @@ class PodSettings(BaseModel):
 
     @classmethod
     def of(cls, settings: Settings, owner: Owner) -> PodSettings:
-        """Those for a federation that starts now."""
+        """Return the settings for a federation that starts now."""
         return cls(
             **{name: getattr(settings, name) for name in _FROM_SETTINGS},
             pull_secret=settings.pull_secrets is not None,
@@ -64,6 +64,9 @@ class PodSettings(BaseModel):
         return {**manifest, "spec": {**manifest["spec"], "template": template}}
 
     def _uses_registry(self, pod: Manifest) -> bool:
-        """Other pods get no pull secret, because a pod with one does not get those of its ServiceAccount."""
+        """Return whether a pod uses the registry of a default image.
+
+        Other pods get no pull secret, because a pod with one does not get those of its ServiceAccount.
+        """
         registries = tuple(f"{image.rpartition('/')[0]}/" for image in (self.controller_image, self.learner_image))
         return any(container["image"].startswith(registries) for container in pod["containers"])

@@ -80,7 +80,7 @@ def _is_known(path: str) -> bool:
 
 
 def _fields_in(spec: FederationSpec) -> set[str]:
-    """Without fields that have their default value: an older release does not need to know those."""
+    """Return the paths of the fields that the spec sets. An older release need not know those with default values."""
     return set(_paths(spec.model_dump(mode="json", by_alias=True, exclude_none=True, exclude_defaults=True), _schema()))
 
 

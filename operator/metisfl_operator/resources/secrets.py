@@ -1,4 +1,4 @@
-"""The Secrets of a federation, from what is in them and back.
+"""Builds the Secrets of a federation from certificates and tokens, and reads these back.
 
 <federation>-ca                 the root: read by the operator alone, mounted nowhere
 <federation>-client-issuer      what the controller signs learners' certificates with
@@ -25,7 +25,7 @@ Children = Mapping[tuple[str, str], Manifest]
 
 
 def secret(owner: Owner, name: str, content: Mapping[str, bytes], group: str | None = None) -> Manifest:
-    """`group`: the learners that mount it; None if it is for the controller."""
+    """Return a Secret for the learners of `group`, or for the controller if that is None."""
     component = names.CONTROLLER if group is None else names.LEARNER
     return {
         "apiVersion": "v1",
@@ -38,7 +38,9 @@ def secret(owner: Owner, name: str, content: Mapping[str, bytes], group: str | N
 
 def certificate_secrets(owner: Owner, certificates: CompleteCertificateSet, server_name: str) -> list[Manifest]:
     """All Secrets of mode Auto."""
-    name, root, own = owner.name, certificates.root.certificate, TlsSpec()
+    name = owner.name
+    root = certificates.root.certificate
+    own = TlsSpec()
     return [
         secret(owner, names.root_secret(name), _content(certificates.root, root)),
         secret(owner, names.issuer_secret(name, own), _content(certificates.issuer, root)),
@@ -48,7 +50,7 @@ def certificate_secrets(owner: Owner, certificates: CompleteCertificateSet, serv
 
 
 def bootstrap_secrets(owner: Owner, bootstraps: Mapping[str, KeyPair], root: bytes, server_name: str) -> list[Manifest]:
-    """`root`: the certificates that learners trust, as PEM. `server_name`: the controller's name."""
+    """Return each group's bootstrap Secret, with the trusted `root` certificates as PEM and the controller's name."""
     named = {SERVER_NAME_FILE: server_name.encode()}
     return [
         secret(owner, names.bootstrap_secret(owner.name, group), {**_content(held, root), **named}, group)
@@ -88,7 +90,9 @@ def content_of(manifest: Manifest, key: str) -> bytes:
 def token_of(children: Children, federation: str) -> str | None:
     """The token of the controller's REST API, if it has been created."""
     found = children.get(("Secret", names.token_secret(federation)))
-    return content_of(found, TOKEN_FILE).decode(errors="replace") or None if found else None
+    if not found:
+        return None
+    return content_of(found, TOKEN_FILE).decode(errors="replace") or None
 
 
 def _pair(children: Children, name: str) -> KeyPair | None:

@@ -7,15 +7,18 @@ from metisfl_operator.resources.metadata import Manifest, Owner, metadata
 
 
 def grpc_port(*, tls: bool, **fields: int) -> Manifest:
-    """Service meshes treat a port named grpc as unencrypted, and may inspect its traffic, unless appProtocol is set."""
+    """Return a Service's gRPC port. Without appProtocol, service meshes may inspect it as unencrypted traffic."""
     protocol = "tls" if tls else "grpc"
     port = {"name": "grpc", "port": names.GRPC_PORT, "targetPort": "grpc", "protocol": "TCP", "appProtocol": protocol}
     return port | fields
 
 
 def controller_service(owner: Owner, *, tls: bool, before_ready: bool = True) -> Manifest:
-    """`before_ready`: the Service leads to the pod as soon as that has an address. There is no other pod to choose, and
-    learners then wait neither for a probe nor for the nodes to learn of its result."""
+    """Return the controller's Service for the cluster.
+
+    With `before_ready`, it leads to the pod as soon as that has an address. There is no other pod to choose, and
+    learners then wait neither for a probe nor for the nodes to learn of its result.
+    """
     return {
         "apiVersion": "v1",
         "kind": "Service",

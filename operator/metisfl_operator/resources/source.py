@@ -17,7 +17,7 @@ _FILES_VOLUME = "metisfl-workspace"
 _PACKAGES_VOLUME = "metisfl-packages"
 _PACKAGES_DIRECTORY = "/opt/metisfl-packages"
 _UNPACKING_DIRECTORY = "/opt/metisfl-workspace"
-"""Not the learner's own path, below which the group may mount read-only volumes."""
+"""Where the init container unpacks a project. Below the learner's own path, the group may mount read-only volumes."""
 
 
 @dataclass(frozen=True)
@@ -33,7 +33,8 @@ class Source:
     @classmethod
     def of(cls, owner: Owner, found: Manifest) -> Source:
         """The ConfigMap itself if it cannot change, or else a copy, which is deleted with the federation."""
-        meta, sha256 = found["metadata"], source_sha256(found)
+        meta = found["metadata"]
+        sha256 = source_sha256(found)
         content = {name: found[name] for name in CONTENT_FIELDS if found.get(name)}
         keys = frozenset(key for files in content.values() for key in files)
         if is_pinned(found) and meta.get("labels", {}).get(names.LABEL_FEDERATION) != owner.name:
@@ -71,7 +72,7 @@ class Code:
 
 
 def mounted_code(config_map: str) -> Code:
-    """The keys of the ConfigMap are the files."""
+    """Return the code as a read-only folder whose files are the keys of the ConfigMap."""
     return Code(
         volumes=[{"name": pod.SOURCE_VOLUME, "configMap": {"name": config_map}}],
         mounts=[pod.mount(pod.SOURCE_VOLUME, pod.SOURCE_DIRECTORY, read_only=True)],

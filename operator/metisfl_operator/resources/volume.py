@@ -29,7 +29,8 @@ def canonical(size: str) -> str:
     for base, units in _SCALES:
         power = 0
         while number and number % base == 0 and power + 1 < len(units):
-            number, power = number // base, power + 1
+            number = number // base
+            power = power + 1
         if power:
             return f"{number}{units[power]}"
     return str(number)
@@ -61,10 +62,10 @@ def with_templates_of(workload: Manifest, current: Manifest) -> Manifest:
     if not found or not wanted:
         return workload
     fields = ("accessModes", "resources", "storageClassName")
-    kept = [
-        {**each, "spec": {key: value for key, value in found[each["metadata"]["name"]].items() if key in fields}}
-        for each in wanted
-    ]
+    kept = []
+    for template in wanted:
+        existing = found[template["metadata"]["name"]]
+        kept.append({**template, "spec": {key: value for key, value in existing.items() if key in fields}})
     return {**workload, "spec": {**workload["spec"], "volumeClaimTemplates": kept}}
 
 

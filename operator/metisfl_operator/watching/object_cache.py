@@ -21,10 +21,10 @@ from metisfl_operator.resources.metadata import Manifest
 from metisfl_operator.watching.object_store import ObjectStore, name_of, version_of
 
 FOREIGN_SECONDS = 60.0
-"""Other objects, such as the user's Secrets, are not watched. After this time, they are requested again."""
+"""How long an object that is not watched, such as a user's Secret, is kept before it is requested again."""
 
 EVENT_SECONDS = 15.0
-"""Events are not watched. After this time, those of a namespace are listed again."""
+"""How long the events of a namespace, which are not watched, are kept before they are listed again."""
 
 DELETED_SECONDS = 600.0
 """How long a deletion is remembered. No request takes that long."""
@@ -96,7 +96,7 @@ class ObjectCache:
     # ---- answered from memory
 
     def peek(self, kind: str, namespace: str, name: str) -> Manifest | None:
-        """Unknown objects are requested from the server."""
+        """Return an object from memory, or request it from the server if it is unknown."""
         with self._lock:
             if found := self._stores[kind].get((namespace, name)):
                 return found
@@ -114,7 +114,8 @@ class ObjectCache:
             with self._lock_for_listing(kind, scope):  # only the first of many threads has to ask
                 if (kind, scope) not in self._complete:
                     self._list_again(kind, scope)
-        return [*self.known(kind, namespace, dict(label.split("=", 1) for label in labels.split(",") if label))]
+        wanted_labels = dict(label.split("=", 1) for label in labels.split(",") if label)
+        return [*self.known(kind, namespace, wanted_labels)]
 
     def known(self, kind: str, namespace: str, labels: dict[str, str]) -> Sequence[Manifest]:
         """Like `list`, but it never sends a request."""
@@ -167,7 +168,10 @@ class ObjectCache:
         return found
 
     def _precedes_deletion(self, found: Manifest) -> bool:
-        """A later version can follow a deletion, if the object has finalizers, or has only lost its label."""
+        """Return whether this version is from before a known deletion.
+
+        A later version can follow a deletion, if the object has finalizers, or has only lost its label.
+        """
         deletion = self._deleted.get(found["metadata"]["uid"])
         return deletion is not None and version_of(found) <= deletion.version
 
@@ -206,7 +210,7 @@ class ObjectCache:
         complete.add((kind, scope))
 
     def _keep_listed(self, kind: str, found: Manifest, version_before: int | None, began: float) -> None:
-        """`version_before`: the version that was known when the list began, at the time `began`."""
+        """Store a listed object. The list began at the time `began`, when `version_before` was the known version."""
         uid = found["metadata"]["uid"]
         if uid in self._deleted and self._deleted[uid].time >= began:
             return

@@ -18,7 +18,7 @@ class _Entry(NamedTuple):
     version: int
     federation: Name
     text: str
-    """As JSON, an object needs a fraction of the memory that its dictionaries need."""
+    """The object as JSON, which needs a fraction of the memory that its dictionaries need."""
 
 
 def name_of(found: Manifest) -> Name:
@@ -52,17 +52,18 @@ class ObjectStore:
         return [each for each in found if labels.items() <= each["metadata"].get("labels", {}).items()]
 
     def versions(self, namespace: str) -> dict[Name, int]:
-        """An empty namespace means all namespaces."""
+        """Return each object's version by its name. An empty namespace means all namespaces."""
         return {name: entry.version for name, entry in self._entries.items() if namespace in ("", name[0])}
 
     def is_newer(self, found: Manifest) -> bool:
-        """Responses and events can arrive in any order."""
+        """Return whether this version is newer than the known one. Responses and events can arrive in any order."""
         known = self._entries.get(name_of(found))
         return known is None or known.version < version_of(found)
 
     def put(self, found: Manifest) -> Manifest | None:
-        """Returns the object that was replaced."""
-        meta, name = found["metadata"], name_of(found)
+        """Store an object, and return the one that it replaces."""
+        meta = found["metadata"]
+        name = name_of(found)
         before = self.pop(name)
         federation = meta["namespace"], meta.get("labels", {}).get(LABEL_FEDERATION, "")
         self._entries[name] = _Entry(version_of(found), federation, json.dumps(found, separators=(",", ":")))

@@ -35,7 +35,7 @@ RETRY_SECONDS = 15.0
 
 _ALWAYS_LISTED = (KIND, "Pod")
 _LISTED_IN_TURN = tuple(kind.name for kind in WATCHED if kind.name not in _ALWAYS_LISTED)
-"""One of these kinds is listed in each audit, so that no audit costs much. A kind without a working watch always is."""
+"""Each audit lists one of these kinds, so that none costs much. A kind without a working watch is always listed."""
 
 
 # The first one that is true determines the state.
@@ -71,11 +71,10 @@ def watched(manifest: Mapping[str, Any]) -> WatchedFederation:
     if not is_ours(dict(manifest)):
         return WatchedFederation(generation, state="")
     status = read_status(dict(manifest))
-    queued = (
-        c.reason for c in status.conditions if c.type == ConditionType.QUEUED and c.status == ConditionStatus.TRUE
-    )
-    conditions = tuple((c.type, c.status, c.reason) for c in status.conditions)
-    return WatchedFederation(generation, _state(status.conditions), next(queued, ""), conditions)
+    true = [each for each in status.conditions if each.status == ConditionStatus.TRUE]
+    queued = next((each.reason for each in true if each.type == ConditionType.QUEUED), "")
+    conditions = tuple((each.type, each.status, each.reason) for each in status.conditions)
+    return WatchedFederation(generation, _state(status.conditions), queued, conditions)
 
 
 def _state(conditions: Iterable[Condition]) -> str:
@@ -100,7 +99,7 @@ class Resync:
         return key[0] not in self.refused
 
     async def run(self) -> None:
-        """Until cancelled."""
+        """List objects and audit the watch at intervals, until the task is cancelled."""
         for turn in itertools.cycle(_LISTED_IN_TURN):
             await asyncio.sleep(AUDIT_SECONDS)
             kinds = [kind for kind in SELECTORS if kind in (*_ALWAYS_LISTED, turn) or kind not in self.cache.watched]
@@ -135,7 +134,7 @@ class Resync:
         return 0.0 if self._behind_since is None else self.monotonic() - self._behind_since
 
     async def _list_federations(self, scope: str) -> bool:
-        """Returns whether they were listed."""
+        """List the federations of a scope, note whether access to it is refused, and return whether that succeeded."""
         try:
             await asyncio.to_thread(self.cache.refresh, [KIND], [scope])
         except KubeError as error:

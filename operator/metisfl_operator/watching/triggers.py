@@ -11,10 +11,11 @@ from metisfl_operator.watching.queue import Key
 
 
 def affected(cache: ObjectCache, before: Manifest | None, after: Manifest | None) -> set[Key]:
-    """`before` is None for a new object, and `after` for a deleted one."""
+    """Return the affected federations. `before` is None for a new object, and `after` for a deleted one."""
     keys: set[Key] = set()
     for found in filter(None, (before, after)):
-        namespace, name = found["metadata"]["namespace"], found["metadata"]["name"]
+        namespace = found["metadata"]["namespace"]
+        name = found["metadata"]["name"]
         labels = found["metadata"].get("labels", {})
         keys |= {(namespace, labels[key]) for key in (LABEL_FEDERATION, LABEL_QUOTA) if key in labels}
         if found["kind"] == KIND:
@@ -26,7 +27,7 @@ def affected(cache: ObjectCache, before: Manifest | None, after: Manifest | None
 
 
 def _is_status_update(before: Manifest | None, after: Manifest | None) -> bool:
-    """The operator writes the status itself. An edit of the spec changes the generation in the metadata."""
+    """Return whether only the status has changed, which the operator writes. An edited spec changes the metadata."""
     if before is None or after is None or not after.get("status"):
         return False
     return bool(before["metadata"] | {"resourceVersion": ""} == after["metadata"] | {"resourceVersion": ""})

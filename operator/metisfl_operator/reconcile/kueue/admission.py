@@ -38,7 +38,8 @@ _log = logging.getLogger(__name__)
 
 @dataclass(frozen=True)
 class Admission:
-    """`queued`: the condition Queued, which is true while no pod may run. Both are None without a queue."""
+    """The queue's answer. The condition `queued` is true while no pod may run. Without a queue, it and `placement` are
+    None."""
 
     queued: Judgement | None = None
     placement: Placement | None = None
@@ -58,7 +59,7 @@ class _UnusableError(Exception):
 
 @dataclass(frozen=True)
 class Gate:
-    """For one pass. `manifest`: the Federation. `pod_sets` builds those that its spec needs now."""
+    """Asks the queue during one pass. `manifest` is the Federation, and `pod_sets` builds those that it needs now."""
 
     kube: Kube
     owner: Owner
@@ -73,8 +74,12 @@ class Gate:
     def admission(
         self, stage: Lifecycle, obstacles: Sequence[Problem], *, complete: bool, continuing: bool
     ) -> Admission:
-        """`stage`: as without a queue. `obstacles`: why no pod could start even with quota. `complete`: whether a run
-        that has ended was successful. `continuing`: whether it starts again now. Raises KubeError."""
+        """Bring the Workload up to date, and decide whether pods may run. Raises KubeError.
+
+        `stage` is the one that the federation would have without a queue. `obstacles` say why no pod could start even
+        with quota. `complete` says whether a run that has ended was successful, and `continuing` whether it starts
+        again now.
+        """
         if "parent" in self.manifest["spec"]:
             return Admission(placement=Placement.of(self.manifest))
         stored = Placement.of(self.observed.child("ConfigMap", names.controller_name(self.owner.name)))
@@ -92,7 +97,9 @@ class Gate:
                 self._leave(Lifecycle.SUSPENDED, complete)
                 words = f"no quota is requested yet: {obstacles[0].message}"
                 return Admission(Judgement(True, obstacles[0].reason, self._told(words)), placement)
-            return self._admit(placement) if stage.learners_run else Admission(self._leave(stage, complete), placement)
+            if stage.learners_run:
+                return self._admit(placement)
+            return Admission(self._leave(stage, complete), placement)
         except (_UnusableError, ConflictError, KubeError) as error:
             # An error of the API server itself must not stop pods that were admitted.
             if isinstance(error, KubeError) and error.code not in (400, 403, 422):
@@ -128,21 +135,18 @@ class Gate:
         message = f"The operator requires a queue, and {why}"
         if runs_outside:
             return Admission(Judgement(False, Reason.QUEUE_IGNORED, f"It runs outside of any quota. {message}"))
-        left = self._leave(Lifecycle.SUSPENDED if stage.learners_run else stage, complete) if stored else None
-        return Admission(Judgement(True, Reason.QUEUE_UNUSABLE, message) if stage.learners_run else left, stored)
+        if not stage.learners_run:
+            return Admission(self._leave(stage, complete) if stored else None, stored)
+        if stored:
+            self._leave(Lifecycle.SUSPENDED, complete)
+        return Admission(Judgement(True, Reason.QUEUE_UNUSABLE, message), stored)
 
     def _admit(self, placement: Placement) -> Admission:
-        pod_sets, workload = self.pod_sets(), self._workload
+        pod_sets = self.pod_sets()
+        workload = self._workload
         if workload is not None and workload.serves(self._queue, pod_sets):
             if workload.is_admitted:
-                if placement.admission != workload.admission:
-                    placement = self._placement(workload, pod_sets)
-                ready = sum(map(pods.ready, (*self.observed.pods, *self.observed.pods_below)))
-                patch = workload.with_readiness(self.now, ready=ready >= sum(each["count"] for each in pod_sets))
-                self._write(self.kube.merge_status, patch)
-                self._follow_priority(workload, pod_sets)
-                where = workload.status["admission"].get("clusterQueue")
-                return Admission(Judgement(False, Reason.ADMITTED, self._told(f"admitted by {where}")), placement)
+                return self._run_admitted(workload, pod_sets, placement)
             if workload.has_quota and workload.holds("Evicted") and self._has_stopped():
                 self._write(self.kube.merge_status, workload.released(self.now))
             self._follow_priority(workload, pod_sets)
@@ -152,12 +156,25 @@ class Gate:
                 self.kube.delete(workload.manifest)
             reason, message = self._create(pod_sets).why_waiting()
         else:
-            reason, message = Reason.REQUEUING, "the pods have no admission for this spec; they stop, and then queue"
+            reason = Reason.REQUEUING
+            message = "the pods have no admission for this spec; they stop, and then queue"
         return Admission(Judgement(True, reason, self._told(message)), placement, is_settled=not self._failed_writes)
 
+    def _run_admitted(self, workload: Workload, pod_sets: list[Manifest], placement: Placement) -> Admission:
+        """Tell Kueue whether the pods are ready, and return where they may run."""
+        if placement.admission != workload.admission:
+            placement = self._placement(workload, pod_sets)
+        ready_pods = sum(map(pods.ready, (*self.observed.pods, *self.observed.pods_below)))
+        needed_pods = sum(pod_set["count"] for pod_set in pod_sets)
+        self._write(self.kube.merge_status, workload.with_readiness(self.now, ready=ready_pods >= needed_pods))
+        self._follow_priority(workload, pod_sets)
+        cluster_queue = workload.status["admission"].get("clusterQueue")
+        return Admission(Judgement(False, Reason.ADMITTED, self._told(f"admitted by {cluster_queue}")), placement)
+
     def _leave(self, stage: Lifecycle, complete: bool) -> Judgement:
-        """For a federation that is suspended or has ended. Controllers that serve results need no quota."""
-        workload, is_suspended = self._workload, stage is Lifecycle.SUSPENDED
+        """Give up the quota of a federation that is suspended or has ended. Serving results needs no quota."""
+        workload = self._workload
+        is_suspended = stage is Lifecycle.SUSPENDED
         if workload is not None and not workload.holds("Finished"):
             if workload.has_quota and not self._has_stopped(only_learners=not is_suspended):
                 return Judgement(False, Reason.RELEASING_QUOTA, self._told("the quota is held until the pods are gone"))
@@ -188,21 +205,27 @@ class Gate:
         checks = [one for each in workload.status.get("admissionChecks", ()) for one in each.get("podSetUpdates", ())]
         updates = {}
         for pod_set in pod_sets:
-            assignment = assigned[name := pod_set["name"]]
+            name = pod_set["name"]
+            assignment = assigned[name]
             if "topologyAssignment" in assignment:
                 raise _UnusableError("topology-aware scheduling is not supported; use flavours without topologyName")
             flavours = sorted(set(assignment.get("flavors", {}).values()))
             specs = [self._read("ResourceFlavor", each).get("spec", {}) for each in flavours]
             nodes = [{"nodeSelector": each.get("nodeLabels"), "tolerations": each.get("tolerations")} for each in specs]
-            updates[name] = combined(pod_set, [*nodes, *(each for each in checks if each["name"] == name)])
+            from_checks = [update for update in checks if update["name"] == name]
+            updates[name] = combined(pod_set, nodes + from_checks)
         return Placement(self.owner.name, workload.admission, updates)
 
     def _priority(self, pod_sets: list[Manifest]) -> Manifest:
         """As for a Job: the class in the label, or else the first class of a pod, or else the cluster's default."""
         of_pods = (each["template"]["spec"].get("priorityClassName") for each in pod_sets)
-        group, kind, name = KUEUE, "WorkloadPriorityClass", self._labels.get(LABEL_PRIORITY)
+        group = KUEUE
+        kind = "WorkloadPriorityClass"
+        name = self._labels.get(LABEL_PRIORITY)
         if not name:
-            group, kind, name = "scheduling.k8s.io", "PriorityClass", next(filter(None, of_pods), None)
+            group = "scheduling.k8s.io"
+            kind = "PriorityClass"
+            name = next(filter(None, of_pods), None)
         if not name:
             defaults = [each for each in self.kube.search(kind, "", "") if each.get("globalDefault")]
             if not defaults:
@@ -212,8 +235,9 @@ class Gate:
         return {"priority": self._read(kind, name)["value"], "priorityClassRef": reference}
 
     def _follow_priority(self, workload: Workload, pod_sets: list[Manifest]) -> None:
-        """While quota is reserved, Kueue only lets one WorkloadPriorityClass replace another."""
-        reference, label = workload.spec.get("priorityClassRef", {}), self._labels.get(LABEL_PRIORITY, "")
+        """Apply a change of the priority label. While quota is reserved, Kueue only lets one class replace another."""
+        reference = workload.spec.get("priorityClassRef", {})
+        label = self._labels.get(LABEL_PRIORITY, "")
         before = reference["name"] if reference.get("group") == KUEUE else ""
         if before == label:
             return
@@ -234,7 +258,7 @@ class Gate:
         return found
 
     def _write(self, call: Callable[[Manifest], Manifest], patch: Manifest | None) -> None:
-        """If the Workload has just changed, or Kueue's webhook is down, the next pass writes again."""
+        """Write a patch, if any. If the Workload has changed, or Kueue's webhook is down, the next pass retries."""
         try:
             if patch is not None:
                 call(patch)
@@ -254,7 +278,7 @@ class Gate:
 
     @property
     def _is_new(self) -> bool:
-        """A new federation has nothing to stop. To confirm that, the server would read all others in the namespace."""
+        """Whether the federation has nothing to stop. To confirm that, the server would read the whole namespace."""
         return not (self._workload or self.observed.children or self.observed.pods or self.manifest.get("status"))
 
     @property
@@ -272,6 +296,6 @@ class Gate:
 
     @cached_property
     def _workload(self) -> Workload | None:
-        """Never from a cache, because pods must not start on an admission that has been taken back."""
+        """The Workload, never from a cache, because pods must not start on an admission that has been taken back."""
         found = self.kube.get(WORKLOAD, self.owner.namespace, workloads.name_of(self.owner))
         return None if found is None else Workload(found)

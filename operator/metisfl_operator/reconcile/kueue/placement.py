@@ -12,7 +12,7 @@ from metisfl_operator.reconcile.kueue.pod_sets import names_in_parent, of_learne
 from metisfl_operator.resources.metadata import Manifest
 
 ANNOTATION = f"{API_GROUP}/placement"
-"""On the controller's ConfigMap of a federation that uses a queue, and on the Federations of its groups."""
+"""Holds the placement, on the controller's ConfigMap of a federation in a queue and on its groups' Federations."""
 
 LABEL_QUOTA = f"{API_GROUP}/quota-of"
 """On the pods that were admitted, and on what creates them: the name of the federation that has the Workload."""
@@ -26,10 +26,10 @@ class ConflictError(Exception):
 
 @dataclass(frozen=True)
 class Placement:
-    """It is stored, so that neither an edit of a flavour nor the end of the Workload replaces pods."""
+    """What Kueue has assigned. It is stored, so that pods outlast an edit of a flavour and the Workload's end."""
 
     federation: str = ""
-    """The one that has the Workload. Empty before the first admission."""
+    """The name of the federation that has the Workload. It is empty before the first admission."""
     admission: str = ""
     """Identifies the admission that this was made for."""
     pod_sets: Mapping[str, Manifest] = field(default_factory=dict)
@@ -37,7 +37,7 @@ class Placement:
 
     @classmethod
     def of(cls, manifest: Manifest | None) -> Placement | None:
-        """The one in an object's annotation."""
+        """Return the placement in an object's annotation, or None if it has none."""
         text = manifest["metadata"].get("annotations", {}).get(ANNOTATION) if manifest else None
         try:
             return None if text is None else cls(**json.loads(text))
@@ -49,10 +49,11 @@ class Placement:
         return {ANNOTATION: json.dumps(asdict(self), sort_keys=True)}
 
     def applied_to(self, manifest: Manifest) -> Manifest:
-        """Objects that create no pods are returned as they are."""
+        """Return a StatefulSet or a group's Federation with this placement. Other objects are returned as they are."""
         if not self.federation or manifest["kind"] not in ("StatefulSet", KIND):
             return manifest
-        label, meta = {LABEL_QUOTA: self.federation}, manifest["metadata"]
+        label = {LABEL_QUOTA: self.federation}
+        meta = manifest["metadata"]
         group = meta["labels"].get(names.LABEL_GROUP)
         meta = {**meta, "labels": meta["labels"] | label}
         if manifest["kind"] == KIND:
@@ -88,9 +89,13 @@ def _placing_fields(template: Manifest) -> Manifest:
 
 
 def _merged(updates: list[Manifest]) -> Manifest:
-    found: Manifest = {
-        kind: {key: value for each in updates for key, value in (each.get(kind) or {}).items()} for kind in _MAPS
-    }
-    tolerations = [one for each in updates for one in each.get("tolerations") or ()]
-    found["tolerations"] = [one for number, one in enumerate(tolerations) if one not in tolerations[:number]]
+    """Merge updates of a pod set. Later values replace earlier ones, and each toleration is kept once."""
+    found: Manifest = {kind: {} for kind in _MAPS}
+    found["tolerations"] = []
+    for update in updates:
+        for kind in _MAPS:
+            found[kind].update(update.get(kind) or {})
+        for toleration in update.get("tolerations") or ():
+            if toleration not in found["tolerations"]:
+                found["tolerations"].append(toleration)
     return {kind: value for kind, value in found.items() if value}

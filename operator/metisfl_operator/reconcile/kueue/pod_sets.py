@@ -35,7 +35,7 @@ def names_in_parent(group: str) -> dict[str, str]:
 def pod_sets(
     owner: Owner, federation: Federation, settings: Settings, plan: PartitionPlan, edition: Edition
 ) -> list[Manifest]:
-    """As in `spec.podSets` of a Workload."""
+    """Return the federation's pod sets, in the form of `spec.podSets` of a Workload."""
     found = [_pod_set(CONTROLLER, controller_set(owner, federation, settings, 1, edition))]
     aggregators = groups_of(federation, plan)
     for group in federation.spec.learner_groups:
@@ -46,7 +46,8 @@ def pod_sets(
             learners = learner_set(owner, federation, group, settings, count, edition)
             found.append(_pod_set(of_learners(group.name), learners))
             continue
-        below, renamed = aggregators[f"{group.name}-0"], names_in_parent(group.name)
+        below = aggregators[f"{group.name}-0"]
+        renamed = names_in_parent(group.name)
         its_owner = replace(owner, name=below.metadata.name)
         for each in pod_sets(its_owner, below, settings, PartitionPlan.of(below.spec), edition):
             found.append({**each, "name": renamed[each["name"]], "count": each["count"] * count})
@@ -61,8 +62,12 @@ def _pod_set(name: str, stateful_set: Manifest) -> Manifest:
 
 
 def _with_requests(container: Manifest) -> Manifest:
-    """A pod requests its limit of each resource without a request. Kueue would count the default of a LimitRange
-    instead (kubernetes-sigs/kueue#15020)."""
+    """Return the container with a request for each limit that has none, as its pod would have.
+
+    Kueue would count the default of a LimitRange instead (kubernetes-sigs/kueue#15020).
+    """
     resources = container["resources"]
     requests = (resources.get("limits") or {}) | (resources.get("requests") or {})
-    return container | {"resources": resources | {"requests": requests}} if requests else container
+    if not requests:
+        return container
+    return container | {"resources": resources | {"requests": requests}}

@@ -17,11 +17,11 @@ MAX_POD_SETS = 18
 _REQUEST = f"{API_GROUP}/request"
 _SCHEDULING = ("nodeSelector", "affinity", "tolerations", "priorityClassName", "runtimeClassName")
 _REQUEUED_AT_ONCE = ("Preempted", "NodeFailures")
-"""After other evictions, Kueue decides when the Workload returns to the queue."""
+"""The evictions after which a Workload returns to the queue at once. After others, Kueue decides when it does."""
 
 
 def name_of(owner: Owner) -> str:
-    """With a part of the UID, so that a federation never gets the admission of an earlier one with its name."""
+    """Return the Workload's name. It has a part of the UID, so that no federation gets a predecessor's admission."""
     return f"federation-{owner.name}-{owner.uid[:5]}"
 
 
@@ -46,7 +46,7 @@ def _request(queue: str, pod_sets: list[Manifest]) -> str:
 
 @dataclass(frozen=True)
 class Workload:
-    """One that exists. The methods that return a manifest give a merge patch of its status."""
+    """An existing Workload. The methods that return a manifest give a merge patch of its status."""
 
     manifest: Manifest
 
@@ -110,14 +110,14 @@ class Workload:
         pending = {} if self.has_quota else self.condition("QuotaReserved")
         messages = dict.fromkeys(each["message"] for each in (evicted, pending) if each.get("message"))
         reason = (evicted or pending).get("reason", "")
-        return (
-            reason if re.fullmatch("[A-Za-z][A-Za-z0-9]{0,62}", reason) else "Pending",
-            "; ".join(messages) or "Kueue has not looked at it yet; if this lasts, check that Kueue runs",
-        )
+        if not re.fullmatch("[A-Za-z][A-Za-z0-9]{0,62}", reason):
+            reason = "Pending"
+        return reason, "; ".join(messages) or "Kueue has not looked at it yet; if this lasts, check that Kueue runs"
 
     def released(self, now: datetime) -> Manifest:
-        """After an eviction, once the pods are gone. Until then, the Workload that needs the quota waits."""
-        reason, message = (self.condition("Evicted").get(key, "") for key in ("reason", "message"))
+        """Return the patch that frees the quota after an eviction, once the pods are gone. Others wait until then."""
+        reason = self.condition("Evicted").get("reason", "")
+        message = self.condition("Evicted").get("message", "")
         patch = self._with(
             now,
             ("QuotaReserved", False, "Pending", message),
@@ -131,7 +131,7 @@ class Workload:
         return self._with(now, ("Finished", True, "Succeeded" if complete else "Failed", "The federation has ended"))
 
     def with_readiness(self, now: datetime, *, ready: bool) -> Manifest | None:
-        """None if nothing changes. Kueue evicts a Workload whose pods do not become ready."""
+        """Return the patch for PodsReady, or None if it stays. Kueue evicts a Workload whose pods stay unready."""
         before = self.condition("PodsReady").get("reason", "WaitForStart")
         if self.condition("PodsReady") and self.holds("PodsReady") == ready:
             return None
@@ -142,7 +142,7 @@ class Workload:
         return self._with(now, ("PodsReady", False, reason, "Not all pods are ready"))
 
     def patch(self, **parts: Manifest) -> Manifest:
-        """With the resource version, because Kueue writes to the same object."""
+        """Return a merge patch with the resource version, because Kueue writes to the same object."""
         meta = {key: self.manifest["metadata"][key] for key in ("name", "namespace", "resourceVersion")}
         return {"kind": WORKLOAD, "metadata": meta, **parts}
 
@@ -150,14 +150,13 @@ class Workload:
         conditions = {each["type"]: each for each in self.status.get("conditions", ())}
         for kind, holds, reason, message in changes:
             is_same = self.condition(kind).get("status") == str(holds)
+            since = conditions[kind]["lastTransitionTime"] if is_same else f"{now:%Y-%m-%dT%H:%M:%SZ}"
             conditions[kind] = {
                 "type": kind,
                 "status": str(holds),
                 "reason": reason,
                 "message": message,
                 "observedGeneration": self.manifest["metadata"].get("generation", 0),
-                "lastTransitionTime": conditions[kind]["lastTransitionTime"]
-                if is_same
-                else f"{now:%Y-%m-%dT%H:%M:%SZ}",
+                "lastTransitionTime": since,
             }
         return self.patch(status={"conditions": list(conditions.values())})
