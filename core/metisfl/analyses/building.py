@@ -46,7 +46,7 @@ def build_analysis(
     component: str = "controller",
     study: Sequence[AnalysisSpec] = (),
 ) -> Analysis:
-    """Validates the entry again, because a site does not trust the controller.
+    """Build the analysis of an entry. It validates the entry again, because a site does not trust the controller.
 
     Type Custom imports the user's code, so a site asks its policy first. `component`: "controller" or "learner", for
     messages about missing code. `study`: all entries, because weights and Cox models depend on others.
@@ -58,16 +58,20 @@ def build_analysis(
         return CoxWithPooledCurve(spec, table, masked, curves)
     if spec.entrypoint is None:
         model = propensity_model(spec, study)
-        built_in = (_WITH_WEIGHTS if model else _BUILT_IN)[spec.type]
-        return Weighted(built_in(spec, table, masked), model) if model else built_in(spec, table, masked)
+        if model is None:
+            return _BUILT_IN[spec.type](spec, table, masked)
+        return Weighted(_WITH_WEIGHTS[spec.type](spec, table, masked), model)
     kind: ClassKind[Analysis] = ClassKind(Analysis, "metisfl.extensions.Analysis", "custom analysis", component)
     # The user's code may change the lists in the table, which `read_table` shares with every later reader.
     return kind.load(spec.entrypoint)(spec, table.model_copy(deep=True), masked)
 
 
 def document_of(result: Result) -> AnalysisResult:
-    """In a user's dictionary, arrays become lists, and numbers that are not finite become None. Raises TypeError if
-    the result is not a dictionary, or has values that JSON cannot hold."""
+    """Return an analysis's result as a document.
+
+    In a user's dictionary, arrays become lists, and numbers that are not finite become None. Raises TypeError if the
+    result is not a dictionary, or has values that JSON cannot hold.
+    """
     if isinstance(result, AnalysisResult):
         return result
     values = json.loads(json.dumps(result, default=_plain), parse_constant=lambda _: None)

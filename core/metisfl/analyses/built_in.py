@@ -27,11 +27,11 @@ CODES = (0, 1, 2)
 summed, and are all that sites of release 0.3.0 can tell. `metisfl.disclosure` has the rules for any values."""
 
 MIN_SITES = "min_sites"
-"""In each question of an analysis whose sites all send what `metisfl.disclosure` needs: the least number of sites
-behind a sum, which is 1 without masks. Other questions have the answers of release 0.3.0."""
+"""The key of the least number of sites behind a sum, which is 1 without masks. It is in each question of an analysis
+whose sites all send what `metisfl.disclosure` needs. Questions without it have the answers of release 0.3.0."""
 
 LARGEST_VALUE = 1e20
-"""Sums of squares then fit into an answer."""
+"""The largest magnitude of a value, so that sums of squares fit into an answer."""
 
 
 class RowReader(Analysis):
@@ -71,7 +71,7 @@ class RowReader(Analysis):
         return values
 
     def weights(self, rows: Rows) -> Floats:
-        """Of the used rows."""
+        """Return the weights of the used rows, which are all 1 in an analysis without weights."""
         return np.ones(self.used(rows).sum()) if rows.weights is None else rows.weights
 
     def events(self, rows: Rows, name: str) -> Floats:
@@ -104,7 +104,9 @@ class RowReader(Analysis):
     def group_of(self, rows: Rows) -> NDArray[np.intp]:
         """For each used row, the index into `groups`."""
         by = self.spec.by
-        return np.zeros(self.used(rows).sum(), np.intp) if by is None else self.values(rows, by).astype(np.intp)
+        if by is None:
+            return np.zeros(self.used(rows).sum(), np.intp)
+        return self.values(rows, by).astype(np.intp)
 
     def left_out(self, rows: Rows) -> int:
         return int((~self.used(rows)).sum()) + rows.incomplete
@@ -128,14 +130,18 @@ class BuiltIn(RowReader):
     def first(self) -> Question:
         return Question()
 
+    def group_names(self, chosen: NDArray[np.bool_]) -> list[str]:
+        """Return the names of the groups that a mask of shape (groups,) chooses."""
+        return [self.groups[index] for index in np.flatnonzero(chosen)]
+
     def first_after(self, results: Mapping[str, AnalysisResult]) -> Question:
-        """`first`, for an analysis that may depend on the results of earlier ones."""
+        """Return the first question, for an analysis that may depend on the results of earlier ones."""
         return self.first()
 
     def check(self, rows: Rows, min_count: int) -> None:
-        persons = (
-            None if rows.persons is None or self.spec.errors is Errors.CLUSTERED else rows.persons[self.used(rows)]
-        )
+        persons = None
+        if rows.persons is not None and self.spec.errors is not Errors.CLUSTERED:
+            persons = rows.persons[self.used(rows)]
         if persons is not None and len(np.unique(persons)) < len(persons):
             raise AnalysisError(
                 "a person has several rows, but the analysis treats rows as independent, and minCount would not "
@@ -151,11 +157,13 @@ class BuiltIn(RowReader):
 
     def summary(self, rows: int | None, totals: Arrays, problems: Iterable[Problem]) -> dict[str, Any]:
         """The fields that all results have. `totals` has the sum of `left_out`."""
-        left_out, found = self.shown(totals["left_out"]), list(problems)
+        left_out = self.shown(totals["left_out"])
+        found = list(problems)
         if left_out != 0:
             count = f"fewer than {self.table.min_count} rows" if left_out is None else f"{left_out:,} of the rows"
             if self.small(totals.get("left_out_persons", 0)):
-                left_out, count = None, f"rows of fewer than {self.table.min_count} persons"
+                left_out = None
+                count = f"rows of fewer than {self.table.min_count} persons"
             required = list(dict.fromkeys([*self.required, *self.also_required]))
             where = "a column of any analysis" if self.table.has_complete_rows else listed(required, "or")
             message = f"left out {count} for a missing value in {where}"
@@ -164,14 +172,18 @@ class BuiltIn(RowReader):
             "rows": None if rows is None else self.shown(rows),
             "rows_left_out": left_out,
             "min_count": self.table.min_count,
-            "labels": {
-                each.name: ColumnLabel(label=each.label, unit=each.unit, value_labels=each.value_labels or {})
-                for each in map(self.declared.__getitem__, (*self.columns, *self.also_required))
-                if each.label or each.unit or each.value_labels
-            },
+            "labels": self._labels(),
             "problems": found,
             **self.event_values(self.spec.event),
         }
+
+    def _labels(self) -> dict[str, ColumnLabel]:
+        labels = {}
+        for name in (*self.columns, *self.also_required):
+            column = self.declared[name]
+            if column.label or column.unit or column.value_labels:
+                labels[name] = ColumnLabel(label=column.label, unit=column.unit, value_labels=column.value_labels or {})
+        return labels
 
     def rounded_total(self, sizes: Counts, of_few_sites: NDArray[np.bool_]) -> int | None:
         """The rounded sum of the groups' sizes, if only a small group keeps the exact sum from being shown."""
@@ -234,17 +246,28 @@ def variation(question: Question, cells: Counts, varies: Any) -> dict[str, Any]:
 
 
 def named(name: str | None) -> str:
-    """A field that the rules of the spec require for the type."""
+    """Return the value of a field that the rules of the spec require for the type of analysis."""
     assert name is not None
     return name
 
 
 def listed(names: list[str], conjunction: str = "and") -> str:
-    """For messages. A long list is cut short."""
+    """Quote and join names for a message. A long list is cut short."""
     quoted = [f"'{name}'" for name in names]
     if len(quoted) > 8:
         return text.listed(quoted, 7)
-    return f" {conjunction} ".join(filter(None, (", ".join(quoted[:-1]), quoted[-1])))
+    if len(quoted) == 1:
+        return quoted[0]
+    return f"{', '.join(quoted[:-1])} {conjunction} {quoted[-1]}"
+
+
+def level_count(column: ColumnSpec) -> int:
+    """Return the number of a category's values, or 1 for a number."""
+    return len(column.values) if column.values else 1
+
+
+def none_for_nan(value: float) -> float | None:
+    return None if math.isnan(value) else value
 
 
 def code_counts(values: Floats) -> Counts:
@@ -274,7 +297,8 @@ def rough_scale(count: int, sums: Floats) -> tuple[float, float]:
 def round_step(least: float) -> float:
     """The smallest of 1, 2 and 5 times a power of ten that is not below `least`."""
     power = math.floor(math.log10(least))
-    return next(step for factor in (1, 2, 5, 10, 20) if (step := float(f"{factor}e{power}")) >= least)
+    steps = (float(f"{factor}e{power}") for factor in (1, 2, 5, 10, 20))
+    return next(step for step in steps if step >= least)
 
 
 def rounded(value: float, least: float) -> float:
@@ -306,6 +330,7 @@ def triangle(matrix: Floats) -> Floats:
 def symmetric(half: Floats) -> Floats:
     """The inverse of `triangle`."""
     size = math.isqrt(2 * len(half))
-    matrix, upper = np.zeros((size, size)), np.triu_indices(size)
+    matrix = np.zeros((size, size))
+    upper = np.triu_indices(size)
     matrix[upper] = matrix[upper[::-1]] = half
     return matrix

@@ -18,7 +18,10 @@ from metisfl.wire.sums import Summands
 
 
 class Course:
-    """The constructor and the methods may run a user's code, and raise AnalysisError."""
+    """Leads one analysis from each total to the next question.
+
+    The constructor and the methods may run a user's code, and raise AnalysisError.
+    """
 
     def __init__(
         self,
@@ -29,15 +32,19 @@ class Course:
         min_sites: int | None = 1,
         study: Sequence[AnalysisSpec] = (),
     ) -> None:
-        """`min_sites`: minContributors, or 1 without masks; None if a site cannot send what the rules need."""
-        self._name, self._min_sites = entry.name, min_sites
+        """`min_sites` is minContributors, or 1 without masks. It is None if a site cannot send what the rules need."""
+        self._name = entry.name
+        self._min_sites = min_sites
         with _explained("the constructor"):
             self._analysis = build_analysis(entry, table, masked=masked, study=study)
         # Kept for its cache, which the steps of an analysis share.
         self._no_rows = Rows.empty(self._analysis.columns)
 
     def first(self, results: Mapping[str, AnalysisResult] | None = None, *, pools_curves: bool = True) -> Step:
-        """`results`: those of the earlier analyses. `pools_curves`: all sites have the capability PooledCurves."""
+        """Return the first step, given the `results` of the earlier analyses.
+
+        `pools_curves` says whether all sites have the capability PooledCurves.
+        """
         analysis = self._analysis
         with _explained("first()"):
             question = analysis.first_after(results or {}) if isinstance(analysis, BuiltIn) else analysis.first()
@@ -50,7 +57,7 @@ class Course:
         return self._step(1, question)
 
     def after(self, step: Step, total: Summands) -> Step | AnalysisResult:
-        """Also raises SumError."""
+        """Return the next step or the result, from the total of a step. Raises SumError and AnalysisError."""
         totals = step.totals(total)
         with _explained("step()"):
             found = self._analysis.step(step.question, totals)

@@ -12,21 +12,24 @@ from metisfl.api.analyses import AnalysisResult, Problem, ProblemReason
 
 @dataclass(frozen=True)
 class Coverage:
-    """Of one analysis. A group behind an aggregator counts as one site."""
+    """The sites on which one analysis rests. A group behind an aggregator counts as one site."""
 
     contributors: int
     sites: int
-    """The contributors that have rows which the analysis can use."""
+    """The number of contributors that have rows which the analysis can use."""
 
     lacking: list[str]
     """The columns that it reads, and in which some contributor has no value."""
 
     constant: list[str]
-    """Of a user's analysis with masks: the columns that have one value at some site. The census cannot tell whether
+    """The columns that have one value at some site, for a user's analysis with masks. The census cannot tell whether
     other sites have that value too. Built-in analyses count the sites behind each value themselves."""
 
     def added_to(self, result: AnalysisResult, left_out: Sequence[str] = ()) -> AnalysisResult:
-        """`left_out`: the names of the sites without usable rows. Masks hide them."""
+        """Return the result with its sites and their problems.
+
+        `left_out` has the names of the sites without usable rows, unless masks hide them.
+        """
         problems = list(result.problems)
         if count := self.contributors - self.sites:
             who = text.listed(left_out) if len(left_out) == count else text.plural(count, "site")

@@ -10,11 +10,13 @@ Z95 = NormalDist().inv_cdf(0.975)
 
 
 def two_sided_p(statistic: float, freedom: int | None = None) -> float:
-    """Of Student's t distribution with these degrees of freedom; None for the normal distribution."""
+    """Return the two-sided p-value of Student's t distribution, or of the normal distribution if `freedom` is None."""
     if freedom is None or not statistic:
         return math.erfc(abs(statistic) / math.sqrt(2))
     square = statistic * statistic
-    x, rest, a = freedom / (freedom + square), square / (freedom + square), freedom / 2
+    x = freedom / (freedom + square)
+    rest = square / (freedom + square)
+    a = freedom / 2
     if x < (a + 1) / (a + 2.5):
         return _incomplete_beta(a, 0.5, x, rest)
     return 1 - _incomplete_beta(0.5, a, rest, x)
@@ -25,10 +27,14 @@ def critical_value(freedom: int | None = None) -> float:
     """The statistic whose two-sided p is 0.05."""
     if freedom is None:
         return Z95
-    low, high = Z95, 13.0
+    low = Z95
+    high = 13.0
     for _ in range(50):
         middle = (low + high) / 2
-        low, high = (middle, high) if two_sided_p(middle, freedom) > 0.05 else (low, middle)
+        if two_sided_p(middle, freedom) > 0.05:
+            low = middle
+        else:
+            high = middle
     return low
 
 
@@ -36,7 +42,8 @@ def chi_square_p(statistic: float, freedom: int) -> float:
     """The upper tail, as a finite sum (Abramowitz and Stegun, 26.4.4 and 26.4.5)."""
     if statistic <= 0:
         return 1.0
-    half, is_odd = statistic / 2, freedom % 2
+    half = statistic / 2
+    is_odd = freedom % 2
     powers = (index + is_odd / 2 for index in range(freedom // 2))
     terms = sum(math.exp(power * math.log(half) - half - math.lgamma(power + 1)) for power in powers)
     return min(terms + is_odd * math.erfc(math.sqrt(half)), 1.0)

@@ -17,7 +17,7 @@ from typing import Any
 import numpy as np
 from numpy.typing import ArrayLike, NDArray
 
-from metisfl.analyses.built_in import MIN_SITES, BuiltIn, Counts, Floats, listed, named
+from metisfl.analyses.built_in import MIN_SITES, BuiltIn, Counts, Floats, listed, named, none_for_nan
 from metisfl.analyses.descriptive.weighted_table import WeightedTable
 from metisfl.analyses.interface import AnalysisError, Arrays, Question, Result, Rows, refuse_small
 from metisfl.analyses.regression.analysis import Regression
@@ -34,29 +34,26 @@ from metisfl.api.analyses import (
     Weighting,
 )
 from metisfl.spec.analyses import AnalysisSpec, AnalysisType, Estimand, Sites
-from metisfl.spec.table import ColumnType
+from metisfl.spec.table import ColumnSpec, ColumnType
 
 _IMBALANCE = 0.1
 """The usual limit of a standardised difference."""
 
 _SMALLEST_WEIGHT = 1e-12
-"""Its square is still added exactly."""
+"""The lower bound of a weight, at which its square is still added exactly."""
 
 
 class Weighted(BuiltIn):
     def __init__(self, inner: BuiltIn, model: AnalysisSpec) -> None:
         super().__init__(inner.spec, inner.table, inner.masked)
         assert self.spec.weights is not None
-        self._inner, self._options, self._treatment = inner, self.spec.weights, named(model.outcome)
+        self._inner = inner
+        self._options = self.spec.weights
+        self._treatment = named(model.outcome)
         self._design = Design(model.terms or (), self.declared)
         self._has_site_intercepts = model.sites is Sites.INTERCEPTS
         self._arms = self.declared[self._treatment].values or ["0", "1"]
-        columns = [
-            each.model_copy(update={"type": ColumnType.CATEGORY, "values": self._arms})
-            if each.name == self._treatment
-            else each
-            for each in self.table.columns
-        ]
+        columns = [self._with_arms(column) for column in self.table.columns]
         entry = AnalysisSpec(
             name=self.spec.name,
             type=AnalysisType.TABLE,
@@ -70,17 +67,21 @@ class Weighted(BuiltIn):
         inner.also_required = self._of_model
         self._balance.also_required = self.required
 
+    def _with_arms(self, column: ColumnSpec) -> ColumnSpec:
+        """Return the treatment's column as a category, and any other column as it is."""
+        if column.name != self._treatment:
+            return column
+        return column.model_copy(update={"type": ColumnType.CATEGORY, "values": self._arms})
+
     @property
     def required(self) -> list[str]:
         return list(dict.fromkeys([*self._inner.required, *self._of_model]))
 
     def first_after(self, results: Mapping[str, AnalysisResult]) -> Question:
         model = results.get(self._options.from_)
-        terms = model.terms if isinstance(model, RegressionResult) else []
-        estimates = [0.0 if term.rows == 0 else term.estimate for term in terms]  # Such as a value that where excludes.
-        if isinstance(model, RegressionResult) and model.predictor:
-            estimates = list(model.predictor)
-        known = [0.0] * self._has_site_intercepts + [each for each in estimates if each is not None]
+        known = [0.0] if self._has_site_intercepts else []
+        if isinstance(model, RegressionResult):
+            known += _coefficients(model)
         if model is None or len(known) != len(self._design.terms) + 1:
             return Question()
         is_confounded = any(each.reason is ProblemReason.SITES_CONFOUND for each in model.problems)
@@ -104,23 +105,31 @@ class Weighted(BuiltIn):
             return {}
         beta = question.checked("propensity", (len(self._design.terms) + 1,)).astype(np.float64)
         if rows.cache.get("propensity") != beta.tolist():
-            fitted = rows.complete(*self._of_model)
-            treated, eta = self._log_odds(rows, fitted, beta)
-            weights = self._weights(treated, eta)[self.used(rows)[fitted]]
-            bounded = weights.clip(_SMALLEST_WEIGHT, self._options.largest)
-            own, of_balance = (replace(rows, cache={}, weights=bounded) for _ in range(2))
-            capped = self._capped(rows, weights > bounded)
-            if not self.masked:
-                refuse_small(_judged(capped), self.table.min_count, "rows of a group on one side of weights.max")
-                self._inner.check(own, self.table.min_count)
-                self._balance.check(of_balance, self.table.min_count)
-            flags = [(weights > bounded).any(), (fitted & ~self.used(rows)).any()]
-            sums = {"weight_flags": np.array(flags), "capped": capped, **self._treatment_by_site(treated, eta)}
-            rows.cache.update(propensity=beta.tolist(), weighted=(own, of_balance, sums))
+            rows.cache.update(weighted=self._weigh(rows, beta), propensity=beta.tolist())
         own, of_balance, sums = rows.cache["weighted"]
         if "balance" in question:
             return self._inner.contribute(own, question)
         return {**self._balance.contribute(of_balance, question), **sums}
+
+    def _weigh(self, rows: Rows, beta: Floats) -> tuple[Rows, Rows, dict[str, ArrayLike]]:
+        """Return the weighted rows for the analysis and for the balance, and the sums that describe the weights.
+
+        Raises AnalysisError if a site without masks would show a few of its rows.
+        """
+        fitted = rows.complete(*self._of_model)
+        treated, eta = self._log_odds(rows, fitted, beta)
+        weights = self._weights(treated, eta)[self.used(rows)[fitted]]
+        bounded = weights.clip(_SMALLEST_WEIGHT, self._options.largest)
+        own = replace(rows, cache={}, weights=bounded)
+        of_balance = replace(rows, cache={}, weights=bounded)
+        capped = self._capped(rows, weights > bounded)
+        if not self.masked:
+            refuse_small(_judged(capped), self.table.min_count, "rows of a group on one side of weights.max")
+            self._inner.check(own, self.table.min_count)
+            self._balance.check(of_balance, self.table.min_count)
+        flags = [(weights > bounded).any(), (fitted & ~self.used(rows)).any()]
+        sums = {"weight_flags": np.array(flags), "capped": capped, **self._treatment_by_site(treated, eta)}
+        return own, of_balance, sums
 
     def step(self, question: Question, totals: Arrays) -> Question | Result:
         if "propensity" not in question:
@@ -158,8 +167,10 @@ class Weighted(BuiltIn):
         return treated, eta
 
     def _treatment_by_site(self, treated: NDArray[np.bool_], eta: Floats) -> dict[str, ArrayLike]:
-        """Curves and tables pool the sites without a test, so sites that treat differently confound them even if no
-        coefficient of the model moves. The model's last sum had the same parts."""
+        """Return the sums for a test of whether the sites treat differently. The model's last sum had the same parts.
+
+        Curves and tables pool the sites without a test, so such sites confound them even if no coefficient moves.
+        """
         if isinstance(self._inner, Regression) or self._has_site_intercepts:
             return {}
         p = 0.5 + 0.5 * np.tanh(eta / 2)
@@ -200,7 +211,7 @@ class Weighted(BuiltIn):
     def _weighting(self, question: Question) -> Weighting:
         rows, weights, effective = question["arms"].T
         lines = [(each.name, value) for each in self._balance.variables for value in each.values or (None,)]
-        known = ([None if math.isnan(each) else each for each in pair] for pair in question["balance"].tolist())
+        known = (map(none_for_nan, pair) for pair in question["balance"].tolist())
         return Weighting(
             model=self._options.from_,
             estimand=self._options.estimand.value,
@@ -230,13 +241,15 @@ class Weighted(BuiltIn):
         reasons = (ProblemReason.WEIGHTS_CAPPED, ProblemReason.WEIGHTS_OF_OTHER_ROWS, ProblemReason.SITES_CONFOUND)
         for reason, message in compress(zip(reasons, messages, strict=True), question["weight_flags"]):
             yield Problem(reason=reason, message=message)
-        if names := list(dict.fromkeys(each.column for each in weighting.balance if (each.after or 0) > _IMBALANCE)):
+        names = list(dict.fromkeys(each.column for each in weighting.balance if (each.after or 0) > _IMBALANCE))
+        if names:
             message = (
                 f"after weighting, the groups of '{self._treatment}' still differ in {listed(names)} by more than "
                 f"{_IMBALANCE} standard deviations; add splines or interactions to analysis '{self._options.from_}'"
             )
             yield Problem(reason=ProblemReason.IMBALANCE, message=message, terms=names)
-        if names := list(dict.fromkeys(each.column for each in weighting.balance if each.after is None)):
+        names = list(dict.fromkeys(each.column for each in weighting.balance if each.after is None))
+        if names:
             message = (
                 f"after weighting, the groups of '{self._treatment}' may still differ in {listed(names)}: the balance "
                 "is withheld, because a few rows or sites would dominate it; merge rare values, transform extreme "
@@ -255,6 +268,19 @@ class Weighted(BuiltIn):
                 return SurvivalResult(time=named(spec.time), event=named(spec.event), time_step=step, **fields)
         fields |= {"type": spec.type.value, "family": spec.family}
         return RegressionResult(method="Weighted regression", outcome=named(spec.outcome or spec.event), **fields)
+
+
+def _coefficients(model: RegressionResult) -> list[float]:
+    """Return the known coefficients of a model. A term without rows, as of a value that `where` excludes, has 0."""
+    if model.predictor:
+        return list(model.predictor)
+    found = []
+    for term in model.terms:
+        if term.rows == 0:
+            found.append(0.0)
+        elif term.estimate is not None:
+            found.append(term.estimate)
+    return found
 
 
 def _judged(capped: Counts) -> Counts:

@@ -34,15 +34,15 @@ from metisfl.wire.limits import MAX_MESSAGE_BYTES
 from metisfl.wire.sums import MAX_COUNT, Shape, SumError, Summands
 
 MAX_STEPS = 10_000
-"""Of one analysis."""
+"""The most steps that one analysis can take."""
 
 _HEADER = 3
 _FRACTION_BITS = 180
 _LARGEST = 1e60
-"""The total of 1,000 sites still fits into a wide number."""
+"""The bound on the magnitude of a float, so that the total of 1,000 sites still fits into a wide number."""
 
 _MAX_BYTES = MAX_MESSAGE_BYTES - 4096
-"""Of a question or an answer. The rest is for the other fields of its message."""
+"""The largest size of a question or an answer. The rest of a message is for its other fields."""
 
 _Dimensions = Annotated[tuple[Annotated[int, Field(ge=0, le=_MAX_BYTES)], ...], Field(max_length=8)]
 
@@ -97,7 +97,9 @@ class CensusOf:
 
     def __init__(self, analyses: list[AnalysisSpec], table: TableSpec) -> None:
         read = {(entry.where, name) for entry in analyses for name in entry.reads(table)}
-        self._names, self._table, recipe = [entry.name for entry in analyses], table, recipe_of(table)
+        self._names = [entry.name for entry in analyses]
+        self._table = table
+        recipe = recipe_of(table)
         self.wheres = list(dict.fromkeys(entry.where for entry in analyses))
         """The different criteria of the analyses, with None for those that have none."""
         self._columns = [(where, each) for where in self.wheres for each in table.columns if (where, each.name) in read]
@@ -118,15 +120,23 @@ class CensusOf:
         selected: Mapping[str, NDArray[np.bool_]] | None = None,
         excluded: Sequence[int] = (),
     ) -> Summands:
-        """`columns`: as in `Rows`. `has_rows`: for each analysis. `selected`: the rows of `columns` that meet each of
-        `wheres`. `excluded`: `flow.counts` for `spec.where`, and then for each of `wheres`."""
-        flags, rows = list(has_rows), len(next(iter(columns.values())))
-        within = {where: np.ones(rows, np.bool_) if where is None else (selected or {})[where] for where in self.wheres}
+        """Return a site's answer.
+
+        `columns` is as in `Rows`. `has_rows` has a flag for each analysis. `selected` has the rows of `columns` that
+        meet each of `wheres`. `excluded` has `flow.counts` for `spec.where`, and then for each of `wheres`.
+        """
+        flags = list(has_rows)
+        rows = len(next(iter(columns.values())))
+        within = {}
+        for where in self.wheres:
+            within[where] = np.ones(rows, np.bool_) if where is None else (selected or {})[where]
         for where, column in self._columns:
             values = columns[column.name][within[where] & ~np.isnan(columns[column.name])]
-            is_constant = masked and len(values) > 0 and values.min() == values.max()
-            only = -1 if not is_constant else int(values[0] != 0 if column.is_number else values[0])
-            flags += [len(values) > 0, *(index == only for index in range(_width(column)))]
+            only_value = None
+            if masked and len(values) > 0 and values.min() == values.max():
+                only_value = int(values[0] != 0 if column.is_number else values[0])
+            flags.append(len(values) > 0)
+            flags.extend(index == only_value for index in range(_width(column)))
         flags += [masked and not np.array_equal(within[one], within[other]) for one, other in self._pairs]
         return _summands(Sizes(rows, rows + 1), (), np.array([*flags, *excluded], np.int64))
 
@@ -156,10 +166,12 @@ class CensusOf:
         Raises SumError if masks, which need `minimum` sites, would not hide a site's sums. `judged`: the analysis
         counts the sites behind each value itself.
         """
-        flags, sites = self._flags(total), {"rows for it": self.has_rows(total, entry)}
+        flags = self._flags(total)
+        sites = {"rows for it": self.has_rows(total, entry)}
         for name in entry.reads(self._table):
-            sites[f"values in column '{name}'"], only = flags[entry.where, name]
-            names_sites = only.sum() == flags[entry.where, name].has_values and (only > 0).sum() > 1
+            with_values, only = flags[entry.where, name]
+            sites[f"values in column '{name}'"] = with_values
+            names_sites = only.sum() == with_values and (only > 0).sum() > 1
             if names_sites and not judged and only[only > 0].min() < minimum:
                 raise SumError(
                     f"column '{name}' has one value at each site, so the totals would reveal the sums of single sites "
@@ -180,11 +192,13 @@ class CensusOf:
         return min(filter(None, sites.values()), default=None)
 
     def excluded(self, total: Summands, entry: AnalysisSpec) -> list[Exclusion]:
-        """The study's criteria are merged apart from the analysis's, so that all results show the same for them."""
-        found, counts = [], iter(total.counts[self._flow_at :].tolist())
+        """Return an analysis's exclusions. The study's criteria are merged apart, so that all results agree on them."""
+        found = []
+        counts = iter(total.counts[self._flow_at :].tolist())
         for where, criteria in self._criteria.items():
             own = np.fromiter(counts, np.int64, flow.size(criteria))
-            found += flow.exclusions(criteria, own, self._table.min_count) if where in (None, entry.where) else []
+            if where in (None, entry.where):
+                found += flow.exclusions(criteria, own, self._table.min_count)
         return found
 
     def has_rows(self, total: Summands, entry: AnalysisSpec) -> int:
@@ -192,7 +206,8 @@ class CensusOf:
         return int(total.counts[self._names.index(entry.name)])
 
     def coverage(self, total: Summands, entry: AnalysisSpec, contributors: int) -> Coverage:
-        flags, sites = self._flags(total), self.has_rows(total, entry)
+        flags = self._flags(total)
+        sites = self.has_rows(total, entry)
         lacking = [name for name in entry.reads(self._table) if flags[entry.where, name].has_values < contributors]
         # A site without complete or selected rows reports no value in any column, which tells nothing about the cause.
         if self._table.has_complete_rows or entry.where or self._criteria[None]:
@@ -254,7 +269,7 @@ class Step(_Model):
 
     @classmethod
     def of(cls, analysis: str, step: int, question: Question, empty: Mapping[str, ArrayLike]) -> Self:
-        """`empty`: the answer of a site without rows. Raises ValueError beyond the limits."""
+        """Build a step. `empty` is the answer of a site without rows. Raises ValueError past a limit."""
         if step > MAX_STEPS:
             raise AnalysisError(f"there is no result after {MAX_STEPS} steps")
         parts = {name: _Part.of(name, np.asarray(values)) for name, values in sorted(empty.items())}
@@ -267,35 +282,38 @@ class Step(_Model):
 
     @property
     def question(self) -> Question:
-        """Raises ValueError."""
+        """The question that this step carries. Raises ValueError."""
         arrays = self.arrays.items()
         return Question(**{name: np.frombuffer(each.data, each.dtype).reshape(each.shape) for name, each in arrays})
 
     @property
     def shape(self) -> Shape:
-        floats, counts = (
-            sum(each.size for each in self.parts.values() if each.counts is kind) for kind in (False, True)
-        )
+        floats = sum(part.size for part in self.parts.values() if not part.counts)
+        counts = sum(part.size for part in self.parts.values() if part.counts)
         return Shape(_HEADER + floats, counts)
 
     def answer(self, contribution: Mapping[str, ArrayLike], sizes: Sizes) -> Summands:
-        """Raises AnalysisError unless the arrays are those that the controller expects."""
+        """Encode a site's arrays. Raises AnalysisError unless they are those that the controller expects."""
         if contribution.keys() != self.parts.keys():
             raise AnalysisError("the arrays of the answer have other names than the controller expects")
-        floats, counts = list[float](), [np.zeros(0, np.int64)]
+        floats = list[float]()
+        counts = [np.zeros(0, np.int64)]
         for name, part in self.parts.items():
             values = np.asarray(contribution[name])
-            if (found := _Part.of(name, values)).shape != part.shape or (part.counts and not found.counts):
+            found = _Part.of(name, values)
+            if found.shape != part.shape or (part.counts and not found.counts):
                 raise AnalysisError(f"'{name}' has another shape or type than without rows, or than at the controller")
             if part.counts:
                 if not 0 <= values.min(initial=0) <= int(values.max(initial=0)) < MAX_COUNT:
                     raise AnalysisError(f"'{name}' has integers that are not from 0 to below 2³⁰; send them as floats")
                 counts.append(values.astype(np.int64, copy=False).ravel())
-            elif (np.abs(values := values.astype(np.float64)) < _LARGEST).all():
-                floats += values.ravel().tolist()
             else:
-                raise AnalysisError(f"'{name}' has a value that is not finite, or beyond ±{_LARGEST:g}")
-        return _summands(sizes, (round(math.ldexp(each, _FRACTION_BITS)) for each in floats), np.concatenate(counts))
+                values = values.astype(np.float64)
+                if not (np.abs(values) < _LARGEST).all():
+                    raise AnalysisError(f"'{name}' has a value that is not finite, or beyond ±{_LARGEST:g}")
+                floats += values.ravel().tolist()
+        wide = (round(math.ldexp(number, _FRACTION_BITS)) for number in floats)
+        return _summands(sizes, wide, np.concatenate(counts))
 
     def with_sites(self, answer: Summands, change: Callable[[NDArray[Any]], NDArray[Any]]) -> Summands:
         """The answer, in which `change` has replaced the parts that count sites (`metisfl.disclosure.sites`)."""
@@ -306,13 +324,15 @@ class Step(_Model):
         return self.answer({**arrays, **{name: change(arrays[name]) for name in names}}, Sizes.of(answer))
 
     def totals(self, total: Summands) -> Arrays:
-        """Floats are rounded once, so the order of the sites does not matter. Raises SumError."""
+        """Decode a total. Floats are rounded once, so the order of the sites does not matter. Raises SumError."""
         _check_total(total)
         floats = (number / (1 << _FRACTION_BITS) for number in islice(total.wide, _HEADER, None))
-        arrays, start = dict[str, NDArray[Any]](), 0
+        arrays = dict[str, NDArray[Any]]()
+        start = 0
         for name, part in self.parts.items():
             if part.counts:
-                arrays[name], start = total.counts[start : start + part.size].reshape(part.shape), start + part.size
+                arrays[name] = total.counts[start : start + part.size].reshape(part.shape)
+                start += part.size
             else:
                 arrays[name] = np.fromiter(floats, np.float64, part.size).reshape(part.shape)
         return arrays
@@ -325,5 +345,5 @@ _ASKED: TypeAdapter[Asked] = TypeAdapter(Asked)
 
 @lru_cache(maxsize=1)
 def read_asked(text: str | bytes) -> Asked:
-    """From JSON. The last one is kept, because a site reads it before, for and after its answer. Raises ValueError."""
+    """Parse JSON, and keep the last result, which a site needs before, for and after its answer. Raises ValueError."""
     return _ASKED.validate_json(text)

@@ -49,19 +49,25 @@ def publication_of(
         statistics = with_rounded_numbers(statistics)
 
     notes = _on_rounding(min_count)
-    if names := [name for name, each in kept.items() if each.for_publication]:
+    names = [name for name, each in kept.items() if each.for_publication]
+    if names:
         notes = [f"Copied from another publication: {', '.join(names)}. Publish the run itself for corrected numbers."]
-    if names := [name for name in team if name not in kept]:
+    names = [name for name in team if name not in kept]
+    if names:
         notes.append(f"Left out, because custom results cannot be rounded: {', '.join(names)}.")
-    if names := [*public.without_estimates(), *(name for name in expected if name not in team)]:
+    names = [*public.without_estimates(), *(name for name in expected if name not in team)]
+    if names:
         notes.append(f"These analyses have no estimates: {', '.join(names)}.")
-    if names := [
-        name for name, each in kept.items() if any(problem.reason in _WITHHOLDING for problem in each.problems)
-    ]:
+    names = [name for name, result in kept.items() if _withholds_numbers(result)]
+    if names:
         notes.append(f"Some numbers are withheld, and the result's warnings say which: {', '.join(names)}.")
     rows = {name: each.rows for name, each in kept.items() if each.rows and not each.for_publication}
     similar_rows = list(_on_similar_rows(rows, min_count))
     return Publication(analyses=public, statistics=statistics, similar_rows=similar_rows, notes=notes)
+
+
+def _withholds_numbers(result: AnalysisResult) -> bool:
+    return any(problem.reason in _WITHHOLDING for problem in result.problems)
 
 
 def _published(result: AnalysisResult) -> AnalysisResult:

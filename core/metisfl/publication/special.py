@@ -60,7 +60,7 @@ def _terms(exact: RegressionResult, public: RegressionResult) -> list[Term]:
 
 
 def _intervals(exact: Term | Heterogeneity) -> dict[str, Any]:
-    """A narrow interval keeps more digits, or the ratio for a small unit would be 1.00 (1.00 to 1.00)."""
+    """Round an estimate and its interval. A narrow one keeps more digits, as it would be 1.00 (1.00 to 1.00)."""
     fields: dict[str, Any] = {}
     for names in (("estimate", "lower", "upper"), ("ratio", "ratio_lower", "ratio_upper")):
         value, lower, upper = (getattr(exact, name) for name in names)
@@ -84,7 +84,7 @@ def _curve(exact: Curve, public: Curve) -> dict[str, Any]:
 
 
 def _drawn(point: CurvePoint) -> CurvePoint:
-    """A step of the figure is rounded already. Two decimals would add to the error that the caption states."""
+    """Round a step of the figure to four decimals. Two would add to the error that the caption states."""
     fields = point.model_dump(include={"survival", "lower", "upper"}, exclude_none=True)
     return point.model_copy(update={name: digits.decimals(value, 4) for name, value in fields.items()})
 
@@ -97,7 +97,7 @@ def _survival_range(exact: SurvivalAt) -> dict[str, Any]:
 
 
 def _message(message: str) -> str:
-    """Only one message has a count of rows. The numbers in the others are thresholds, or count sites and terms."""
+    """Round the count of rows in the one message that has one. The others count only sites and terms."""
     found = re.fullmatch(r"left out ([\d,]+)( .*)", message, re.DOTALL)
     if found is None:
         return message

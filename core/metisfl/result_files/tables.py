@@ -36,7 +36,7 @@ _NEGATIVE_NUMBER = re.compile(r"-[0-9]+(\.[0-9]+)?")
 
 
 def tables_of(results: Mapping[str, AnalysisResult]) -> dict[str, Rows]:
-    """The main table of an analysis has its name, and the others `name_part`. Tables without rows are left out."""
+    """Return the tables that have rows, by name. An analysis's main table has its name, and the others `name_part`."""
     tables = {}
     for name, result in results.items():
         is_rounded = getattr(result, "for_publication", False)
@@ -53,7 +53,7 @@ def tables_of(results: Mapping[str, AnalysisResult]) -> dict[str, Rows]:
 
 
 def marked_as_rounded(rows: Rows) -> Rows:
-    """Adds a last column. A CSV file has no caption, and a rounded count looks exact."""
+    """Add a last column that marks the rows as rounded. A CSV file has no caption, and a rounded count looks exact."""
     return [{**row, ROUNDED_MARK: True} for row in rows]
 
 
@@ -164,7 +164,8 @@ def write_files(results: Mapping[str, AnalysisResult], folder: Path) -> list[Pat
 def files_of(results: Mapping[str, AnalysisResult]) -> dict[str, str]:
     """Each table as NAME.csv, and boosted trees as NAME.xgboost.json. Raises ValueError for names that no
     spec allows: results may come from anywhere, and their names become those of files."""
-    if wrong := [name for name in results if not _FILE_NAME.fullmatch(name)]:
+    wrong = [name for name in results if not _FILE_NAME.fullmatch(name)]
+    if wrong:
         raise ValueError(f"{wrong[0]!r:.80} is not the name of an analysis")
     files = {f"{name}.csv": csv_text(rows) for name, rows in tables_of(results).items()}
     for name, result in results.items():
@@ -182,19 +183,22 @@ def write_texts(files: Mapping[str, str], folder: Path) -> list[Path]:
 
 
 def csv_text(rows: Rows) -> str:
-    """Text is always quoted, so that a semicolon starts no new cell where it is the separator."""
+    """Return the rows as CSV. Text is always quoted, so that a semicolon starts no cell where it is the separator."""
     text = io.StringIO()
     writer = csv.writer(text, quoting=csv.QUOTE_NONNUMERIC, lineterminator="\n")
-    writer.writerows([list(rows[0]), *(map(_cell, row.values()) for row in rows)])
+    writer.writerow(list(rows[0]))
+    writer.writerows(map(_cell, row.values()) for row in rows)
+    content = text.getvalue()
     # Without a byte order mark, Excel does not read UTF-8.
-    return text.getvalue() if text.getvalue().isascii() else f"\ufeff{text.getvalue()}"
+    return content if content.isascii() else f"\ufeff{content}"
 
 
 def _cell(value: Any) -> Any:
-    """An apostrophe keeps a spreadsheet from running text as a formula."""
+    """Return a value for a CSV file. Text that a spreadsheet would run as a formula gets an apostrophe."""
     if isinstance(value, list | dict):
         value = json.dumps(value, ensure_ascii=False)
     if not isinstance(value, str) or _NEGATIVE_NUMBER.fullmatch(value):
         return value
     visible = "".join(each for each in unicodedata.normalize("NFKC", value) if each.isprintable()).lstrip()
-    return f"'{value}" if visible.startswith(tuple("=+-@")) or value.startswith(tuple("\t\r\n")) else value
+    is_formula = visible.startswith(("=", "+", "-", "@")) or value.startswith(("\t", "\r", "\n"))
+    return f"'{value}" if is_formula else value

@@ -17,7 +17,10 @@ _SAMPLE_ROWS = 1000
 
 @dataclass(frozen=True, eq=False)
 class Counted:
-    """`rows`: indices into `columns`. `persons`: identifies the person of each row of `columns`, if there are any."""
+    """The rows that a learner counts.
+
+    `rows` are indices into `columns`. `persons` identifies the person of each row of `columns`, if there are any.
+    """
 
     table: TableSpec
     columns: Columns
@@ -34,7 +37,7 @@ class Counted:
         return len(self.rows) if self._are_enough(self.rows) else 0
 
     def values(self, name: str) -> NDArray[Any]:
-        """Those that are not missing; none if they are so few that a sum could reveal them."""
+        """Return a column's values that are not missing, or none if they are so few that a sum could reveal them."""
         if name not in self._values:
             values = self.columns[name].take(self.rows)
             present = ~is_missing(values)

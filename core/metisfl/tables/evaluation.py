@@ -23,10 +23,11 @@ Floats: TypeAlias = NDArray[np.float64]
 Mask: TypeAlias = NDArray[np.bool_]
 
 _LARGEST = 1e24
-"""As for the numbers in a file."""
+"""The largest magnitude of a derived number, which is the same as for the numbers in a file."""
 
-_ROUNDING, _MOST_ROUNDING = 1e-12, 1e-6
-"""A difference is due to rounding if it is at most this share of a number, and at most this large."""
+_ROUNDING = 1e-12
+_MOST_ROUNDING = 1e-6
+"""A difference is due to rounding if it is at most the share _ROUNDING of a number, and at most _MOST_ROUNDING."""
 
 _FEW = 10
 _NEARLY_ALL = 0.95
@@ -102,19 +103,23 @@ class Evaluation:
     """
 
     def __init__(self, recipe: Recipe, columns: Columns, size: int, *, clips: bool = False) -> None:
-        self.recipe, self.size = recipe, size
-        self._read, self._clips = columns, clips
+        self.recipe = recipe
+        self.size = size
+        self._read = columns
+        self._clips = clips
         self._derived: dict[str, tuple[Floats, Trace]] = {}
 
     def column(self, name: str) -> NDArray[Any]:
-        """In the form of `Columns`."""
+        """Return a column that was read or is derived, in the form of `Columns`."""
         if name in self._read:
             return self._read[name]
         values = self._floats(name)
-        return values if self.recipe.columns[name].values is None else np.nan_to_num(values, nan=-1).astype(np.int32)
+        if self.recipe.columns[name].values is None:
+            return values
+        return np.nan_to_num(values, nan=-1).astype(np.int32)
 
     def trace(self, names: Iterable[str], rows: Mask) -> Trace:
-        """Of these columns in these rows."""
+        """Return the trace of these columns in these rows."""
         trace = Trace()
         for name in names:
             if name in self.recipe.formulas:
@@ -123,27 +128,36 @@ class Evaluation:
         return trace
 
     def extremes(self, names: Iterable[str], rows: Mask, persons: NDArray[Any] | None = None) -> Trace:
-        """As `trace`, and with the few persons that arithmetic singles out among `rows`, as in exp(age). Each operation
-        is judged, because adding another column would hide them. Without `persons`, each row is one."""
-        trace, needed = Trace(), self.recipe.behind(names := list(names)) & self.recipe.formulas.keys()
+        """Return the `trace`, together with the few persons that arithmetic singles out among `rows`, as in exp(age).
+
+        Each operation is judged, because adding another column would hide them. Without `persons`, each row is one.
+        """
+        names = list(names)
+        needed = self.recipe.behind(names) & self.recipe.formulas.keys()
+        trace = Trace()
         if needed:
             trace.persons = np.arange(self.size) if persons is None else np.unique(persons, return_inverse=True)[1]
-        for formula in (each for name, each in self.recipe.formulas.items() if name in needed):
-            self._compute(formula, rows, trace)
+        for name, formula in self.recipe.formulas.items():
+            if name in needed:
+                self._compute(formula, rows, trace)
         found = self.trace(names, rows)
         found.conditions |= {place: each for place, each in trace.conditions.items() if place.part == _EXTREME}
         return found
 
     def select(self, criteria: Sequence[Node], among: Mask | None = None) -> Selection:
         left = np.ones(self.size, np.bool_) if among is None else among
-        trace, excluded, unknown = Trace(), [], np.zeros(self.size, np.bool_)
+        trace = Trace()
+        excluded = []
+        unknown = np.zeros(self.size, np.bool_)
         for criterion in criteria:
             values = self._compute(criterion, left, trace)
             excluded.append(left & (values == 0))
             left = left & ~excluded[-1]
             unknown |= np.isnan(values)
         trace.faults = {place: rows & left for place, rows in trace.faults.items()}
-        return Selection(left & ~unknown, [*excluded, left & unknown] if criteria else [], trace)
+        if criteria:
+            excluded.append(left & unknown)
+        return Selection(kept=left & ~unknown, excluded=excluded, trace=trace)
 
     def _floats(self, name: str) -> Floats:
         if name in self._read:
@@ -152,24 +166,32 @@ class Evaluation:
         if name not in self._derived:
             # In their order, so that a long chain of columns needs no deep recursion.
             needed = self.recipe.behind([name]) - self._derived.keys()
-            self._derived.update((each, self._derive(each)) for each in self.recipe.formulas if each in needed)
+            for formula_name in self.recipe.formulas:
+                if formula_name in needed:
+                    self._derived[formula_name] = self._derive(formula_name)
         return self._derived[name][0]
 
     def _derive(self, name: str) -> tuple[Floats, Trace]:
-        formula, declared, trace = self.recipe.formulas[name], self.recipe.columns[name], Trace()
+        formula = self.recipe.formulas[name]
+        declared = self.recipe.columns[name]
+        trace = Trace()
         values = self._compute(formula, np.ones(self.size, np.bool_), trace)
-        low, high = float(declared.min or -_LARGEST), float(declared.max or _LARGEST)
+        low = float(declared.min or -_LARGEST)
+        high = float(declared.max or _LARGEST)
         values = _snapped_to_any(values, (low, high))
         for rows, why in (
             (values < low, f"is below its min of {low:g}"),
             (values > high, f"is above its max of {high:g}"),
         ):
             valid = _without(values, rows, Place(formula, why), rows, trace)
-            values = values if self._clips else valid
-        return values.clip(low, high) if self._clips else values, trace
+            if not self._clips:
+                values = valid
+        if self._clips:
+            values = values.clip(low, high)
+        return values, trace
 
     def _compute(self, node: Node, rows: Mask, trace: Trace) -> Floats:
-        """The values in `rows` are right. Those in other rows are not used, and leave no trace."""
+        """Compute an expression for `rows`. The values in other rows are not used, and leave no trace."""
         with np.errstate(all="ignore"):
             values = self._operate(node, rows, trace)
         if node.type.kind is Kind.CONDITION and node.operation not in ("column", "same", "not", "truth"):
@@ -199,7 +221,8 @@ class Evaluation:
                 trace.include(inner, rows)
                 return np.where(absent & np.any(list(inner.faults.values()), axis=0), np.nan, absent)
             case "and" | "or":
-                decisive, result = float(node.operation == "or"), np.full(self.size, float(node.operation == "and"))
+                decisive = float(node.operation == "or")
+                result = np.full(self.size, float(node.operation == "and"))
                 for each in node.arguments:
                     values = self._compute(each, rows & (result != decisive), trace)
                     result = np.where((result == decisive) | (values == 1 - decisive), result, values)
@@ -208,7 +231,7 @@ class Evaluation:
 
 
 def _apply(node: Node, arguments: list[Floats], rows: Mask, trace: Trace) -> Floats:
-    """The operations that compute all of their arguments for the same rows."""
+    """Apply one of the operations that compute all of their arguments for the same rows."""
     first = arguments[0]
     match node.operation:
         case "same":
@@ -251,7 +274,11 @@ def _reshapes(node: Node) -> bool:
     varying = [each for each in node.arguments if each.columns]
     if node.operation in ("+", "-", "*", "negative", "same"):
         return len(varying) > 1
-    return node.type.kind is Kind.NUMBER and bool(node.arguments[1].columns if node.operation == "/" else varying)
+    if node.type.kind is not Kind.NUMBER:
+        return False
+    if node.operation == "/":
+        return bool(node.arguments[1].columns)
+    return bool(varying)
 
 
 def _extreme(values: Floats, rows: Mask, persons: NDArray[np.intp], most: int) -> Mask:
@@ -259,14 +286,16 @@ def _extreme(values: Floats, rows: Mask, persons: NDArray[np.intp], most: int) -
     rows = rows & ~np.isnan(values)
     if not rows.any():
         return rows
-    values, owners = values[rows], persons[rows]
+    values = values[rows]
+    owners = persons[rows]
     sizes = np.bincount(owners, minlength=len(persons))
     # Each person counts once, so that one with most of the rows cannot become the median.
     means = np.bincount(owners, values, len(persons))[sizes > 0] / sizes[sizes > 0]
     distances = np.bincount(owners, np.abs(values - np.median(means)), len(persons))
     few = max(1, min(most, len(means) // _FEW))
     largest = np.sort(np.partition(distances, -few)[-few:])[::-1]
-    if largest[0] and (enough := largest.cumsum() >= _NEARLY_ALL * distances.sum()).any():
+    enough = largest.cumsum() >= _NEARLY_ALL * distances.sum()
+    if largest[0] and enough.any():
         return np.asarray(rows & (distances >= largest[enough.argmax()])[persons])
     return np.zeros_like(rows)
 
@@ -278,8 +307,12 @@ def _snapped(values: Floats, targets: Floats) -> Floats:
 
 
 def _snapped_to_any(values: Floats, constants: Sequence[float]) -> Floats:
+    if not constants:
+        return values
     ordered = np.sort(constants)
-    return _snapped(values, ordered[np.searchsorted((ordered[1:] + ordered[:-1]) / 2, values)]) if constants else values
+    midpoints = (ordered[1:] + ordered[:-1]) / 2
+    nearest = ordered[np.searchsorted(midpoints, values)]
+    return _snapped(values, nearest)
 
 
 def _missing(arguments: Iterable[Floats]) -> Mask:

@@ -60,7 +60,8 @@ class Preparation(BaseModel):
     @classmethod
     def of(cls, table: TableSpec, statistics: StatisticsDocument | None) -> Self:
         """Raises ValueError if the scaling needs statistics that a column does not have."""
-        known = {column.name: column for column in statistics.columns} if statistics else {}
+        columns = statistics.columns if statistics else []
+        known = {column.name: column for column in columns}
         numbers = (column for column in table.inputs if column.is_number)
         prepared = {each.name: _of_number(each, table, known.get(each.name)) for each in numbers}
         return cls(table=table, numbers=prepared, target=_of_target(table.target_column, known.get(table.target or "")))
@@ -88,7 +89,8 @@ class Preparation(BaseModel):
     def other_formula(self, table: TableSpec) -> str | None:
         """In words: how this model derives a column that `table` derives in another way, which gives one name two
         meanings. It is no difference if the files of one have the column itself."""
-        ours, theirs = recipe_of(self.table).formulas, recipe_of(table)
+        ours = recipe_of(self.table).formulas
+        theirs = recipe_of(table)
         inputs = theirs.behind(each.name for each in table.inputs)
         for name in sorted((inputs | theirs.behind(table.outcomes)) & ours.keys() & theirs.formulas.keys()):
             if not ours[name].is_like(theirs.formulas[name]):
@@ -116,11 +118,13 @@ class Preparation(BaseModel):
     @property
     def features(self) -> list[str]:
         """The names of the model's inputs, such as "age" and "stage=II"."""
-        return [
-            name
-            for column in self.table.inputs
-            for name in ([f"{column.name}={value}" for value in column.values] if column.values else [column.name])
-        ]
+        names = []
+        for column in self.table.inputs:
+            if column.values:
+                names.extend(f"{column.name}={value}" for value in column.values)
+            else:
+                names.append(column.name)
+        return names
 
     def inputs(self, columns: Columns, rows: NDArray[np.intp]) -> NDArray[np.float32]:
         """These rows as an array of shape (rows, features)."""
@@ -134,7 +138,7 @@ class Preparation(BaseModel):
         return inputs
 
     def _by_feature(self, columns: Columns, rows: NDArray[np.intp]) -> NDArray[np.float32]:
-        """Shape (features, rows), in which each feature is contiguous."""
+        """Return the inputs with the shape (features, rows), in which each feature is contiguous."""
         inputs = np.zeros((len(self.features), len(rows)), np.float32)
         at = 0
         for column in self.table.inputs:
@@ -147,7 +151,7 @@ class Preparation(BaseModel):
             else:
                 known = np.flatnonzero(values >= 0)
                 inputs[at + values[known], known] = 1
-            at += len(column.values) if column.values else 1
+            at += len(column.values or ()) or 1
         return inputs
 
 
@@ -191,7 +195,8 @@ def _of_number(column: ColumnSpec, table: TableSpec, statistics: ColumnStatistic
         return NumberPreparation(offset=mean, scale=statistics.deviation or 1.0, fill=mean)
     if column.min is None or column.max is None:
         return NumberPreparation(fill=mean)
-    low, high = float(column.min), float(column.max)
+    low = float(column.min)
+    high = float(column.max)
     middle = (low + high) / 2
     fill = middle if mean is None else mean
     if table.scaling is Scaling.RANGE:

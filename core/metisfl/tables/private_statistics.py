@@ -13,6 +13,7 @@ import math
 from abc import abstractmethod
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
+from itertools import islice
 from typing import Annotated, Any, Literal
 
 import numpy as np
@@ -32,7 +33,7 @@ _SIGNIFICANT = 3.0
 """A count below so many deviations of its noise may well be 0."""
 
 _LEAST_SCALE = 2.0
-"""In errors of the mean. A smaller scale would magnify that error."""
+"""The smallest scale of a column, in errors of its mean. A smaller one would magnify that error."""
 
 _Positive = Annotated[int, Field(ge=1, lt=2**32)]
 
@@ -120,7 +121,7 @@ class PrivateMeans(PrivateQuestion):
         return math.sqrt(len(_described(table)))
 
     def _size(self, table: TableSpec) -> int:
-        return sum(1 + (len(column.values) if column.values else 1) for column in _described(table))
+        return sum(map(_sums_of_means, _described(table)))
 
     def _values(self, units: Units, shares: NDArray[np.int64]) -> Iterator[Any]:
         for column in _described(units.table):
@@ -168,10 +169,12 @@ class NoisyMeans:
 
     @classmethod
     def of(cls, table: TableSpec, total: Summands, noise: float) -> NoisyMeans:
-        """`noise`: each learner's noise multiplier."""
-        learners, wide = int(total.counts[0]), (each / SCALE for each in total.wide[1:])
-        values = {each.name: [next(wide) for _ in range(1 + len(each.values or "z"))] for each in _described(table)}
-        return cls(table, learners, total.wide[0], noise * PrivateMeans().sensitivity(table) * learners**0.5, values)
+        """Read the total. `noise` is each learner's noise multiplier."""
+        learners = int(total.counts[0])
+        wide = (number / SCALE for number in total.wide[1:])
+        values = {column.name: list(islice(wide, _sums_of_means(column))) for column in _described(table)}
+        error = noise * PrivateMeans().sensitivity(table) * learners**0.5
+        return cls(table=table, learners=learners, units=total.wide[0], error=error, values=values)
 
     def deviations(self, plan: TrainingPlan) -> PrivateDeviations:
         """The second question."""
@@ -179,8 +182,13 @@ class NoisyMeans:
         return PrivateDeviations(plan=plan, centres={name: self._centre(name) for name in numbers})
 
     def document(self, deviations: Summands, unit: str) -> StatisticsDocument:
-        """`deviations`: the total of the second question, which may lack a learner. `unit`: a PrivacyUnit."""
-        units, sums, columns = deviations.wide[0], iter(deviations.wide[1:]), []
+        """Return the statistics.
+
+        `deviations` is the total of the second question, which may lack a learner. `unit` is a PrivacyUnit.
+        """
+        units = deviations.wide[0]
+        sums = iter(deviations.wide[1:])
+        columns = []
         for column in _described(self.table):
             missing = self._missing(column.name)
             fields: dict[str, Any] = {"count": self.units - missing, "missing": missing}
@@ -195,9 +203,11 @@ class NoisyMeans:
         )
 
     def _moments(self, column: ColumnSpec, distance: float) -> dict[str, Any]:
-        """`distance`: the mean over all units, also those without a value."""
-        (middle, reach), present = _bounds(column), self._present(column.name)
-        centre, deviation = self._centre(column.name), _NORMAL * distance * self.units / present
+        """Return the fields of a number. `distance` is the mean over all units, also those without a value."""
+        (middle, reach) = _bounds(column)
+        present = self._present(column.name)
+        centre = self._centre(column.name)
+        deviation = _NORMAL * distance * self.units / present
         # With missing values, the divisor has noise, too.
         error = min(self.error * math.hypot(1, centre * (present < self.units)) / present, 1.0)
         return {
@@ -211,7 +221,7 @@ class NoisyMeans:
         return min(max(round(noisy), 0), self.units)
 
     def _missing(self, name: str) -> int:
-        """Most columns are complete, and the noise of this count would add to that of their means."""
+        """Return the count of missing values, or 0 if it may be noise, which would add to that of the column's mean."""
         noisy = self.values[name][0]
         return self._count(noisy) if noisy > _SIGNIFICANT * self.error else 0
 
@@ -219,19 +229,27 @@ class NoisyMeans:
         return max(self.units - self._missing(name), 1)
 
     def _centre(self, name: str) -> float:
-        """If the mean is mostly noise, the middle between the bounds is the better guess."""
+        """Return the mean of z. If that is mostly noise, the middle between the bounds is the better guess."""
         present = self._present(name)
-        return min(max(self.values[name][1] / present, -1.0), 1.0) if present > _LEAST_SCALE * self.error else 0.0
+        if present > _LEAST_SCALE * self.error:
+            return min(max(self.values[name][1] / present, -1.0), 1.0)
+        return 0.0
+
+
+def _sums_of_means(column: ColumnSpec) -> int:
+    """Return how many values `PrivateMeans` has for a column."""
+    return 1 + (len(column.values) if column.values else 1)
 
 
 def _described(table: TableSpec) -> list[ColumnSpec]:
-    """A number without bounds, which only the target may be, has no statistics."""
+    """Return the columns that have statistics. A number without bounds, which only the target may be, has none."""
     return [column for column in table.columns if column.values or None not in (column.min, column.max)]
 
 
 def _bounds(column: ColumnSpec) -> tuple[float, float]:
     """The value at which z is 0, and its distance from the bounds."""
-    low, high = float(column.min or 0), float(column.max or 0)
+    low = float(column.min or 0)
+    high = float(column.max or 0)
     return (low + high) / 2, (high - low) / 2
 
 

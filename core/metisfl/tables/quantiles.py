@@ -15,10 +15,10 @@ from metisfl.wire.sums import Summands
 PERCENTS = (5, 25, 50, 75, 95)
 
 MAX_STEPS = 6
-"""Separates values that are 10⁻¹² deviations apart. Most tables need at most two steps."""
+"""The most steps of a search. They separate values that are 10⁻¹² deviations apart. Most tables need at most two."""
 
 _NARROW = 1 / 8
-"""Of the distance between the quartiles, in deviations. It is 1.35 for normal values."""
+"""The distance between the quartiles, in deviations, below which a grid is too coarse. It is 1.35 for normal values."""
 
 
 @dataclass(frozen=True)
@@ -40,7 +40,7 @@ class Place:
 
     @classmethod
     def of(cls, rank: int, edges: NDArray[np.float64], counts: NDArray[np.int64]) -> Place:
-        """`edges`: one more than `counts`."""
+        """Return the cell that has the value of this rank. `edges` has one more entry than `counts`."""
         up_to = np.cumsum(counts)
         cell = int(np.searchsorted(up_to, rank))
         count = int(counts[cell])
@@ -53,7 +53,8 @@ class Place:
     @property
     def estimate(self) -> float:
         """A number with few digits near the middle. The digits of an interpolation would reveal the counts."""
-        middle, width = (self.lower + self.upper) / 2, self.upper - self.lower
+        middle = (self.lower + self.upper) / 2
+        width = self.upper - self.lower
         if width < 1 and self.count > 1 and self.lower <= round(middle) < self.upper:
             return float(round(middle))  # as in a column of ages or counts
         return round(middle, -math.floor(math.log10(width / 2))) + 0.0
@@ -62,9 +63,17 @@ class Place:
 def places_of(edges: NDArray[np.float64], counts: NDArray[np.int64]) -> dict[int, Place]:
     """The cell of each of PERCENTS, unless it is an open one. `edges`: between the cells. A quantile is the smallest
     value with that share of the values at or below it."""
-    total, bounds = int(counts.sum()), np.concatenate([[-np.inf], edges, [np.inf]])
-    places = {percent: Place.of(-(-total * percent // 100), bounds, counts) for percent in PERCENTS if total}
-    return {percent: place for percent, place in places.items() if not place.is_open}
+    total = int(counts.sum())
+    if not total:
+        return {}
+    bounds = np.concatenate([[-np.inf], edges, [np.inf]])
+    places = {}
+    for percent in PERCENTS:
+        rank = (total * percent + 99) // 100  # Rounded up.
+        place = Place.of(rank, bounds, counts)
+        if not place.is_open:
+            places[percent] = place
+    return places
 
 
 @dataclass(eq=False)
@@ -77,7 +86,7 @@ class QuantileSearch:
 
     _places: dict[tuple[str, int], Place] = field(default_factory=dict)
     _middles: dict[str, dict[int, float]] = field(default_factory=dict)
-    """Of the smallest range that is known for each quantile."""
+    """The middle of the smallest range that is known for each quantile."""
 
     _steps: int = 0
 
@@ -91,7 +100,7 @@ class QuantileSearch:
 
     @property
     def question(self) -> Ranges | None:
-        """None when the search has ended."""
+        """The next question, or None when the search has ended."""
         ranges: dict[str, set[tuple[float, float]]] = {}
         for (name, _), place in self._places.items():
             ranges.setdefault(name, set()).add((place.lower, place.upper))
@@ -100,8 +109,10 @@ class QuantileSearch:
         return Ranges(ranges={name: sorted(each) for name, each in ranges.items()})
 
     def add(self, question: Ranges, total: Summands) -> None:
-        totals, places = question.totals(total), self._places
-        self._places, self._steps = {}, self._steps + 1
+        totals = question.totals(total)
+        places = self._places
+        self._places = {}
+        self._steps += 1
         for (name, percent), place in places.items():
             found: RangeTotals = totals[name, place.lower, place.upper]
             if found.counts.sum() != place.count:

@@ -25,16 +25,16 @@ from metisfl.tables.threads import in_threads
 from metisfl.wire.sums import MAX_COUNT, Shape, SumError, Summands
 
 CELLS = 1024
-"""Of a fine histogram. Near the mean, a cell is about 0.008 deviations wide."""
+"""The number of cells in a fine histogram. Near the mean, a cell is about 0.008 standard deviations wide."""
 
 _REACH = 4.0
 """The inner cells reach sinh(4) = 27 widths from the centre."""
 
 _PARTS = 128
-"""Of a range."""
+"""The number of parts into which a range is divided."""
 
 _MAX_RANGES = 5
-"""Of one column."""
+"""The most ranges that a question can have for one column."""
 
 _UNIT = 1 << 180
 """Sums of values and of their squares are sent in multiples of 2⁻¹⁸⁰."""
@@ -65,9 +65,11 @@ class Totals:
     columns: dict[str, ColumnTotals]
 
     def with_at_least(self, learners: int) -> Totals:
-        """Columns of fewer learners are empty."""
-        empty = ColumnTotals(0, 0, 0, [])
-        columns = {name: each if each.learners >= learners else empty for name, each in self.columns.items()}
+        """Return the totals in which the columns of fewer learners are empty."""
+        columns = dict(self.columns)
+        for name, column in self.columns.items():
+            if column.learners < learners:
+                columns[name] = ColumnTotals(learners=0, count=0, missing=0, categories=[])
         return Totals(self.learners, self.rows, columns)
 
 
@@ -88,7 +90,8 @@ class _Question(BaseModel):
         return self.model_dump_json(exclude_none=True)
 
     def _values(self, counted: Counted, column: str) -> NDArray[np.float64]:
-        return counted.values(column)[: None if self.asks(column) else 0]
+        values = counted.values(column)
+        return values if self.asks(column) else values[:0]
 
     def _sorted_values(self, counted: Counted, column: str) -> NDArray[np.float64]:
         return counted.sorted_values(column) if self.asks(column) else np.empty(0)
@@ -187,7 +190,8 @@ class Moments(_Question):
 
     def answer(self, counted: Counted) -> Summands:
         # Unlike a count, a wide number of rows cannot wrap around.
-        wide, counts = [counted.size], [1]
+        wide = [counted.size]
+        counts = [1]
         for sums, own in in_threads(partial(self._of_column, counted), counted.table.columns, len(counted.rows)):
             wide += sums
             counts += own
@@ -201,17 +205,21 @@ class Moments(_Question):
         return [], counts + np.bincount(values, minlength=len(column.values)).tolist()
 
     def part_of(self, table: TableSpec, total: Summands) -> Summands:
-        """The answer, from the one about all columns."""
-        wide, counts = [True], [True]
+        """Return the answer to this question, given the answer about all columns."""
+        wide = [True]
+        counts = [True]
         for column in table.columns:
             wide += [self.asks(column.name)] * (2 * column.is_number)
             counts += [self.asks(column.name)] * (3 + len(column.values or ()))
         return Summands(tuple(each * kept for each, kept in zip(total.wide, wide, strict=True)), total.counts * counts)
 
     def totals(self, table: TableSpec, total: Summands) -> Totals:
-        """Raises SumError if there are too many rows."""
-        wide, counts = iter(total.wide), iter(total.counts.tolist())
-        rows, learners, columns = next(wide), next(counts), {}
+        """Read the total. Raises SumError if there are too many rows."""
+        wide = iter(total.wide)
+        counts = iter(total.counts.tolist())
+        rows = next(wide)
+        learners = next(counts)
+        columns = {}
         if rows >= MAX_COUNT:
             raise SumError(f"the tables have {rows} rows, and statistics allow fewer than {MAX_COUNT}")
         for column in table.columns:
@@ -229,12 +237,12 @@ class Grid(BaseModel):
 
     @property
     def edges(self) -> NDArray[np.float64]:
-        """Between the cells. The first and the last cell are open."""
+        """The edges between the cells. The first and the last cell are open."""
         return self.centre + self.width * np.sinh(np.linspace(-_REACH, _REACH, CELLS - 1))
 
     @classmethod
     def around(cls, mean: float, deviation: float) -> Grid:
-        """Both are rounded, because the edges of bins are shown, and must not reveal their digits."""
+        """Return the grid for a mean and a deviation. Both are rounded, because the edges of bins are shown."""
         width = 2.0 ** round(math.log2(deviation))
         return cls(centre=round(2 * mean / width) * width / 2, width=width)
 
@@ -257,7 +265,7 @@ class Histograms(_Question):
         )
 
     def shape(self, table: TableSpec) -> Shape:
-        """Raises SumError if the table has no such numbers."""
+        """Return the shape of an answer. Raises SumError if the table has no such numbers."""
         _check_numbers(table, self.grids)
         # The first value is always zero. It shows if a mask is left over.
         return Shape(1, CELLS * len(self.grids))
@@ -293,13 +301,14 @@ class Ranges(_Question):
     ranges: dict[str, Annotated[list[tuple[FiniteFloat, FiniteFloat]], Field(max_length=_MAX_RANGES)]]
 
     def shape(self, table: TableSpec) -> Shape:
-        """Raises SumError if the table has no such numbers."""
+        """Return the shape of an answer. Raises SumError if the table has no such numbers."""
         _check_numbers(table, self.ranges)
         count = sum(map(len, self.ranges.values()))
         return Shape(1 + 2 * count, _PARTS * count)
 
     def answer(self, counted: Counted) -> Summands:
-        wide, counts = [0], np.zeros(self.shape(counted.table).counts, np.int64)
+        wide = [0]
+        counts = np.zeros(self.shape(counted.table).counts, np.int64)
         for parts, (name, edges) in zip(counts.reshape(-1, _PARTS), self._edges(), strict=True):
             values = self._sorted_values(counted, name)
             values = values[values.searchsorted(edges[0]) : values.searchsorted(edges[-1])]
@@ -308,8 +317,9 @@ class Ranges(_Question):
         return Summands(tuple(wide), counts)
 
     def totals(self, total: Summands) -> dict[tuple[str, float, float], RangeTotals]:
-        """By column and bounds."""
-        wide, found = islice(total.wide, 1, None), {}
+        """Return the totals of the ranges, by column and bounds."""
+        wide = islice(total.wide, 1, None)
+        found = {}
         for counts, (name, edges) in zip(total.counts.reshape(-1, _PARTS), self._edges(), strict=True):
             mean, deviation = _mean_and_deviation(int(counts.sum()), wide)
             found[name, float(edges[0]), float(edges[-1])] = RangeTotals(edges, counts, None if deviation else mean)
@@ -337,7 +347,7 @@ _QUESTION: TypeAdapter[Question] = TypeAdapter(Question)
 
 
 def read_question(text: str | bytes) -> Question:
-    """From JSON. Raises ValueError."""
+    """Parse a question from JSON. Raises ValueError."""
     return _QUESTION.validate_json(text)
 
 
@@ -346,7 +356,8 @@ def _width(column: ColumnSpec) -> int:
 
 
 def _check_numbers(table: TableSpec, names: Iterable[str]) -> None:
-    if unknown := set(names) - {column.name for column in table.columns if column.is_number}:
+    unknown = set(names) - {column.name for column in table.columns if column.is_number}
+    if unknown:
         raise SumError(f"spec.table has no numeric column '{min(unknown)}'")
 
 
@@ -357,17 +368,20 @@ def _power_sums(values: NDArray[np.float64]) -> list[int]:
         return [0, 0]
     centre = values.mean()
     residuals = values - centre
-    mean, first = Fraction(float(centre)), Fraction(float(residuals.sum()))
+    mean = Fraction(float(centre))
+    first = Fraction(float(residuals.sum()))
     second = Fraction(float(np.square(residuals, out=residuals).sum()))
     sums = (first + len(values) * mean, second + 2 * mean * first + len(values) * mean**2)
     return [round(each * _UNIT) for each in sums]
 
 
 def _mean_and_deviation(count: int, sums: Iterator[int]) -> tuple[float | None, float | None]:
-    first, second = Fraction(next(sums), _UNIT), Fraction(next(sums), _UNIT)
+    first = Fraction(next(sums), _UNIT)
+    second = Fraction(next(sums), _UNIT)
     if not count:
         return None, None
     mean = first / count
     deviation = math.sqrt(max(float(second / count - mean**2), 0.0))
-    # Less is the rounding error of a constant column.
-    return float(mean), deviation if deviation > max(1e-15 * abs(mean), 1e-24) else 0.0
+    if deviation <= max(1e-15 * abs(mean), 1e-24):  # This is the rounding error of a constant column.
+        deviation = 0.0
+    return float(mean), deviation

@@ -24,7 +24,8 @@ def hiding_missing(
     """
     assert totals.mean is not None
     assert totals.deviation
-    rows, occupied = totals.count + totals.missing, np.flatnonzero(counts[1:-1])
+    rows = totals.count + totals.missing
+    occupied = np.flatnonzero(counts[1:-1])
     # The unit is at most the distance between two neighbouring values.
     spans = edges[occupied[1:] + 1] - edges[occupied[:-1]]
     unit = float(spans.min()) if len(spans) else totals.deviation

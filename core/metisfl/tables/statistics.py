@@ -46,11 +46,15 @@ def statistics_of(
     of_few_sites: Mapping[str, Sequence[bool]] | None = None,
     narrower: Mapping[str, Cells] | None = None,
 ) -> StatisticsDocument:
-    """`cells`: the totals of `histograms`. `shared`, `narrower`: of a `QuantileSearch`. `of_few_sites`: see
-    `ValuePresence`. The `min_count` of `table` is in rows: see `RowsOfPersons`."""
+    """Return the statistics that can be shown.
+
+    `cells` are the totals of `histograms`. `shared` and `narrower` come from a `QuantileSearch`. For `of_few_sites`,
+    see `ValuePresence`. The `min_count` of `table` is in rows: see `RowsOfPersons`.
+    """
     columns = []
     for column in table.columns:
-        name, own = column.name, totals.columns[column.name]
+        name = column.name
+        own = totals.columns[column.name]
         few = (of_few_sites or {}).get(name)
         fields = _counts(column, own, table.min_count, few)
         if few and own.deviation:
@@ -69,7 +73,7 @@ def statistics_of(
 
 
 def statistics_of_rows(counted: Counted) -> StatisticsDocument:
-    """Those of a federation with one learner, without histograms."""
+    """Return the statistics of a federation with one learner, without histograms."""
     totals = Moments().totals(counted.table, Moments().answer(counted))
     return statistics_of(counted.table, totals, Histograms(grids={}), {}, {})
 
@@ -83,16 +87,18 @@ def _distribution(
     table: TableSpec,
 ) -> dict[str, Any]:
     """The fields of a number that has a fine histogram. `wide` resolves its extreme values, and `narrow` the others."""
-    (edges, counts), min_count = wide, table.min_count
+    (edges, counts) = wide
+    min_count = table.min_count
     places = places_of(*wide) | places_of(*narrow)
     hidden = totals.missing if totals.missing < min_count else 0
     # Which quantiles are shown must not depend on a hidden count.
     at_least = int(counts.sum()) + hidden - (min_count - 1 if hidden else 0)
-    quantiles = {
-        str(percent): shared[percent].value if percent in shared else _bounded(place.estimate, column)
-        for percent, place in places.items()
-        if percent in shared or at_least * min(percent, 100 - percent) >= 100 * min_count
-    }
+    quantiles = {}
+    for percent, place in places.items():
+        if percent in shared:
+            quantiles[str(percent)] = shared[percent].value
+        elif at_least * min(percent, 100 - percent) >= 100 * min_count:
+            quantiles[str(percent)] = _bounded(place.estimate, column)
     bins = _bins(*narrow, hidden, min_count)
     fields = {"quantiles": quantiles, "histogram": bins}
     median = places.get(50)
@@ -122,23 +128,31 @@ def _counts(column: ColumnSpec, totals: ColumnTotals, min_count: int, few: Seque
     if column.values is None:
         fields |= {"mean": totals.mean, "deviation": totals.deviation}
     else:
-        missing, few = totals.missing * hides_missing, few or [False] * len(column.values)
+        missing = totals.missing if hides_missing else 0
+        few = few or [False] * len(column.values)
         fields["categories"] = _categories(column.values, totals.categories, missing, min_count, few)
-    return fields if hides_missing else fields | {"count": totals.count, "missing": totals.missing}
+    if not hides_missing:
+        fields |= {"count": totals.count, "missing": totals.missing}
+    return fields
 
 
 def _categories(
     values: Sequence[str], counts: Sequence[int], missing: int, min_count: int, few: Sequence[bool]
 ) -> list[CategoryCount]:
-    """`missing`: the number of missing values if it must be hidden, otherwise 0. `few`: which values too few sites
-    have. They are merged with one that enough sites have."""
+    """Return the counts of a category, in which small ones are merged.
+
+    `missing` is the number of missing values if it must be hidden, and otherwise 0. `few` says which values too few
+    sites have. They are merged with one that enough sites have.
+    """
     merged = {index for index, count in enumerate(counts) if count and few[index]}
-    together, lacks_sites = missing + sum(counts[index] for index in merged), bool(merged)
+    together = missing + sum(counts[index] for index in merged)
+    lacks_sites = bool(merged)
     for index in sorted(range(len(values)), key=counts.__getitem__):
         is_needed = counts[index] < min_count or 0 < together < min_count or lacks_sites
         if counts[index] and index not in merged and is_needed:
             merged.add(index)
-            together, lacks_sites = together + counts[index], False
+            together += counts[index]
+            lacks_sites = False
     single = [CategoryCount(values=[values[i]], count=counts[i]) for i in range(len(values)) if i not in merged]
     if not merged:
         return single
@@ -151,11 +165,13 @@ def _bins(edges: NDArray[np.float64], counts: NDArray[np.int64], missing: int, m
     total = int(counts.sum())
     tail = min(max(min_count, total // 100), (total + 1) // 2)
     bounds = np.concatenate([edges[:1], edges, edges[-1:]])
-    low, high = Place.of(tail, bounds, counts).upper, Place.of(total + 1 - tail, bounds, counts).lower
+    low = Place.of(tail, bounds, counts).upper
+    high = Place.of(total + 1 - tail, bounds, counts).lower
     places = places_of(edges, counts)
     if 5 in places and 95 in places and places[5].upper < places[95].lower:
         reach = _FAR * (places[95].upper - places[5].lower)
-        low, high = max(low, places[5].lower - reach), min(high, places[95].upper + reach)
+        low = max(low, places[5].lower - reach)
+        high = min(high, places[95].upper + reach)
     wanted = np.linspace(low, high, int(np.clip((total + missing) // (3 * min_count), 2, _MAX_BINS)))
     below = np.concatenate([[0], np.cumsum(counts)])
     cuts = [0]  # Each is the first cell of a bin.
@@ -165,7 +181,8 @@ def _bins(edges: NDArray[np.float64], counts: NDArray[np.int64], missing: int, m
             cuts.append(int(cut))
     cuts.append(len(counts))
     sizes = np.diff(below[cuts])
-    sizes[largest := sizes.argmax()] += missing
+    largest = sizes.argmax()
+    sizes[largest] += missing
     shown = [None, *(float(edges[cut - 1]) for cut in cuts[1:-1]), None]
     return [
         Bin(lower=lower, upper=upper, count=int(sizes[index]), includes_missing=bool(missing and index == largest))

@@ -14,16 +14,16 @@ T = TypeVar("T")
 R = TypeVar("R")
 
 LEAST_ROWS = 200_000
-"""With fewer rows, the threads mostly wait for the interpreter's lock."""
+"""The fewest rows for which threads are used. With fewer, they mostly wait for the interpreter's lock."""
 
 _MOST_THREADS = 4
-"""Each needs memory for a few copies of a column."""
+"""The most threads that are used. Each needs memory for a few copies of a column."""
 
 _limit: int | None = None
 
 
 def limit_threads(limit: int | None) -> None:
-    """For the whole process, like the limits of numerical libraries. With None, OMP_NUM_THREADS applies."""
+    """Limit the threads for the whole process, as numerical libraries do. With None, OMP_NUM_THREADS applies."""
     global _limit
     _limit = limit
 

@@ -15,11 +15,13 @@ from metisfl.api.analyses import Cell, Characteristic, Group
 
 
 def total_of(line: Characteristic, groups: list[Group]) -> Cell:
-    """What one group hides, the total hides too."""
-    counts, sizes = [cell.count for cell in line.cells], [group.rows for group in groups]
+    """Return the cell for all groups together. It hides whatever one of the groups hides."""
+    counts = [cell.count for cell in line.cells]
+    sizes = [group.rows for group in groups]
     if None in sizes:
         return Cell()
-    count, rows = None if None in counts else sum(filter(None, counts)), sum(filter(None, sizes))
+    count = None if None in counts else sum(filter(None, counts))
+    rows = sum(filter(None, sizes))
     if line.kind != "Number":
         return Cell(count=count, percent=100 * count / rows if count is not None and rows else None)
     filled = [cell for cell in line.cells if cell.count != 0]
@@ -42,7 +44,8 @@ def standardised_difference(line: Characteristic, groups: list[Group]) -> float 
         if cell.mean is not None and cell.deviation is not None:
             moments.append((cell.mean, cell.deviation**2))
         elif cell.percent is not None:
-            moments.append((share := cell.percent / 100, share * (1 - share)))
+            share = cell.percent / 100
+            moments.append((share, share * (1 - share)))
         elif group.rows != 0 and cell.count != 0:
             return None
     pairs = [(abs(a - b), math.sqrt((v + w) / 2)) for (a, v), (b, w) in combinations(moments, 2)]

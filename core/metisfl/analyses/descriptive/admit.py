@@ -13,9 +13,11 @@ from metisfl.analyses.built_in import (
     Counts,
     Rules,
     counts_sites,
+    level_count,
     power_sums,
     presence,
     variation,
+    without,
 )
 from metisfl.analyses.descriptive import quartiles
 from metisfl.analyses.descriptive.fit import Mask, Moments, TableSums, parts_of
@@ -25,7 +27,7 @@ from metisfl.disclosure import values as rules
 from metisfl.disclosure.sites import varies
 
 _HISTOGRAMS = 1200
-"""So many fit into an answer."""
+"""The number of histograms that fit into an answer."""
 
 SHOWN, FEW_ROWS, FEW_SITES = range(3)
 """What a question's `verdicts` say of each number in each group."""
@@ -47,34 +49,32 @@ class Admission(Rules):
 
     def survey(self, rows: Rows, question: Question) -> dict[str, ArrayLike]:
         """Which cells the site adds to, and which of its numbers are suspect."""
-        counts, min_count = self.sums.counts(rows), self.min_count
+        counts = self.sums.counts(rows)
+        min_count = self.min_count
         parts = [parts_of(column, counts[f"counts{i}"])[:, :-1] for i, column in enumerate(self.analysis.variables)]
         suspects = [
             rules.is_suspect(values, min_count, counts_sites=counts_sites(question))
             for column in self.sums.numbers
             for values in self.sums.by_group(rows, column)
         ]
+        groups = len(self.analysis.groups)
+        cells = np.hstack([np.zeros((groups, 0)), *parts])
         return {
-            **presence(
-                question, groups=counts["sizes"], cells=np.hstack([np.zeros((len(self.analysis.groups), 0)), *parts])
-            ),
-            "suspects": np.array(suspects, np.bool_).reshape(len(self.sums.numbers), len(self.analysis.groups)),
+            **presence(question, groups=counts["sizes"], cells=cells),
+            "suspects": np.array(suspects, np.bool_).reshape(len(self.sums.numbers), groups),
         }
 
     def surveyed(self, question: Question, totals: Arrays) -> dict[str, ArrayLike]:
-        """What the later questions keep of the first total. `few`: the cells of too few sites."""
-        shape, width = (
-            (len(self.sums.numbers), len(self.analysis.groups)),
-            sum(len(each.values or "1") for each in self.analysis.variables),
-        )
-        few = np.broadcast_to(self.analysis.of_few_sites(question, totals, "cells"), (len(self.analysis.groups), width))
+        """Return what the later questions keep of the first total. Its `few` marks the cells of too few sites."""
+        groups = len(self.analysis.groups)
+        shape = (len(self.sums.numbers), groups)
+        width = sum(map(level_count, self.analysis.variables))
+        few = np.broadcast_to(self.analysis.of_few_sites(question, totals, "cells"), (groups, width))
         of_numbers = np.array([self.sums.by_column(few)[each.name][:, 0] for each in self.sums.numbers]).reshape(shape)
         has_rules = self.min_count > 1 or question.get(MIN_SITES, 1) > 1
         return {
             "few": few,
-            "few_groups": np.broadcast_to(
-                self.analysis.of_few_sites(question, totals, "groups"), len(self.analysis.groups)
-            ),
+            "few_groups": np.broadcast_to(self.analysis.of_few_sites(question, totals, "groups"), groups),
             "verdicts": np.where(of_numbers, FEW_SITES, SHOWN).astype(np.int8),
             "suspects": (totals.get("suspects", np.zeros(shape)) > 0) & has_rules,
         }
@@ -97,34 +97,42 @@ class Admission(Rules):
     def histograms(self, rows: Rows, question: Question, stage: Reviewing) -> dict[str, ArrayLike]:
         """The histograms of the first suspects."""
         chosen = np.argwhere(stage.suspects)[:_HISTOGRAMS]
-        cells, powers = np.zeros((len(chosen), rules.CELLS), np.int64), np.zeros((len(chosen), 2))
+        cells = np.zeros((len(chosen), rules.CELLS), np.int64)
+        powers = np.zeros((len(chosen), 2))
         varying = np.zeros(len(chosen), np.bool_)
         for number in np.unique(chosen[:, 0]):
             by_group = self.sums.by_group(rows, self.sums.numbers[number])
             for index in np.flatnonzero(chosen[:, 0] == number):
                 place = tuple(chosen[index])
                 values = (by_group[place[1]] - stage.origins[place]) / stage.scales[place]
-                cells[index], powers[index] = rules.histogram(values), power_sums(values)
+                cells[index] = rules.histogram(values)
+                powers[index] = power_sums(values)
                 varying[index] = varies(values)
         sites = variation(question, cells, varying) | presence(question, values=cells)
         return {"cells": cells, "powers": powers, **sites}
 
     def judge(self, question: Question, totals: Arrays) -> Question:
-        suspects, verdicts = question["suspects"].copy(), question["verdicts"].copy()
+        """Return the question with the verdicts on the suspects whose histograms were summed."""
+        suspects = question["suspects"].copy()
+        verdicts = question["verdicts"].copy()
         few = np.broadcast_to(self.analysis.varies_at_few_sites(question, totals), len(totals["cells"]))
         few_by_value = np.broadcast_to(self.analysis.of_few_sites(question, totals, "values"), totals["cells"].shape)
         for index, place in enumerate(map(tuple, np.argwhere(suspects)[:_HISTOGRAMS])):
-            cells, suspects[place] = totals["cells"][index], False
+            cells = totals["cells"][index]
+            suspects[place] = False
             if rules.shows_few_rows(cells, rules.squares_of(cells.sum(), totals["powers"][index]), self.min_count):
                 verdicts[place] = FEW_ROWS
             elif few[index] or (rules.is_solvable(cells) and few_by_value[index].any()):
                 verdicts[place] = FEW_SITES
-        kept = {name: each for name, each in question.items() if suspects.any() or name not in ("scales", "origins")}
-        return Question(**kept).replace(suspects=suspects, verdicts=verdicts)
+        if not suspects.any():
+            question = without(question, "scales", "origins")
+        return question.replace(suspects=suspects, verdicts=verdicts)
 
     def fine_histograms(self, rows: Rows, question: Question, stage: Ranking) -> dict[str, ArrayLike]:
         """The histograms of each ranked column in each group, and in all groups together."""
-        searched, grids, shape = stage.searched, stage.grids, stage.searched.shape
+        searched = stage.searched
+        grids = stage.grids
+        shape = stage.searched.shape
         cells = np.zeros((*shape, quartiles.CELLS), np.int64)
         varying = np.zeros(shape, np.bool_)
         for number, column in enumerate(self.sums.ranked):
@@ -142,7 +150,9 @@ class Admission(Rules):
             few = np.array([self.sums.by_column(question["few"])[each.name][:, 0] for each in self.sums.ranked])
             searched = _with_total((present >= self.min_count) & ~few & ~question["few_groups"], present)
             return question.replace(searched=searched, grids=np.zeros((*searched.shape, 2)))
-        searched, cells, grids = question["searched"], totals["cells"], question["grids"].copy()
+        searched = question["searched"]
+        cells = totals["cells"]
+        grids = question["grids"].copy()
         if "skewed" not in question:
             question = question.replace(skewed=searched & np.apply_along_axis(quartiles.differ_in_scale, -1, cells))
         for place in map(tuple, np.argwhere(searched)):
@@ -155,12 +165,13 @@ class Admission(Rules):
         found = np.full((*shown.shape, 4), np.nan)
         for place in map(tuple, np.argwhere(shown)):
             found[place] = quartiles.of(cells[place], grids[place], self.min_count, shows_count=has_count[place])
-        kept = {name: each for name, each in question.items() if name not in ("searched", "grids")}
-        return Question(**kept, quartiles=found, ranks_of_few=of_few.any(axis=1))
+        return without(question, "searched", "grids").replace(quartiles=found, ranks_of_few=of_few.any(axis=1))
 
     def _may_describe(self, counts: Counts) -> NDArray[np.bool_]:
         """The groups whose mean and deviation show no small count. If there are only CODES, they show all of theirs."""
-        codes, others, present = counts[:, :-2], counts[:, -2:-1], counts[:, :-1].sum(axis=1, keepdims=True)
+        codes = counts[:, :-2]
+        others = counts[:, -2:-1]
+        present = counts[:, :-1].sum(axis=1, keepdims=True)
         is_revealing = self.analysis.small(present - codes) | (self.analysis.small(codes) & (others == 0))
         return np.asarray((present[:, 0] >= self.min_count) & ~is_revealing.any(axis=1))
 

@@ -44,7 +44,9 @@ class Table(BuiltIn):
         counts = self.sums.counts(rows)
         match self._stage(question):
             case Counting(with_survey):
-                return counts | self._admission.survey(rows, question) if with_survey else counts
+                if with_survey:
+                    return counts | self._admission.survey(rows, question)
+                return counts
             case Ranking() as stage:
                 return counts | self._admission.fine_histograms(rows, question, stage)
             case Summing() as stage:
@@ -59,7 +61,7 @@ class Table(BuiltIn):
         return self._results.with_rounded_counts(found, self._surveyed(question, totals), totals)
 
     def exact_step(self, question: Question, totals: Arrays) -> Question | TableResult:
-        """As `step`, but the result has only exact counts."""
+        """Take a step like `step`, but return a result that has only exact counts."""
         stage = self._stage(question)
         if isinstance(stage, Reviewing):
             return self._admission.judge(question, totals)

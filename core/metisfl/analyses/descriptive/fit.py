@@ -14,6 +14,7 @@ from metisfl.analyses.built_in import (
     Counts,
     Floats,
     RowReader,
+    level_count,
 )
 from metisfl.analyses.descriptive.stages import Summing
 from metisfl.analyses.interface import Arrays, Question, Rows
@@ -32,11 +33,15 @@ class Moments:
 
 
 class TableSums:
-    """The counts of a column have the shape (groups, values + 1), with the missing values last. The values of a numeric
-    column are its CODES and "any other"."""
+    """Computes the sums of a baseline table.
+
+    The counts of a column have the shape (groups, values + 1), with the missing values last. The values of a numeric
+    column are its CODES and "any other".
+    """
 
     def __init__(self, reader: RowReader) -> None:
-        self.reader, self.spec = reader, reader.spec
+        self.reader = reader
+        self.spec = reader.spec
 
     @cached_property
     def numbers(self) -> list[ColumnSpec]:
@@ -48,7 +53,8 @@ class TableSums:
         return [column for column in self.numbers if column.name in (self.spec.medians or ())]
 
     def counts(self, rows: Rows) -> dict[str, Any]:
-        group, groups = self.reader.group_of(rows), len(self.reader.groups)
+        group = self.reader.group_of(rows)
+        groups = len(self.reader.groups)
         if "counts" not in rows.cache:
             rows.cache["counts"] = {
                 "sizes": np.bincount(group, minlength=groups),
@@ -61,7 +67,8 @@ class TableSums:
         return {each.name: totals[f"counts{i}"] for i, each in enumerate(self.reader.variables)}
 
     def power_sums(self, rows: Rows, stage: Summing) -> Floats:
-        group, groups = self.reader.group_of(rows), len(self.reader.groups)
+        group = self.reader.group_of(rows)
+        groups = len(self.reader.groups)
         moments = np.zeros((2, *stage.wanted.shape))
         for index, column in enumerate(self.numbers):
             values = np.nan_to_num(self.reader.values(rows, column.name) - stage.centres[index][group])
@@ -70,14 +77,17 @@ class TableSums:
 
     def moments(self, question: Question, totals: Arrays, wanted: Mask) -> Question | Moments:
         """The moments, or the question that asks for their sums."""
-        counts, shape = self.counts_by_column(totals), wanted.shape
+        counts = self.counts_by_column(totals)
+        shape = wanted.shape
         if wanted.any() and "wanted" not in question:
             return question.replace(wanted=wanted, centres=np.zeros(shape))
         present = np.array([counts[each.name][:, :-1].sum(axis=1) for each in self.numbers]).reshape(shape)
         sums, squares = totals.get("moments", np.zeros((2, *shape)))
         shifts = sums / np.maximum(present, 1)
-        means, spread = question.get("centres", 0) + shifts, np.maximum(squares - sums * shifts, 0)
-        if (is_lost := spread < 1e-5 * squares).any() and "centred" not in question:
+        means = question.get("centres", 0) + shifts
+        spread = np.maximum(squares - sums * shifts, 0)
+        is_lost = spread < 1e-5 * squares
+        if is_lost.any() and "centred" not in question:
             # Sites see the centres, so they have too few digits to show a hidden count.
             step = 2.0 ** np.ceil(np.log2(np.sqrt(spread / np.maximum(present, 1)) + 1e-7 * np.abs(means) + 1e-300))
             return question.replace(centres=np.round(means / step) * step * is_lost, centred=1)
@@ -85,7 +95,7 @@ class TableSums:
         return Moments(wanted, means, deviations)
 
     def by_group(self, rows: Rows, column: ColumnSpec) -> list[Floats]:
-        """The values that are not missing."""
+        """Return a column's values that are not missing, for each group."""
         values = self.reader.values(rows, column.name)
         present = ~np.isnan(values)
         group = self.reader.group_of(rows)[present]
@@ -93,11 +103,12 @@ class TableSums:
         return np.split(values[present][group.argsort(kind="stable")], ends[:-1])
 
     def by_column(self, cells: NDArray[np.bool_]) -> dict[str, NDArray[np.bool_]]:
-        ends = np.cumsum([len(each.values or "1") for each in self.reader.variables], dtype=np.intp)
+        ends = np.cumsum([level_count(column) for column in self.reader.variables], dtype=np.intp)
         return dict(zip((each.name for each in self.reader.variables), np.split(cells, ends, axis=1), strict=False))
 
     def _count(self, rows: Rows, column: ColumnSpec, group: NDArray[np.intp]) -> Counts:
-        values, width = self.reader.values(rows, column.name), len(column.values or (*CODES, "other")) + 1
+        values = self.reader.values(rows, column.name)
+        width = len(column.values or (*CODES, "other")) + 1
         levels = np.where(np.isin(values, CODES), values, len(CODES)) if column.is_number else values
         cells = group * width + np.where(np.isnan(values), width - 1, levels).astype(np.intp)
         return np.bincount(cells, minlength=len(self.reader.groups) * width).reshape(-1, width)

@@ -11,18 +11,18 @@ import math
 
 import numpy as np
 
-from metisfl.analyses.built_in import Counts, Floats
+from metisfl.analyses.built_in import Counts, Floats, none_for_nan
 from metisfl.disclosure import values as rules
 
 _REACH = 600
 CELLS = 2 * _REACH + 3
-"""The first and the last are open."""
+"""The number of cells in a histogram. The first and the last cell are open."""
 
 _MAGNITUDES = np.logspace(-21, 21, _REACH + 1)
 
 
 def histogram(values: Floats, grid: Floats) -> Counts:
-    """Shape (CELLS,)."""
+    """Count the values in each cell of the grid. The result has the shape (CELLS,)."""
     return np.bincount(_edges(grid).searchsorted(values, "right"), minlength=CELLS)
 
 
@@ -33,7 +33,10 @@ def finer(counts: Counts, grid: Floats) -> Floats:
     low, high = _edges(grid)[[cells.min() - 1, cells.max()]]
     # Where the quartiles are equal, the search ends at twelve digits.
     step = _power_of_ten(max((high - low) / 100, 1e-11 * max(-low, high), 1e-21))
-    return grid if 0 < grid[1] <= step else np.array([round((low + high) / 200 / step) * 100 * step, step])
+    if 0 < grid[1] <= step:
+        return grid
+    centre = round((low + high) / 200 / step) * 100 * step
+    return np.array([centre, step])
 
 
 def differ_in_scale(counts: Counts) -> bool:
@@ -54,9 +57,11 @@ def of(counts: Counts, grid: Floats, min_count: int, *, shows_count: bool) -> li
     distance from the nearest other quartile.
     """
     ranks = _ranks(counts)[:, : 2 if shows_count else 1]
-    cells, (centre, fine) = counts.cumsum().searchsorted(ranks), grid.tolist()
+    cells = counts.cumsum().searchsorted(ranks)
+    (centre, fine) = grid.tolist()
     values = centre + fine * (cells.mean(axis=1) - _REACH - 1)
-    found, steps = [], [fine]
+    found = []
+    steps = [fine]
     for value, own_ranks, own_cells in zip(values.tolist(), ranks, cells, strict=True):
         if not all(rules.may_show_rank(counts, rank, min_count) for rank in own_ranks):
             found.append(math.nan)
@@ -71,9 +76,9 @@ def of(counts: Counts, grid: Floats, min_count: int, *, shows_count: bool) -> li
 
 
 def fields(found: Floats) -> dict[str, float | None]:
-    """Those of a `Cell`, from the result of `of`."""
+    """Return the fields of a `Cell`, from the result of `of`."""
     names = ("lower_quartile", "median", "upper_quartile", "quartile_step")
-    return {name: None if math.isnan(value) else value for name, value in zip(names, found.tolist(), strict=True)}
+    return dict(zip(names, map(none_for_nan, found.tolist()), strict=True))
 
 
 def _edges(grid: Floats) -> Floats:

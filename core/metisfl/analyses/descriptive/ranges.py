@@ -40,17 +40,23 @@ def with_ranges(line: Characteristic, groups: list[Group], min_count: int) -> Ch
         return line.model_copy(update={"total": total})
 
     filled = [(cell, group.rows) for cell, group in zip(cells, groups, strict=True) if cell.count != 0]
-    moments = [found for cell, rows in filled if (found := _moments(line, cell, rows))]
+    found = [_moments(line, cell, rows) for cell, rows in filled]
+    moments = [each for each in found if each]
     is_known = len(moments) == len(filled)
     if line.kind == "Number":
         total = total.model_copy(update={"mean": None, "deviation": None})
         if is_known:
-            sizes = np.array([rows if cell.rounded else cell.count for cell, rows in filled], np.float64)
+            sizes = np.array([_most_values(cell, rows) for cell, rows in filled], np.float64)
             missing = (min_count - 1) * sum(cell.rounded for cell in cells)
             total = _with_moments(total, _of_all_groups(moments, sizes, missing))
     least, most = _difference(moments) if is_known else (None, None)
     fields = {"total": total, "standardised_difference": None, "difference_least": least, "difference_most": most}
     return line.model_copy(update=fields)
+
+
+def _most_values(cell: Cell, rows: int | None) -> int | None:
+    """Return the most values that a cell can have. A rounded count is only bounded by the rows of its group."""
+    return rows if cell.rounded else cell.count
 
 
 def _cell(line: Characteristic, cell: Cell, rows: int | None) -> Cell:
@@ -94,7 +100,10 @@ def _largest_step(mean: float, deviation: float, rows: int) -> float:
 
 
 def _of_all_groups(moments: list[_Moments], sizes: Floats, missing: int) -> _Moments | None:
-    """`sizes`: the most values that each group can have. Together, the groups have at most `missing` fewer."""
+    """Return the ranges of the moments of all groups together, if they can be bounded.
+
+    `sizes` are the most values that each group can have. Together, the groups have at most `missing` fewer.
+    """
     count = sizes.sum()
     if count - missing <= len(sizes):
         return None

@@ -36,11 +36,10 @@ class Results(Rules):
         self.sums = sums
 
     def result(self, question: Question, totals: Arrays, found: Moments) -> TableResult:
-        sizes, counts = totals["sizes"], self.sums.counts_by_column(totals)
-        moments, few = (
-            zip(found.wanted, found.means, found.deviations, strict=True),
-            self.sums.by_column(question["few"]),
-        )
+        sizes = totals["sizes"]
+        counts = self.sums.counts_by_column(totals)
+        moments = zip(found.wanted, found.means, found.deviations, strict=True)
+        few = self.sums.by_column(question["few"])
         left_out = self.analysis.small(sizes) | question["few_groups"]
         lines: list[Characteristic] = []
         for column in self.analysis.variables:
@@ -50,10 +49,9 @@ class Results(Rules):
                 lines += self._category(column, counts[column.name], few[column.name], left_out)
         # The total would show the size of a group that is left out.
         rows = None if left_out.any() else int(sizes.sum())
-        groups = [
-            Group(name=name, rows=None if is_left_out else int(size))
-            for name, size, is_left_out in zip(self.analysis.groups, sizes, left_out, strict=True)
-        ]
+        groups = []
+        for name, size, is_left_out in zip(self.analysis.groups, sizes, left_out, strict=True):
+            groups.append(Group(name=name, rows=None if is_left_out else int(size)))
         lines = [self._completed(line, groups, question) for line in lines]
         problems = [*self._problems(question, sizes, counts, lines), *self._quartile_problems(question, groups, lines)]
         return TableResult(
@@ -66,7 +64,8 @@ class Results(Rules):
 
     def with_rounded_counts(self, result: TableResult, question: Question, totals: Arrays) -> TableResult:
         """Adds the large counts that are hidden only to protect a small one, rounded and marked, and the ranges."""
-        counts, few = self.sums.counts_by_column(totals), self.sums.by_column(question["few"])
+        counts = self.sums.counts_by_column(totals)
+        few = self.sums.by_column(question["few"])
         lines = []
         for line in result.characteristics:
             column = self.analysis.declared[line.column]
@@ -96,13 +95,19 @@ class Results(Rules):
         return cell.model_copy(update={"count": rounded_count(count), "rounded": True})
 
     def _completed(self, line: Characteristic, groups: list[Group], question: Question) -> Characteristic:
-        """With its total, its standardised difference, and its quartiles."""
-        cells, names = [*line.cells, total_of(line, groups)], [each.name for each in self.sums.ranked]
-        if has_median := line.kind == "Number" and line.column in names:
-            found = zip(cells, question["quartiles"][names.index(line.column)], strict=True)
+        """Return the line with its total, its standardised difference, and its quartiles."""
+        cells = [*line.cells, total_of(line, groups)]
+        ranked = [column.name for column in self.sums.ranked]
+        has_median = line.kind == "Number" and line.column in ranked
+        if has_median:
+            found = zip(cells, question["quartiles"][ranked.index(line.column)], strict=True)
             cells = [cell.model_copy(update=quartiles.fields(each)) for cell, each in found]
-        added = {"total": cells[-1], "standardised_difference": standardised_difference(line, groups)}
-        return line.model_copy(update={"cells": cells[:-1], "has_median": has_median, **(added if groups[1:] else {})})
+        *of_groups, total = cells
+        line_with_cells = line.model_copy(update={"cells": of_groups, "has_median": has_median})
+        if len(groups) < 2:
+            return line_with_cells
+        difference = standardised_difference(line, groups)
+        return line_with_cells.model_copy(update={"total": total, "standardised_difference": difference})
 
     def _number(
         self,
@@ -118,7 +123,8 @@ class Results(Rules):
         present, missing = zip(*map(self._cells, parts, few, left_out), strict=True)
         cells = []
         for index, cell in enumerate(present):
-            mean, deviation = float(means[index]), float(deviations[index])
+            mean = float(means[index])
+            deviation = float(deviations[index])
             if not wanted[index]:
                 cells.append(Cell(count=cell.count))
             elif cell.count is None:
@@ -142,36 +148,35 @@ class Results(Rules):
         """The parts of one group, whose size is shown. `few`: the values that too few sites have."""
         if is_left_out:
             return [Cell()] * len(counts)
-        size, hidden = int(counts.sum()), hidden_parts(counts, self.min_count, np.append(few, False))
-        return [
-            Cell() if is_hidden else Cell(count=int(count), percent=100 * count / size if size else None)
-            for count, is_hidden in zip(counts, hidden, strict=True)
-        ]
+        size = int(counts.sum())
+        hidden = hidden_parts(counts, self.min_count, np.append(few, False))
+        cells = []
+        for count, is_hidden in zip(counts, hidden, strict=True):
+            if is_hidden:
+                cells.append(Cell())
+            else:
+                cells.append(Cell(count=int(count), percent=100 * count / size if size else None))
+        return cells
 
     def _problems(
         self, question: Question, sizes: Counts, counts: Mapping[str, Counts], lines: list[Characteristic]
     ) -> Iterator[Problem]:
-        limit, is_small = self.min_count, self.analysis.small(sizes)
-        if sizes.sum() < limit:
-            yield self.analysis.too_few_rows()
-        elif names := [self.analysis.groups[index] for index in np.flatnonzero(is_small)]:
-            message = f"nothing is shown of {listed(names)}: fewer than {limit} rows"
-            yield Problem(reason=ProblemReason.SMALL_GROUP, message=message, terms=names)
-        if names := [self.analysis.groups[index] for index in np.flatnonzero(question["few_groups"] & ~is_small)]:
-            yield self.analysis.few_sites(
-                question, f"nothing is shown of {listed(names)}", "rows in such a group", names
-            )
-        shown = ~(is_small | question["few_groups"])
+        yield from self._group_problems(question, sizes)
+        limit = self.min_count
+        shown = ~(self.analysis.small(sizes) | question["few_groups"])
         verdicts = dict(zip((each.name for each in self.sums.numbers), question["verdicts"], strict=True))
         # A small count is hidden anyway, and that is the reason given.
-        of_sites = {
-            each.name: (few & ~self.analysis.small(parts_of(each, counts[each.name])[:, :-1])).any(axis=1)
-            | (verdicts.get(each.name, SHOWN) == FEW_SITES) & ~few.any(axis=1)
-            for each, few in zip(self.analysis.variables, self.sums.by_column(question["few"]).values(), strict=True)
-        }
-        if names := [name for name, groups in of_sites.items() if groups[shown].any()]:
+        of_sites = {}
+        for column, few in zip(self.analysis.variables, self.sums.by_column(question["few"]).values(), strict=True):
+            is_small = self.analysis.small(parts_of(column, counts[column.name])[:, :-1])
+            hides_count = (few & ~is_small).any(axis=1)
+            hides_mean = (verdicts.get(column.name, SHOWN) == FEW_SITES) & ~few.any(axis=1)
+            of_sites[column.name] = hides_count | hides_mean
+        names = [name for name, groups in of_sites.items() if groups[shown].any()]
+        if names:
             yield self.analysis.few_sites(question, f"some cells of {listed(names)} are hidden", "these values", names)
-        if names := [name for name, each in verdicts.items() if (each[shown] == FEW_ROWS).any()]:
+        names = [name for name, each in verdicts.items() if (each[shown] == FEW_ROWS).any()]
+        if names:
             message = (
                 f"some means of {listed(names)} are hidden: fewer than {limit} rows make up nearly all the variance, "
                 "or have one of at most three values; correct extreme values, or declare a category"
@@ -188,6 +193,17 @@ class Results(Rules):
             message = f"some cells of {listed(names)} are hidden or rounded, as they would show a count below {limit}"
             yield Problem(reason=ProblemReason.SMALL_GROUP, message=message, terms=names)
 
+    def _group_problems(self, question: Question, sizes: Counts) -> Iterator[Problem]:
+        is_small = self.analysis.small(sizes)
+        if sizes.sum() < self.min_count:
+            yield self.analysis.too_few_rows()
+        elif names := self.analysis.group_names(is_small):
+            message = f"nothing is shown of {listed(names)}: fewer than {self.min_count} rows"
+            yield Problem(reason=ProblemReason.SMALL_GROUP, message=message, terms=names)
+        if names := self.analysis.group_names(question["few_groups"] & ~is_small):
+            withheld = f"nothing is shown of {listed(names)}"
+            yield self.analysis.few_sites(question, withheld, "rows in such a group", names)
+
     def _quartile_problems(
         self, question: Question, groups: list[Group], lines: list[Characteristic]
     ) -> Iterator[Problem]:
@@ -200,7 +216,8 @@ class Results(Rules):
             )
         if self.sums.ranked:
             skewed = question["skewed"] & ~np.isnan(question["quartiles"]).any(axis=-1)
-            if names := [each.name for each, groups in zip(self.sums.ranked, skewed, strict=True) if groups.any()]:
+            names = [each.name for each, groups in zip(self.sums.ranked, skewed, strict=True) if groups.any()]
+            if names:
                 message = (
                     f"the quartiles of {listed(names)} lie on very different scales, so the small ones are rounded "
                     "coarsely, or to 0; take logarithms"

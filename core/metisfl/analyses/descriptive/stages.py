@@ -47,19 +47,23 @@ class Reviewing:
 
 
 def stage_of(question: Question, numeric: int, ranked: int, groups: int) -> Counting | Ranking | Summing | Reviewing:
-    """Arrays have the shape (columns, groups). Raises AnalysisError if they do not fit a table of this size."""
+    """Decode a question, whose arrays have the shape (columns, groups). Raises AnalysisError if they do not fit."""
     if "searched" in question:
         shape = (ranked, groups + 1)
         return Ranking(
-            question.checked("searched", shape, 0, 1) != 0, question.checked("grids", (*shape, 2), -1e22, 1e22)
+            searched=question.checked("searched", shape, 0, 1) != 0,
+            grids=question.checked("grids", (*shape, 2), -1e22, 1e22),
         )
     if "wanted" not in question:
         return Counting(with_survey=MIN_SITES in question)
     shape = (numeric, groups)
     if "scales" in question:
         return Reviewing(
-            question.checked("suspects", shape, 0, 1) != 0,
-            question.checked("origins", shape, -1e21, 1e21),
-            question.checked("scales", shape, 1e-40, 1e21),
+            suspects=question.checked("suspects", shape, 0, 1) != 0,
+            origins=question.checked("origins", shape, -1e21, 1e21),
+            scales=question.checked("scales", shape, 1e-40, 1e21),
         )
-    return Summing(question.checked("wanted", shape, 0, 1) != 0, question.checked("centres", shape, -1e21, 1e21))
+    return Summing(
+        wanted=question.checked("wanted", shape, 0, 1) != 0,
+        centres=question.checked("centres", shape, -1e21, 1e21),
+    )

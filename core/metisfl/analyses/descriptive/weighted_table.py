@@ -12,15 +12,17 @@ from metisfl.analyses.built_in import Floats, effective_rows, listed, power_sums
 from metisfl.analyses.descriptive.across_groups import standardised_difference
 from metisfl.analyses.descriptive.baseline import Table
 from metisfl.analyses.interface import Arrays, Question, Rows, refuse_small
-from metisfl.api.analyses import Cell, Characteristic, Problem, ProblemReason, TableResult
+from metisfl.api.analyses import Cell, Characteristic, Group, Problem, ProblemReason, TableResult
 from metisfl.disclosure import values as rules
 from metisfl.disclosure.counts import hidden_parts
 from metisfl.spec.analyses import Errors
 
 
 class WeightedTable(Table):
-    """The question's `weighed` has the shape (2, numbers, groups): the means and deviations that the table shows, with
-    a deviation of -1 for the others.
+    """A baseline table that also has weighted cells.
+
+    The question's `weighed` has the shape (2, numbers, groups): the means and deviations that the table shows, with a
+    deviation of -1 for the others.
 
     As the balance of a model with clustered errors, it adds the weights of each person before it judges them.
     """
@@ -36,13 +38,16 @@ class WeightedTable(Table):
             return sums
         shape = (len(self.sums.numbers), len(self.groups))
         means, deviations = question.checked("weighed", (2, *shape))
-        group, weights = self.group_of(rows), self.weights(rows)
-        moments, cells = np.zeros((*shape, 5)), np.zeros((*shape, rules.CELLS), np.int64)
+        group = self.group_of(rows)
+        weights = self.weights(rows)
+        moments = np.zeros((*shape, 5))
+        cells = np.zeros((*shape, rules.CELLS), np.int64)
         for number, column in enumerate(self.sums.numbers):
             values = self.values(rows, column.name)
             for at in np.flatnonzero(deviations[number] >= 0):
                 chosen = (group == at) & ~np.isnan(values)
-                w, z = weights[chosen], (values[chosen] - means[number, at]) / (deviations[number, at] or 1)
+                w = weights[chosen]
+                z = (values[chosen] - means[number, at]) / (deviations[number, at] or 1)
                 sizes, parts = (self._of_persons(rows, chosen, each) for each in (w, w * z))
                 moments[number, at] = *power_sums(sizes), *power_sums(parts), w @ (z * z)
                 cells[number, at] = rules.histogram(parts)
@@ -57,26 +62,15 @@ class WeightedTable(Table):
         if isinstance(result, Question):
             return result
         if "weighed" not in question:
-            known = [
-                (cell.mean, cell.deviation) if cell.deviation is not None and not cell.rounded else (0.0, -1.0)
-                for line in result.characteristics
-                if line.kind == "Number"
-                for cell in line.cells
-            ]
-            return question.replace(weighed=np.array(known).T.reshape(2, len(self.sums.numbers), len(self.groups)))
-        (weights, squares), sizes = totals["weights"][..., 0], effective_rows(totals["weights"][..., 0])
-        groups = [
-            group.model_copy(update={"weight": float(weight), "effective_rows": float(weight**2 / square)})
-            if group.rows and size >= self.table.min_count
-            else group
-            for group, weight, square, size in zip(result.groups, weights, squares, sizes, strict=True)
-        ]
-        lines, names = [], []
+            return question.replace(weighed=self._shown_moments(result))
+        groups = self._weighted_groups(result.groups, totals)
+        lines = []
+        names = []
         for line in result.characteristics:
-            cells = [
-                Cell() if group.weight is None else self._weighted(result, line, at, question, totals)
-                for at, group in enumerate(groups)
-            ]
+            cells = [Cell()] * len(groups)
+            for at, group in enumerate(groups):
+                if group.weight is not None:
+                    cells[at] = self._weighted(result, line, at, question, totals)
             pairs = zip(line.cells, cells, strict=True)
             if line.kind != "Missing" and any(own.count and weighted == Cell() for own, weighted in pairs):
                 names.append(line.column)
@@ -91,19 +85,45 @@ class WeightedTable(Table):
             problems.append(Problem(reason=ProblemReason.FEW_ROWS_DOMINATE, message=message, terms=names))
         return result.model_copy(update={"groups": groups, "characteristics": lines, "problems": problems})
 
+    def _shown_moments(self, result: TableResult) -> Floats:
+        """Return the question's array `weighed`."""
+        cells = [cell for line in result.characteristics if line.kind == "Number" for cell in line.cells]
+        moments = []
+        for cell in cells:
+            is_exact = cell.deviation is not None and not cell.rounded
+            moments.append((cell.mean, cell.deviation) if is_exact else (0.0, -1.0))
+        return np.array(moments).T.reshape(2, len(self.sums.numbers), len(self.groups))
+
+    def _weighted_groups(self, groups: list[Group], totals: Arrays) -> list[Group]:
+        """Return the groups, with the weight and the effective rows of those that have enough of these."""
+        sums = totals["weights"][..., 0]
+        weights, squares = sums
+        found = []
+        for group, weight, square, size in zip(groups, weights, squares, effective_rows(sums), strict=True):
+            if group.rows and size >= self.table.min_count:
+                fields = {"weight": float(weight), "effective_rows": float(weight**2 / square)}
+                found.append(group.model_copy(update=fields))
+            else:
+                found.append(group)
+        return found
+
     def _weighted(self, result: TableResult, line: Characteristic, at: int, question: Question, totals: Arrays) -> Cell:
-        column, min_count = self.declared[line.column], self.table.min_count
+        column = self.declared[line.column]
+        min_count = self.table.min_count
         if column.values:
             sums = totals[f"weights of {column.name}"][:, at]
             hidden = np.zeros(len(column.values) + 1, np.bool_)
             own = [each.cells[at].count is None for each in result.characteristics if each.column == line.column]
             hidden[: len(own)] = own
-            if (self.small(sizes := effective_rows(sums)) & ~hidden).any():
+            sizes = effective_rows(sums)
+            if (self.small(sizes) & ~hidden).any():
                 hidden = hidden_parts(sizes, min_count, hidden)
             level = -1 if line.value is None else column.values.index(line.value)
             return Cell() if hidden[level] else Cell(percent=100 * sums[0, level] / sums[0].sum())
-        mean, deviation = question["weighed"][:, number := self.sums.numbers.index(column), at]
-        moments, cells = totals["weighted_moments"][number, at], totals["weighted_cells"][number, at]
+        number = self.sums.numbers.index(column)
+        mean, deviation = question["weighed"][:, number, at]
+        moments = totals["weighted_moments"][number, at]
+        cells = totals["weighted_cells"][number, at]
         if line.kind == "Missing" or deviation < 0 or effective_rows(moments[:2]) < max(min_count, 2):
             return Cell()
         if rules.exceptions(cells, rules.squares_of(cells.sum(), moments[2:4]), min_count):
@@ -114,12 +134,14 @@ class WeightedTable(Table):
         return Cell(mean=mean + deviation * wz / w, deviation=deviation * math.sqrt(variance))
 
     def _weight_sums(self, rows: Rows, levels: ArrayLike, width: int) -> Floats:
-        """Shape (2, groups, width): Σw and Σw²."""
-        cells, weights = self.group_of(rows) * width + np.asarray(levels), self.weights(rows)
+        """Return Σw and Σw² of each level in each group, with the shape (2, groups, width)."""
+        cells = self.group_of(rows) * width + np.asarray(levels)
+        weights = self.weights(rows)
         if (persons := self._persons(rows)) is not None:
             count = len(self.groups) * width
             pairs, pair = np.unique(persons * count + cells, return_inverse=True)
-            cells, weights = pairs % count, np.asarray(np.bincount(pair, weights), np.float64)
+            cells = pairs % count
+            weights = np.asarray(np.bincount(pair, weights), np.float64)
         sums = [np.bincount(cells, weights**power, len(self.groups) * width) for power in (1, 2)]
         return np.array(sums, np.float64).reshape(2, -1, width)
 
@@ -129,7 +151,7 @@ class WeightedTable(Table):
         return np.unique(rows.persons[self.used(rows)], return_inverse=True)[1]
 
     def _of_persons(self, rows: Rows, chosen: NDArray[np.bool_], values: Floats) -> Floats:
-        """`values`, of the `chosen` used rows, added for each person."""
+        """Add up the `values` of the `chosen` used rows for each person."""
         if (persons := self._persons(rows)) is None:
             return values
         return np.asarray(np.bincount(np.unique(persons[chosen], return_inverse=True)[1], values), np.float64)

@@ -40,10 +40,10 @@ from metisfl.disclosure.sites import varies
 from metisfl.spec.analyses import Errors
 
 ROWS_PER_TERM = 3
-"""With fewer, the sums come close to showing the rows. DataSHIELD has the same limit."""
+"""The fewest rows for each term. With fewer, the sums come close to showing the rows. DataSHIELD has the same limit."""
 
 _CELLS = 4096
-"""Equal rows of a design are counted in one of so many cells, which a hash chooses."""
+"""The number of cells in which equal rows of a design are counted. A hash chooses the cell."""
 
 
 class Admission(Rules):
@@ -56,50 +56,47 @@ class Admission(Rules):
         """Raises AnalysisError if a site without masks would show a few of its rows."""
         if self.analysis.masked or min_count == 1:
             return
-        own = {
-            name: np.asarray(value)
-            for name, value in (self.description.counts(rows) | self.description.describe(rows)).items()
-        }
-        size, needed = own.get("persons", own["rows"]), ROWS_PER_TERM * len(self.model.terms)
+        sums = self.description.counts(rows) | self.description.describe(rows)
+        own = {name: np.asarray(value) for name, value in sums.items()}
+        size = own.get("persons", own["rows"])
+        needed = ROWS_PER_TERM * len(self.model.terms)
         refuse_small(size, needed, f"usable {self._units} ({ROWS_PER_TERM} for each term)")
         refuse_small(self._judged_outcomes(own), min_count, f"{self._units} with one of the outcomes")
         if rare := list(self._rare(own, min_count)):
             refuse_small(1, min_count, f"{self._units} with a value of {listed(rare, 'or')}")
         if own["rows"]:
-            scaling = scaling_of(
-                Question(**self.description.scaling(own), **self.description.outcome_scaling(own)),
-                len(self.model.terms),
-            )
+            scales = Question(**self.description.scaling(own), **self.description.outcome_scaling(own))
+            scaling = scaling_of(scales, len(self.model.terms))
             design = self._reviewed(rows, scaling)
             if finding := design_review.of_own_rows(design, min_count, self.model.persons(rows), rows.weights):
-                refuse_small(1, min_count, f"{self._units} that dominate {self._combination(finding, scaling)[0]}")
+                combination, _ = self._combination(finding, scaling)
+                refuse_small(1, min_count, f"{self._units} that dominate {combination}")
 
     def survey(self, rows: Rows, question: Question) -> dict[str, ArrayLike]:
         """The parts of the first sum that count sites."""
-        outcomes = self.model.outcome_groups(
-            {name: np.asarray(each) for name, each in self.description.counts(rows).items()}
-        )
-        return presence(
-            question, outcomes=np.array(outcomes) * (not self.model.is_stratified or self.model.informs(rows))
-        )
+        counts = {name: np.asarray(count) for name, count in self.description.counts(rows).items()}
+        adds_to_sums = not self.model.is_stratified or self.model.informs(rows)
+        return presence(question, outcomes=np.array(self.model.outcome_groups(counts)) * adds_to_sums)
 
     def obstacle(self, question: Question, totals: Arrays, coding: Coding) -> Problem | None:
-        """Why no model may be fitted."""
+        """Return why no model may be fitted, or None if one may."""
         min_count = self.min_count
         needed = len(self.model.terms) + 1 if min_count == 1 else ROWS_PER_TERM * len(self.model.terms)
         if totals["rows"] < max(needed, min_count):
             return self.analysis.too_few_rows(needed)
-        if totals.get("persons", totals["rows"]) < (needed := max(needed, min_count)):
+        needed = max(needed, min_count)
+        if totals.get("persons", totals["rows"]) < needed:
             message = f"fewer than {needed} persons can be used, so there is no result"
             return Problem(reason=ProblemReason.TOO_FEW_ROWS, message=message)
         if min(self._judged_outcomes(totals), default=min_count) < min_count:
             count = "no" if min_count == 1 else f"fewer than {min_count}"
-            units = "effective " * ("outcome_weights" in totals) + self._units
+            units = f"effective {self._units}" if "outcome_weights" in totals else self._units
             message = f"there are {count} {units} {self.model.with_event}, so no model was fitted"
             return Problem(reason=ProblemReason.TOO_FEW_EVENTS, message=message)
         has_effects = not (coding.hidden | coding.dropped)[self.model.has_intercept :].all()
         tolerated = coding.rare_columns if has_effects else []
-        if names := [name for name in self._rare(totals, min_count) if name not in tolerated]:
+        names = [name for name in self._rare(totals, min_count) if name not in tolerated]
+        if names:
             message = (
                 f"fewer than {min_count} {self._units} have one of the values of {listed(names)}, so no model was "
                 "fitted; merge rare values, or leave out the column"
@@ -119,7 +116,8 @@ class Admission(Rules):
 
         That needs the review, and a column that is in no interaction or spline. Other rare values are an `obstacle`.
         """
-        design, states = self.model.design, {}
+        design = self.model.design
+        states = {}
         compound = {name for term in design.terms if term.entry for name in design.columns_of(term)}
         for column, rows in self.description.counts_of_levels(totals):
             persons = totals.get(f"cells of {column.name}", rows)
@@ -149,7 +147,8 @@ class Admission(Rules):
         return {}
 
     def review_sums(self, rows: Rows, stage: Reviewing) -> dict[str, ArrayLike]:
-        design, persons = self._reviewed(rows, stage.scaling), self.model.persons(rows)
+        design = self._reviewed(rows, stage.scaling)
+        persons = self.model.persons(rows)
         sums = self._cell_counts(design[: self._width], self.model.outcome(rows), persons) if stage.is_first else {}
         if summed := self.model.summed(rows, stage.scaling):
             sums |= presence(stage.question, varies=list(map(varies, summed.values())))
@@ -166,7 +165,9 @@ class Admission(Rules):
 
     def review(self, stage: Reviewing, totals: Arrays) -> Question | Problem:
         """The next question of the review or the first of the fit, or why there is no model."""
-        question, found, unshown = stage.question, None, self._unshown(stage)
+        question = stage.question
+        found = None
+        unshown = self._unshown(stage)
         if self.analysis.masked:  # Otherwise, each site has reviewed its own rows in `check`.
             found = design_review.advance(
                 question, totals, self.min_count, int(question[MIN_SITES]), unshown, stratified=self.model.is_stratified
@@ -174,15 +175,7 @@ class Admission(Rules):
         if "cell_counts" in totals and (problem := self._small_cell(totals, stage.coding)) is not None:
             return problem
         if found is None:
-            summed = self._summed_names(stage.scaling)
-            if summed and (
-                names := list(compress(summed, self.analysis.of_few_sites(question, totals, "varies").flat))
-            ):
-                what = f"varying values of {listed(names)}"
-                return self.analysis.few_sites(question, "no model was fitted", what, names)
-            if design_review.varies_at_few_sites(question, totals, int(question[MIN_SITES]), unshown):
-                question = question.replace(**{ONLY_POOLED: 1})
-            return without(question, *design_review.STATE)
+            return self._end_review(stage, totals, unshown)
         if isinstance(found, Question):
             return found
         what, names = self._combination(found, stage.scaling)
@@ -195,6 +188,19 @@ class Admission(Rules):
         )
         return Problem(reason=ProblemReason.FEW_ROWS_DOMINATE, message=message, terms=names)
 
+    def _end_review(self, stage: Reviewing, totals: Arrays, unshown: design_review.Unshown) -> Question | Problem:
+        """Return the first question of the fit, unless a number whose sum the result shows varies at too few sites."""
+        question = stage.question
+        summed = self._summed_names(stage.scaling)
+        if summed:
+            names = list(compress(summed, self.analysis.of_few_sites(question, totals, "varies").flat))
+            if names:
+                what = f"varying values of {listed(names)}"
+                return self.analysis.few_sites(question, "no model was fitted", what, names)
+        if design_review.varies_at_few_sites(question, totals, int(question[MIN_SITES]), unshown):
+            question = question.replace(**{ONLY_POOLED: 1})
+        return without(question, *design_review.STATE)
+
     def _unshown(self, stage: Reviewing) -> design_review.Unshown:
         further = len(self._summed_names(stage.scaling))
         rare = stage.coding.rare_combinations(stage.scaling.centre, stage.scaling.scale)
@@ -202,7 +208,7 @@ class Admission(Rules):
         return design_review.Unshown(dropped, np.pad(rare, ((0, 0), (0, further))))
 
     def _reviewed(self, rows: Rows, scaling: Scaling) -> Floats:
-        """A constant, the other terms, and `summed`."""
+        """Return the design that is reviewed: a constant, the other terms, and the model's `summed` numbers."""
         terms = self.model.scaled_design(rows, scaling)[self.model.has_intercept :]
         return np.vstack([np.ones(terms.shape[1]), terms, *self.model.summed(rows, scaling).values()])
 
@@ -210,31 +216,40 @@ class Admission(Rules):
         return list(self.model.summed(Rows.empty([*self.analysis.columns, *self.analysis.also_required]), scaling))
 
     def _combination(self, finding: design_review.Finding, scaling: Scaling) -> tuple[str, list[str]]:
-        """In words, and the names of its columns."""
+        """Return a finding's combination in words, and the names of its columns."""
         others = self._summed_names(scaling)
         columns = [[], *map(self.model.design.columns_of, self.model.design.terms), *([name] for name in others)]
         names = list(dict.fromkeys(name for some in compress(columns, finding.columns) for name in some))
-        return ("a combination of " if len(names) > 1 else "") + listed(names), names
+        if len(names) > 1:
+            return f"a combination of {listed(names)}", names
+        return listed(names), names
 
     def _cell_counts(self, design: Floats, outcome: Floats, persons: NDArray[np.intp] | None) -> dict[str, ArrayLike]:
         """The rows without and with an event in each cell, unless the site alone has more cells than a saturated model.
         These counts then follow from the sums of the fit anyway."""
-        (counts, distinct), left = np.zeros((2, 2, _CELLS), np.int64), np.arange(len(outcome))
+        counts, distinct = np.zeros((2, 2, _CELLS), np.int64)
+        left = np.arange(len(outcome))
         for _ in range(len(design)):
-            if len(left):
-                cell, equal = design[:, left[0]] + 0.0, left  # The addition removes negative zeros.
-                for line, value in zip(design[1:], cell[1:], strict=True):
-                    equal = equal[line[equal] == value]
-                at, has_event = zlib.crc32(cell.tobytes()) % _CELLS, outcome[equal] != 0
-                counts[:, at] += np.bincount(has_event, minlength=2)
-                if persons is not None:
-                    distinct[:, at] += np.bincount(np.unique(2 * persons[equal] + has_event) % 2, minlength=2)
-                left = np.delete(left, left.searchsorted(equal))
-        sums: dict[str, ArrayLike] = {"cell_counts": counts * (not len(left)), "ones": np.count_nonzero(outcome == 1)}
-        return sums if persons is None else sums | {"cell_persons": distinct * (not len(left))}
+            if not len(left):
+                break
+            cell = design[:, left[0]] + 0.0  # The addition removes negative zeros.
+            equal = left
+            for line, value in zip(design[1:], cell[1:], strict=True):
+                equal = equal[line[equal] == value]
+            at = zlib.crc32(cell.tobytes()) % _CELLS
+            has_event = outcome[equal] != 0
+            counts[:, at] += np.bincount(has_event, minlength=2)
+            if persons is not None:
+                distinct[:, at] += np.bincount(np.unique(2 * persons[equal] + has_event) % 2, minlength=2)
+            left = np.delete(left, left.searchsorted(equal))
+        is_complete = not len(left)
+        sums: dict[str, ArrayLike] = {"cell_counts": counts * is_complete, "ones": np.count_nonzero(outcome == 1)}
+        if persons is not None:
+            sums["cell_persons"] = distinct * is_complete
+        return sums
 
     def _small_cell(self, totals: Arrays, coding: Coding) -> Problem | None:
-        """A model with a coefficient for each cell shows the events of each, whatever the coding."""
+        """Return the problem if the model has a coefficient for each cell, and so shows a small count of events."""
         counts = totals["cell_counts"]
         if counts.sum() < totals["rows"]:
             return None
@@ -250,7 +265,7 @@ class Admission(Rules):
 
     @property
     def _width(self) -> int:
-        """The terms with a constant."""
+        """The number of terms, including a constant."""
         return len(self.model.terms) + (not self.model.has_intercept)
 
     def _judged_outcomes(self, totals: Arrays) -> list[int]:
@@ -270,8 +285,11 @@ class Admission(Rules):
         return "persons" if self.model.errors is Errors.CLUSTERED else "rows"
 
     def _shows_small_cell(self, totals: Arrays, coding: Coding) -> bool:
-        """With a single category, estimates and standard errors show the events of each value. In every Glm of an
-        outcome of 0 and 1, they show the other rows, too."""
+        """Return whether a model of a single category would show a small count.
+
+        Its estimates and standard errors show the events of each value. In every Glm of an outcome of 0 and 1, they
+        show the other rows, too.
+        """
         if len(self.analysis.variables) > 1 or totals["cross_table"].sum() < totals["rows"]:
             return False
         return self._shows_small_count(totals["cross_table"], totals, coding)
@@ -289,7 +307,8 @@ class Admission(Rules):
         """Categories with a rare value, and numbers in which all but a few rows have the same code. Also
         interactions with a rare cell."""
         cells = (name.removeprefix("cells of ") for name in totals if name.startswith("cells of "))
-        yield from (found := [name for name in cells if is_small(totals[f"cells of {name}"], min_count).any()])
+        found = [name for name in cells if is_small(totals[f"cells of {name}"], min_count).any()]
+        yield from found
         for column, counts in self.description.counts_of_levels(totals):
             is_rare = is_small(totals["rows"] - counts if column.is_number else counts, min_count).any()
             if is_rare and column.name not in found:
@@ -297,7 +316,7 @@ class Admission(Rules):
 
 
 class PiecewiseAdmission(Admission):
-    """The sums of a shared baseline also have the events and the time at risk of each piece."""
+    """Also judges the events and the time at risk in each piece of a shared baseline, which its sums contain."""
 
     model: PiecewiseCox
 
@@ -316,7 +335,8 @@ class PiecewiseAdmission(Admission):
     def obstacle(self, question: Question, totals: Arrays, coding: Coding) -> Problem | None:
         if (problem := super().obstacle(question, totals, coding)) is not None:
             return problem
-        if (lacking := (totals["piece_events"] < self.min_count) | (totals["piece_times"] <= 0)).any():
+        lacking = (totals["piece_events"] < self.min_count) | (totals["piece_times"] <= 0)
+        if lacking.any():
             count = "no" if self.min_count == 1 else f"fewer than {self.min_count}"
             message = (
                 f"{self.model.piece_name(lacking)} has {count} events, so no model was fitted; remove one of its cuts"
@@ -326,13 +346,15 @@ class PiecewiseAdmission(Admission):
             groups = self.analysis.small(totals[AT_RISK + name])
             if name in coding.rare_columns:
                 groups = groups[~groups[:, 0]]
-            if (small := np.asarray(groups.any(axis=0))).any():
+            small = np.asarray(groups.any(axis=0))
+            if small.any():
                 message = (
                     f"{self.model.piece_name(small)} has fewer than {self.min_count} persons with a value of "
-                    f"'{name}', so "
-                    "no model was fitted: its sums would show their times; merge values, or remove the cut at its start"
+                    f"'{name}', so no model was fitted: its sums would show their times; merge values, or remove the "
+                    "cut at its start"
                 )
                 return Problem(reason=ProblemReason.SMALL_GROUP, message=message, terms=[name])
-        if (few := self.analysis.of_few_sites(question, totals, "pieces")).any():
+        few = self.analysis.of_few_sites(question, totals, "pieces")
+        if few.any():
             return self.analysis.few_sites(question, "no model was fitted", f"events in {self.model.piece_name(few)}")
         return None

@@ -115,7 +115,6 @@ class Regression(BuiltIn):
             rows.cache["own_estimates"] = self._fitter.alone(rows, stage.coding)[:, self.model.has_intercept :]
         sums = heterogeneity.contribute(rows.cache["own_estimates"], stage.question)
         sums["sites_with_rows"] = self.used(rows).any()
-        sums["small_sites"] = bool(np.any(sums["estimates"])) and diagnostics.is_too_small_for_sandwich(
-            self.model, rows
-        )
+        has_estimates = bool(np.any(sums["estimates"]))
+        sums["small_sites"] = has_estimates and diagnostics.is_too_small_for_sandwich(self.model, rows)
         return sums

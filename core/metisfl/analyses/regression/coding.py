@@ -26,13 +26,17 @@ STATES = "states of "
 
 
 class Coding:
-    """Masks have an entry for each of `terms`. `states` lacks the columns that are coded as they are declared."""
+    """The terms of a model, given which values are absent or rare.
+
+    Masks have an entry for each of `terms`. `states` lacks the columns that are coded as they are declared.
+    """
 
     def __init__(self, design: Design, states: Mapping[str, NDArray[Any]], *, has_intercept: bool) -> None:
         self.states = states
-        self._design, self._has_intercept = design, has_intercept
+        self._design = design
+        self._has_intercept = has_intercept
         self.terms = list(design.terms)
-        """The term that a new reference no longer needs stands for the first declared value."""
+        """The terms of the result. The one that a new reference no longer needs stands for the first declared value."""
         if has_intercept:
             self.terms.insert(0, Term(name="Intercept"))
         self.dropped = np.zeros(len(self.terms), np.bool_)
@@ -51,7 +55,7 @@ class Coding:
 
     @classmethod
     def of(cls, question: Question, design: Design, *, has_intercept: bool) -> Coding:
-        """Raises AnalysisError."""
+        """Read the coding from a question. Raises AnalysisError."""
         states = {}
         for name, column in design.columns.items():
             if STATES + name in question:
@@ -74,7 +78,8 @@ class Coding:
     def rare_combinations(self, centre: Floats, scale: Floats) -> Floats:
         """For each rare value, the combination of a constant and the scaled terms that is 0 in all other rows."""
         lines = np.eye(len(self._design.terms) + 1)
-        constant, terms = lines[0], lines[int(not self._has_intercept) :]
+        constant = lines[0]
+        terms = lines[int(not self._has_intercept) :]
         found = []
         for name in self.rare_columns:
             places = self._places(name)
@@ -97,8 +102,10 @@ class Coding:
             self.hidden[0] = True  # The intercept is the prediction at 0, which only the rare rows determine.
 
     def _code_category(self, column: ColumnSpec) -> None:
-        states, values = self.states[column.name], column.values or []
-        reference, places = self.reference(column.name), self._places(column.name)
+        states = self.states[column.name]
+        values = column.values or []
+        reference = self.reference(column.name)
+        places = self._places(column.name)
         for at, declared in places.items():
             value = 0 if declared == reference else declared
             self.replaced[at] |= declared == reference

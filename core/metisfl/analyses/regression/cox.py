@@ -36,7 +36,8 @@ class _Stratum:
         self, design: Floats, time: Floats, event: Floats, weights: Floats, persons: NDArray[np.intp] | None
     ) -> None:
         order = np.lexsort((event, -time))
-        self.x, self.weights = design.take(order, axis=1), weights[order]
+        self.x = design.take(order, axis=1)
+        self.weights = weights[order]
         self.persons = None if persons is None else persons[order]
         if len(order):  # This changes no sum, and avoids differences of large numbers.
             self.x -= self.x.mean(axis=1, keepdims=True)
@@ -82,8 +83,10 @@ class _Stratum:
             return 0.0, np.zeros(size), meat, meat
         eta = beta @ self.x
         eta -= eta.max()
-        hazards, own = self.weights * np.exp(eta), self.weights[self.events]
-        risk, shares = self.at_risk(hazards), self.mean_of_ties(own)
+        hazards = self.weights * np.exp(eta)
+        own = self.weights[self.events]
+        risk = self.at_risk(hazards)
+        shares = self.mean_of_ties(own)
         means = np.array([self.at_risk(hazards * line) / risk for line in self.x])
         trends = [np.ones(len(own))] if trend is None else [np.ones(len(own)), trend]
 
@@ -106,8 +109,11 @@ class _Stratum:
                 line[self.events] -= factor * own * self.mean_of_ties(mean)
             meat = meat_of(scores, self.persons)
         score = np.concatenate([self.x @ residuals(trend) for trend in trends])
-        blocks = np.block([[information(one * other) for other in trends] for one in trends])
-        return float(own @ eta[self.events] - shares @ np.log(risk)), score, blocks, meat
+        blocks = []
+        for one in trends:
+            blocks.append([information(one * other) for other in trends])
+        likelihood = float(own @ eta[self.events] - shares @ np.log(risk))
+        return likelihood, score, np.block(blocks), meat
 
 
 class Hazards(Model):
@@ -141,30 +147,35 @@ class Hazards(Model):
     def split(self, score: Floats, information: Floats, size: int) -> dict[str, ArrayLike]:
         """The parts of an answer. The first `size` coefficients are those of the model itself."""
         sums: dict[str, ArrayLike] = {"score": score[:size], "information": triangle(information[:size, :size])}
-        return sums | {"trend_score": score, "trend_information": triangle(information)} if score[size:].size else sums
+        if len(score) > size:
+            sums |= {"trend_score": score, "trend_information": triangle(information)}
+        return sums
 
     def further_problems(self, stage: Fitting, totals: Arrays, fit: newton.Fit) -> Iterator[Problem]:
         yield from ()
 
     def estimates(self, stage: Fitting, totals: Arrays, fit: newton.Fit) -> Estimates:
-        size, hidden, units = len(fit.beta), self.hidden_coefficients, self.units(stage)
+        size = len(fit.beta)
+        hidden = self.hidden_coefficients
+        units = self.units(stage)
         covariance = fit.covariance
         if "meat" in totals:
             covariance = covariance @ symmetric(totals["meat"])[:size, :size] @ covariance
         own, information = newton.without_first(hidden, fit, symmetric(totals["information"]))
         return Estimates(
-            units @ own.beta,
-            units @ covariance[hidden:, hidden:] @ units.T,
-            own,
-            information,
-            list(self.further_problems(stage, totals, fit)),
-            {"log_likelihood": None if self.spec.weights else float(totals["likelihood"])},
+            beta=units @ own.beta,
+            covariance=units @ covariance[hidden:, hidden:] @ units.T,
+            fit=own,
+            information=information,
+            problems=list(self.further_problems(stage, totals, fit)),
+            fields={"log_likelihood": None if self.spec.weights else float(totals["likelihood"])},
             tests=list(self.tests(totals, fit)) if self.has_diagnostics(stage) else [],
         )
 
     def tests(self, totals: Arrays, fit: newton.Fit) -> Iterator[HazardsTest]:
-        """One for each entry of `terms`, and last one of all."""
-        information, size = symmetric(totals["trend_information"]), len(fit.beta)
+        """Yield a test of proportional hazards for each entry of `terms`, and last one for all of them."""
+        information = symmetric(totals["trend_information"])
+        size = len(fit.beta)
         adjusted = np.hstack([-information[size:, :size] @ fit.covariance, np.eye(len(self.terms))])
         score = adjusted @ totals["trend_score"]
         variance = adjusted @ (symmetric(totals["meat"]) if "meat" in totals else information) @ adjusted.T
@@ -174,7 +185,8 @@ class Hazards(Model):
             part = variance[np.ix_(chosen, chosen)]
             kept = newton.estimable(part, floor=1e-3 * float(totals["events"]))
             if kept.any() and (inverse := newton.inverse(part, kept)) is not None:
-                statistic, freedom = float(score[chosen] @ inverse @ score[chosen]), int(kept.sum())
+                statistic = float(score[chosen] @ inverse @ score[chosen])
+                freedom = int(kept.sum())
                 p = chi_square_p(statistic, freedom)
                 yield HazardsTest(
                     term=entry, chi_square=statistic, degrees_of_freedom=freedom, p=p, time_scale=self.time_scale
@@ -197,4 +209,6 @@ class Cox(Hazards):
         trend = prepared.trend(stage.pooled_curve) if self.has_diagnostics(stage) else None
         likelihood, score, information, meat = prepared.derivatives(stage.beta, trend, with_meat=with_meat)
         sums = {"likelihood": likelihood, **self.split(score, information, len(stage.beta))}
-        return sums | {"meat": triangle(meat)} if with_meat else sums
+        if with_meat:
+            sums["meat"] = triangle(meat)
+        return sums

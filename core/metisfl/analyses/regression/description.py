@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from functools import partial
 from typing import Any
 
 import numpy as np
@@ -26,19 +27,19 @@ from metisfl.spec.table import ColumnSpec
 
 class Description:
     def __init__(self, model: Model) -> None:
-        self.model, self.reader, self.spec = model, model.reader, model.spec
+        self.model = model
+        self.reader = model.reader
+        self.spec = model.spec
 
     @property
     def described(self) -> list[ColumnSpec]:
-        """The outcome of a linear model is described like a term, after them."""
-        return (
-            self.reader.variables
-            if self.model.has_events
-            else [*self.reader.variables, self.reader.declared[named(self.spec.outcome)]]
-        )
+        """The model's columns. The outcome of a linear model is described like a term, and comes last."""
+        if self.model.has_events:
+            return self.reader.variables
+        return [*self.reader.variables, self.reader.declared[named(self.spec.outcome)]]
 
     def counts(self, rows: Rows) -> dict[str, ArrayLike]:
-        """Sites repeat them in every answer, because a question must not hold counts."""
+        """Return the counts of rows and events. Sites repeat them in every answer, as no question may hold counts."""
         if "counts" not in rows.cache:
             outcome = self.model.outcome(rows)
             events = np.count_nonzero(outcome) if self.model.has_events else 0
@@ -62,7 +63,8 @@ class Description:
             "moments": np.array([power_sums(values) for column, values in columns if column.is_number]).reshape(-1, 2),
         }
         if len(self.reader.variables) == 1:
-            (column, values), outcome = columns[0], self.model.outcome(rows)
+            (column, values) = columns[0]
+            outcome = self.model.outcome(rows)
             sums["cross_table"] = np.array([_levels(column, values[chosen]) for chosen in (outcome == 0, outcome != 0)])
             sums["ones"] = np.count_nonzero(outcome == 1)
         return sums | self._further_description(rows) | self.model.starting_sums(rows)
@@ -73,40 +75,49 @@ class Description:
 
     def scaling(self, totals: Arrays) -> dict[str, Floats]:
         numbers = (each.name for each in self.described if each.is_number)
-        moments, compound = dict(zip(numbers, totals["moments"], strict=True)), iter(totals.get("compound_moments", ()))
-        sums = [next(compound) if term.entry else moments.get(term.column or "") for term in self.model.terms]
-        pairs = [(0.0, 1.0) if each is None else rough_scale(int(totals["rows"]), each) for each in sums]
-        return dict(zip(("centre", "scale"), np.array(pairs).T, strict=True))
+        moments = dict(zip(numbers, totals["moments"], strict=True))
+        compound = iter(totals.get("compound_moments", ()))
+        pairs = []
+        for term in self.model.terms:
+            sums = next(compound) if term.entry else moments.get(term.column or "")
+            pairs.append((0.0, 1.0) if sums is None else rough_scale(int(totals["rows"]), sums))
+        centre, scale = np.array(pairs).T
+        return {"centre": centre, "scale": scale}
 
     def outcome_scaling(self, totals: Arrays) -> dict[str, Any]:
         return {} if self.model.has_events else {"outcome": rough_scale(int(totals["rows"]), totals["moments"][-1])}
 
     def _further_description(self, rows: Rows) -> dict[str, ArrayLike]:
-        """For interactions, splines, persons and weights. Other models keep the answers of release 0.3.0."""
-        sums, outcome, persons = dict[str, ArrayLike](), self.model.outcome(rows), self.model.persons(rows)
-        if lines := list(
-            map(power_sums, self.model.design.lines(lambda name: self.reader.values(rows, name), only_compound=True))
-        ):
-            sums["compound_moments"] = np.array(lines)
-        cells = list(self.model.design.cells(lambda name: self.reader.values(rows, name)))
+        """Return the sums for interactions, splines, persons and weights. Other models answer as in release 0.3.0."""
+        sums: dict[str, ArrayLike] = {}
+        outcome = self.model.outcome(rows)
+        persons = self.model.persons(rows)
+        values_of = partial(self.reader.values, rows)
+        moments = [power_sums(line) for line in self.model.design.lines(values_of, only_compound=True)]
+        if moments:
+            sums["compound_moments"] = np.array(moments)
+        cells = list(self.model.design.cells(values_of))
         if persons is not None:
-            categories = (each for each in self.reader.variables if each.values)
-            cells += [
-                (each.name, self.reader.values(rows, each.name).astype(np.intp), len(each.values or ()))
-                for each in categories
-            ]
+            for column in self.reader.variables:
+                if column.values:
+                    cells.append((column.name, values_of(column.name).astype(np.intp), len(column.values)))
         for name, cell, count in cells:
             distinct = cell if persons is None else np.unique(persons * count + cell) % count
             sums[f"cells of {name}"] = np.bincount(distinct, minlength=count)
         if rows.weights is not None:
-            groups = [outcome != 0] * self.model.has_events + [outcome == 0] * self.model.both_outcomes
+            groups = []
+            if self.model.has_events:
+                groups.append(outcome != 0)
+            if self.model.both_outcomes:
+                groups.append(outcome == 0)
             sums["outcome_weights"] = np.array([power_sums(rows.weights[each]) for each in groups]).reshape(-1, 2).T
         return sums
 
     def _rarer_outcome(self, rows: Rows) -> list[int]:
         """The rows, the persons and the effective rows with the outcome that is rarer at this site. A model with site
         intercepts rests on these: the events of a site that has no other rows add nothing."""
-        has_event, weights = self.model.outcome(rows) != 0, self.reader.weights(rows)
+        has_event = self.model.outcome(rows) != 0
+        weights = self.reader.weights(rows)
         sizes = [
             (int(each.sum()), self.model.count_persons(rows, each), int(effective_rows(power_sums(weights[each]))))
             for each in (has_event, ~has_event)

@@ -17,13 +17,13 @@ from metisfl.spec.table import ColumnSpec
 
 
 class Design:
-    """It has no intercept. An interaction has a line for each product of one line of each of its factors."""
+    """A design without an intercept. An interaction has a line for each product of one line of each of its factors."""
 
     def __init__(self, entries: Sequence[str], declared: Mapping[str, ColumnSpec]) -> None:
         self._declared = declared
         self._entries = {entry: factors_of(entry, declared) for entry in entries}
         self.terms = [term for entry in entries for term in self._terms(entry)]
-        """Without estimates."""
+        """The terms, without estimates."""
 
         self.columns = {each.column: declared[each.column] for some in self._entries.values() for each in some}
         self.parts = [parts for factors in self._entries.values() for parts in self._parts(factors)]
@@ -32,17 +32,18 @@ class Design:
         self.plain = [declared[factors[0].column] for factors in self._entries.values() if is_plain(factors)]
         """The columns that are terms as they are."""
 
-        self.interactions = {
-            entry: [declared[each.column] for each in factors]
-            for entry, factors in self._entries.items()
-            if factors[1:]
-        }
+        self.interactions: dict[str, list[ColumnSpec]] = {}
+        for entry, factors in self._entries.items():
+            if len(factors) > 1:
+                self.interactions[entry] = [declared[factor.column] for factor in factors]
 
     def columns_of(self, term: Term) -> list[str]:
-        return [each.column for each in self._entries[term.entry]] if term.entry else [term.column or term.name]
+        if term.entry:
+            return [factor.column for factor in self._entries[term.entry]]
+        return [term.column or term.name]
 
     def lines(self, values: Callable[[str], Floats], *, only_compound: bool = False) -> Iterator[Floats]:
-        """One for each of `terms`, or for those of interactions and splines. `values` gives a column."""
+        """Yield a line for each of `terms`, or only for interactions and splines. `values` returns a column."""
         for entry, factors in self._entries.items():
             if only_compound and is_plain(factors):
                 continue
@@ -55,7 +56,8 @@ class Design:
     def cells(self, values: Callable[[str], Floats]) -> Iterator[tuple[str, NDArray[np.intp], int]]:
         """For each interaction of categories: its entry, the cell of each row, and the number of cells."""
         for entry, columns in self.interactions.items():
-            if (categories := [each for each in columns if each.values])[1:]:
+            categories = [column for column in columns if column.values]
+            if len(categories) > 1:
                 shape = [len(each.values or ()) for each in categories]
                 cells = np.ravel_multi_index([values(each.name).astype(np.intp) for each in categories], shape)
                 yield entry, np.asarray(cells), int(np.prod(shape))
@@ -66,7 +68,9 @@ class Design:
 
         def of_column(column: ColumnSpec) -> list[NDArray[np.bool_]]:
             own = values(column.name)
-            return [own == at for at in range(len(column.values))] if column.values else [own != at for at in CODES]
+            if column.values:
+                return [own == level for level in range(len(column.values))]
+            return [own != code for code in CODES]
 
         singles = {name: [column] for name, column in self.columns.items()}
         for name, columns in (singles | self.interactions).items():
@@ -93,13 +97,17 @@ class Design:
         if factor.knots:
             return [f"spline({factor.column}){number}" for number in range(1, len(factor.knots))]
         values = self._declared[factor.column].values
-        return [factor.column] if values is None else [f"{factor.column}={value}" for value in values[1:]]
+        if values is None:
+            return [factor.column]
+        return [f"{factor.column}={value}" for value in values[1:]]
 
     def _basis(self, factor: Factor, values: Floats) -> list[Floats]:
         if factor.knots:
             return _spline(values, factor.knots)
         levels = self._declared[factor.column].values
-        return [values] if levels is None else [1.0 * (values == index) for index in range(1, len(levels))]
+        if levels is None:
+            return [values]
+        return [1.0 * (values == index) for index in range(1, len(levels))]
 
 
 def _spline(x: Floats, knots: Sequence[float]) -> list[Floats]:

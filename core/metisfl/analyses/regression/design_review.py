@@ -47,8 +47,12 @@ class Unshown:
     """Shape (rare values, columns): the combinations that a few rows or sites may make up."""
 
     def in_basis(self, question: Question) -> Floats:
-        """Shape (rank, rare values). It lacks those that are combinations of earlier columns."""
-        basis, rare = question["basis"].T, self.rare.T.copy()
+        """Return the rare combinations in the question's basis, with the shape (rank, rare values).
+
+        Those that are combinations of earlier columns are left out.
+        """
+        basis = question["basis"].T
+        rare = self.rare.T.copy()
         if "within" in question:
             rare[0] = 0  # Each site has subtracted the usual value.
         found = np.linalg.lstsq(basis, rare, rcond=None)[0]
@@ -66,9 +70,12 @@ def contribute(
     persons: NDArray[np.intp] | None = None,
     weights: Floats | None = None,
 ) -> dict[str, ArrayLike]:
-    """`stratified`: the model only compares the rows of a site with each other, and only if the site `has_events`.
-    `compares_sites`: a pooled model also wants sums within the sites; see `varies_at_few_sites`.
-    `persons`: see `span`. `weights`: a fit determines the sums of the weighted columns, so these are searched."""
+    """Return a site's sums for the question's step of the review.
+
+    `stratified` says that the model only compares the rows of a site with each other, and only if the site
+    `has_events`. `compares_sites` says that a pooled model also wants sums within the sites; see `varies_at_few_sites`.
+    For `persons`, see `span`. With `weights`, the weighted columns are searched, because a fit determines their sums.
+    """
     step = int(question.checked("review", (), 0, _SITES))
     if "within" in question:
         design = np.vstack([design[:1], span.within_site(design[1:]) * has_events])
@@ -94,7 +101,8 @@ def advance(
 ) -> Question | Finding | None:
     """The next question, a finding, or None if the model may be fitted. `totals` also has the number of `rows`, and
     of `persons` if these have several."""
-    step, rows = int(question["review"]), int(totals.get("persons", totals["rows"]))
+    step = int(question["review"])
+    rows = int(totals.get("persons", totals["rows"]))
     if step == _SITES:
         direction = sites.direction_of_few(totals[_DIRECTIONS], min_sites, unshown.in_basis(question))
         return None if direction is None else _finding(question, direction, of_sites=True)
@@ -132,11 +140,10 @@ def of_own_rows(
     """The whole review at one site. If no site has a finding, all their rows together have none."""
     found: Question | Finding | None = Question(**START)
     nothing = Unshown(np.zeros(len(design), np.bool_), np.zeros((0, len(design))))
+    rows = design.shape[1] if persons is None else persons.max() + 1
     while isinstance(found, Question):
         sums: dict[str, Any] = contribute(design, found, min_count, persons=persons, weights=weights)
-        found = advance(
-            found, sums | {"rows": design.shape[1] if persons is None else persons.max() + 1}, min_count, 1, nothing
-        )
+        found = advance(found, sums | {"rows": rows}, min_count, min_sites=1, unshown=nothing)
     return found
 
 
@@ -150,5 +157,7 @@ def _finding(question: Question, direction: Floats, *, of_sites: bool) -> Findin
 
 
 def _matrix(question: Question, name: str, most: int, width: int) -> Floats:
-    height = min(max((1, *np.shape(question.get(name, ()))[:1])), most)
+    """Return a matrix of the question that has from 1 to `most` lines. Raises AnalysisError."""
+    sent = np.shape(question.get(name, ()))
+    height = min(max(sent[0], 1), most) if sent else 1
     return question.checked(name, (height, width)).astype(np.float64)

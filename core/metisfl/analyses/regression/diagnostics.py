@@ -77,7 +77,8 @@ def collinear(
     fit = estimates.fit
     relations = newton.relations(fit, estimates.information)
     relations[stage.coding.dropped] = 0
-    related, columns = relations != 0, [term.column or term.entry for term in model.terms]
+    related = relations != 0
+    columns = [term.column or term.entry for term in model.terms]
     if model.has_intercept:
         related[:, 0] = np.abs(relations @ model.units(stage)[0]) > newton.NEGLIGIBLE
     remaining = {column for column, is_kept in zip(columns, fit.kept, strict=True) if is_kept}
@@ -86,9 +87,10 @@ def collinear(
     shown = ~(stage.coding.dropped | stage.coding.hidden)
     if not (names := model.names(unknown & shown)):
         return unknown, []
-    within = " within each site" * model.is_stratified
+    within = " within each site" if model.is_stratified else ""
     message = f"no estimate for {listed(names)}: constant{within}, or a combination of other terms"
-    if others := [name for name in model.names(related.any(axis=0) & ~unknown & shown) if name != "Intercept"]:
+    others = [name for name in model.names(related.any(axis=0) & ~unknown & shown) if name != "Intercept"]
+    if others:
         message += f"; the estimates of {listed(others)} include the effect of what is left out"
     return unknown, [Problem(reason=ProblemReason.COLLINEAR, message=message, terms=names)]
 
@@ -118,30 +120,35 @@ def cluster_sizes(model: Model, rows: Rows, persons: NDArray[np.intp], weights: 
     def sums(chosen: NDArray[np.bool_] | slice) -> Floats:
         return power_sums(np.bincount(persons[chosen], weights[chosen]).astype(np.float64))
 
-    return {"cluster_sizes": sums(slice(None))} | {
-        _CLUSTERS + name: np.array(list(map(sums, groups))).T
-        for name, groups in model.design.groups(lambda name: model.reader.values(rows, name))
-    }
+    sizes = {"cluster_sizes": sums(slice(None))}
+    for name, groups in model.design.groups(lambda name: model.reader.values(rows, name)):
+        sizes[_CLUSTERS + name] = np.array([sums(group) for group in groups]).T
+    return sizes
 
 
 def is_too_small_for_sandwich(model: Model, rows: Rows) -> bool:
     """Whether the robust or clustered errors of this site's own fit tend to be too small."""
     if model.errors is Errors.MODEL:
         return False
-    weights, persons = model.reader.weights(rows), model.persons(rows)
+    weights = model.reader.weights(rows)
+    persons = model.persons(rows)
     sizes = cluster_sizes(model, rows, np.arange(len(weights)) if persons is None else persons, weights)
     return bool(list(few_clusters(sizes)))
 
 
 def few_clusters(totals: Arrays) -> Iterator[Problem]:
-    """Persons are counted by their effective number, because one with many rows leaves almost no residual."""
+    """Yield the problem if there are too few persons for clustered errors.
+
+    Persons are counted by their effective number, because one with many rows leaves almost no residual.
+    """
     names = [
         name.removeprefix(_CLUSTERS)
         for name, sums in totals.items()
         if name.startswith(_CLUSTERS) and is_small(effective_rows(sums), _FEWEST_CLUSTERS // 2).any()
     ]
     if effective_rows(totals["cluster_sizes"]) < _FEWEST_CLUSTERS:
-        names, what = [], f"fewer than {_FEWEST_CLUSTERS} persons have most of the rows"
+        names = []
+        what = f"fewer than {_FEWEST_CLUSTERS} persons have most of the rows"
     elif names:
         what = f"fewer than {_FEWEST_CLUSTERS // 2} persons have most of the rows with a value of {listed(names)}"
     else:

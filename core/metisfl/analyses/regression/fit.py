@@ -36,7 +36,7 @@ class Fitter:
         return self.description.scaling(totals) | self.description.outcome_scaling(totals) | self.model.begin(totals)
 
     def contribute(self, rows: Rows, stage: Fitting) -> dict[str, ArrayLike]:
-
+        """Return a site's sums at the question's coefficients."""
         with np.errstate(all="ignore"):
             sums = self.model.derivatives(self._prepared(rows, stage.scaling), stage)
         # A site that dropped out would reveal its sums, as the difference of two totals.
@@ -61,7 +61,7 @@ class Fitter:
         return found
 
     def alone(self, rows: Rows, coding: Coding) -> Floats:
-        """Shape (2, terms): the estimates and the errors of one site's rows, with NaN for those that do not exist.
+        """Return the estimates and errors of one site's rows, with the shape (2, terms) and NaN where none exists.
 
         No threshold on events applies. It would choose the sites by their outcomes, and bias their comparison.
         For the same reason, Firth's estimate replaces an infinite one.
@@ -92,7 +92,7 @@ class Fitter:
         return own
 
     def _penalised(self, rows: Rows, start: Fitting, fit: newton.Fit) -> Floats:
-        """As `alone`, by Firth's method. Its errors are never robust ones, which vanish in a group without events."""
+        """Fit like `alone`, by Firth's method. The errors are never robust ones, which vanish without events."""
         if rows.weights is not None:  # The information must not count a row several times.
             weights = self.model.reader.weights(rows)
             rows = replace(rows, weights=rows.weights * weights.sum() / (weights @ weights), cache={})
@@ -112,7 +112,7 @@ class Fitter:
         return np.pad(self.model.units(stage), ((0, 0), (self.model.hidden_coefficients, 0)))
 
     def _own_coding(self, coding: Coding, totals: Arrays) -> Coding:
-        """The references stay those of all sites, but most sites have no row with a rare value."""
+        """Return a site's own coding. It keeps the references of all sites, but the site may lack a rare value."""
         states = dict(coding.states)
         for column, counts in self.description.counts_of_levels(totals):
             if column.name in states:

@@ -28,7 +28,7 @@ from metisfl.api.analyses import Problem, ProblemReason
 from metisfl.spec.analyses import Errors, Family, Sites
 
 _BLOCK_ROWS = 4096
-"""Their terms fit into the processor's cache."""
+"""The number of rows that are processed at once, so that their terms fit into the processor's cache."""
 
 _OVERDISPERSED = 1.5
 """Pearson's χ² for each degree of freedom. Standard errors are then a fifth too small."""
@@ -49,7 +49,7 @@ class _Prepared:
     outcome: Floats
     offset: Floats
     exposure: float
-    """Of all rows."""
+    """The total exposure of all rows."""
 
     saturated: float
     """The log-likelihood of a Poisson model that fits every row exactly."""
@@ -60,7 +60,9 @@ class _Prepared:
 
 
 class Glm(Model):
-    """The sums' `likelihood` is minus half the deviance. A linear model's outcome is centred and scaled, too.
+    """A generalised linear model.
+
+    The sums' `likelihood` is minus half the deviance. A linear model's outcome is centred and scaled, too.
 
     Robust errors take one more sum, at the same coefficients, which also has the outer products of the rows' scores.
     With site intercepts, a site solves for its own in each step, and sends the sums of the profile likelihood.
@@ -77,16 +79,19 @@ class Glm(Model):
         self.has_intercept = not self.is_stratified
 
     def has_diagnostics(self, stage: Fitting) -> bool:
-        """The comparison with site intercepts."""
+        """Return whether an answer has the sums for the comparison with site intercepts."""
         return self.has_intercept and super().has_diagnostics(stage)
 
     def labels(self, totals: Arrays) -> dict[str, Any]:
-        (method, ratio_name), is_binary = _LABELS[self.family], self.is_binary(totals)
+        (method, ratio_name) = _LABELS[self.family]
+        is_binary = self.is_binary(totals)
         if self.is_count and is_binary and self.spec.exposure is None:
             ratio_name = "Risk ratio"
+        if self.is_stratified:
+            method += " adjusted for site"
         return {
             "type": "Glm",
-            **self.method_fields(method + " adjusted for site" * self.is_stratified),
+            **self.method_fields(method),
             "family": self.family.value,
             "outcome": self.spec.outcome,
             "ratio_name": ratio_name,
@@ -123,7 +128,9 @@ class Glm(Model):
         return sums
 
     def begin(self, totals: Arrays) -> dict[str, Any]:
-        beta, rows, events = np.zeros(len(self.terms)), int(totals["rows"]), int(totals["events"])
+        beta = np.zeros(len(self.terms))
+        rows = int(totals["rows"])
+        events = int(totals["events"])
         if self.family is Family.GAUSSIAN or self.is_stratified:
             return newton.start(beta)
         part, rest = totals["rate"] if self.family is Family.POISSON else (events, rows - events)
@@ -131,21 +138,30 @@ class Glm(Model):
         return newton.start(beta)
 
     def prepare(self, rows: Rows, design: Floats) -> _Prepared:
-        outcome, saturated = self.outcome(rows), 0.0
+        outcome = self.outcome(rows)
+        saturated = 0.0
         if self.family is Family.POISSON:
             values, counts = np.unique(outcome[outcome > 0], return_counts=True)
             saturated = float(counts @ (values * np.log(values) - values - [math.lgamma(y + 1) for y in values]))
         exposure = self._exposure(rows)
         if self.is_stratified:
             # The site's own intercept comes first. Centring avoids differences of large numbers.
-            design = np.vstack(
-                [np.ones(len(outcome)), design - design.sum(axis=1, keepdims=True) / max(len(outcome), 1)]
-            )
-        further = self.reader.weights(rows), self.persons(rows), self.informs(rows)
-        return _Prepared(design, outcome, np.log(exposure), float(exposure.sum()), saturated, *further)
+            centred = design - design.sum(axis=1, keepdims=True) / max(len(outcome), 1)
+            design = np.vstack([np.ones(len(outcome)), centred])
+        return _Prepared(
+            design=design,
+            outcome=outcome,
+            offset=np.log(exposure),
+            exposure=float(exposure.sum()),
+            saturated=saturated,
+            weights=self.reader.weights(rows),
+            persons=self.persons(rows),
+            informs=self.informs(rows),
+        )
 
     def derivatives(self, prepared: _Prepared, stage: Fitting) -> dict[str, ArrayLike]:
-        outcome, design = prepared.outcome, prepared.design
+        outcome = prepared.outcome
+        design = prepared.design
         if self.family is Family.GAUSSIAN:
             centre, scale = stage.scaling.outcome
             outcome = (outcome - centre) / scale
@@ -154,7 +170,9 @@ class Glm(Model):
         eta = stage.beta @ design[self.is_stratified :] + prepared.offset
         if self.is_stratified and count:
             eta += self._own_intercept(eta, outcome, prepared.weights)
-        likelihood, pearson, residuals = 0.0, 0.0, np.zeros(len(outcome))
+        likelihood = 0.0
+        pearson = 0.0
+        residuals = np.zeros(len(outcome))
         information = np.zeros((len(design), len(design)))
         for start in range(0, count, _BLOCK_ROWS):
             block = slice(start, start + _BLOCK_ROWS)
@@ -171,7 +189,8 @@ class Glm(Model):
             sums |= diagnostics.pooling_sums(self, score, information, stage)
         if self.is_stratified:
             score, information, means = site_effects.within_site(score, information)
-            design = design[1:] - means[:, None] if self.wants_meat(stage) else design
+            if self.wants_meat(stage):
+                design = design[1:] - means[:, None]
             sums["strata"] = int(len(outcome) > 0)
         sums |= {"likelihood": likelihood, "score": score, "information": triangle(information)}
         if self.family is Family.POISSON:
@@ -183,15 +202,18 @@ class Glm(Model):
         return sums
 
     def estimates(self, stage: Fitting, totals: Arrays, fit: newton.Fit) -> Estimates:
-        rows, deviance = int(totals["rows"]), max(-2 * float(totals["likelihood"]), 0.0)
+        rows = int(totals["rows"])
+        deviance = max(-2 * float(totals["likelihood"]), 0.0)
         freedom = rows - parameters(totals, fit, self)
-        covariance, of_sites = fit.covariance, self._site_problems(stage, totals, fit, deviance / freedom, freedom)
+        covariance = fit.covariance
+        of_sites = self._site_problems(stage, totals, fit, deviance / freedom, freedom)
         if self.is_robust:
             covariance = covariance @ symmetric(totals["meat"]) @ covariance
         elif self.family is Family.GAUSSIAN:
             covariance = covariance * deviance / freedom
         centre, scale = stage.scaling.outcome
-        units, deviance = scale * self.units(stage), deviance * scale**2
+        units = scale * self.units(stage)
+        deviance = deviance * scale**2
         beta = units @ fit.beta
         beta[0] += centre * self.has_intercept
         uses_t = self.family is Family.GAUSSIAN and not self.is_robust

@@ -7,14 +7,15 @@ estimates, and those with the weights of the random-effects model. The question'
 from __future__ import annotations
 
 import math
+from collections.abc import Iterator
 
 import numpy as np
-from numpy.typing import ArrayLike
+from numpy.typing import ArrayLike, NDArray
 
 from metisfl.analyses.built_in import MIN_SITES, Floats, counts_sites, listed, presence
 from metisfl.analyses.distributions import Z95, chi_square_p
 from metisfl.analyses.interface import Arrays, Question
-from metisfl.api.analyses import Heterogeneity, Problem, ProblemReason, RegressionResult
+from metisfl.api.analyses import Heterogeneity, Problem, ProblemReason, RegressionResult, Term
 from metisfl.disclosure import sites
 
 _SITES, _MOMENTS, _RANDOM = range(3)
@@ -24,15 +25,17 @@ LEAST_SITES = 4
 
 
 def contribute(own: Floats, question: Question) -> dict[str, ArrayLike]:
-    """`own`: shape (2, terms), the site's estimates and standard errors, with NaN for those that it lacks."""
+    """Return a site's sums. `own` has its estimates and standard errors, with shape (2, terms) and NaN for none."""
     shape = own.shape[1:]
     estimates, errors = own / question.checked("error_units", shape, 1e-100)
     has = (errors > 1e-12) & (errors < 1e12) & (np.abs(estimates) < 1e15)
     sums: dict[str, ArrayLike] = {"estimates": has, **presence(question, estimates=has)}
-    if (stage := int(question.checked("heterogeneity", (), _SITES, _RANDOM))) == _SITES:
+    stage = int(question.checked("heterogeneity", (), _SITES, _RANDOM))
+    if stage == _SITES:
         return sums
     has = has & (question.checked("compared", shape, 0, 1) != 0)
-    b, variances = np.where(has, estimates, 0), np.where(has, errors**2, np.inf)
+    b = np.where(has, estimates, 0)
+    variances = np.where(has, errors**2, np.inf)
     w = 1 / variances
     sums["fixed"] = np.array([w, w * b, w * b * b, w * w])
     if stage == _RANDOM:
@@ -42,12 +45,13 @@ def contribute(own: Floats, question: Question) -> dict[str, ArrayLike]:
 
 
 def advance(question: Question, totals: Arrays, result: RegressionResult) -> Question | RegressionResult:
-    """`result`: the model, with its terms."""
+    """Return the next question, or `result` with the heterogeneity of its terms."""
     terms = [term for term in result.terms if term.column or term.entry]
     if "heterogeneity" not in question:
         units = [2.0 ** round(math.log2(max(term.standard_error or 1, 1e-90))) for term in terms]
         return question.replace(heterogeneity=_SITES, error_units=units)
-    counts, few = totals["estimates"], np.zeros(len(terms), np.bool_)
+    counts = totals["estimates"]
+    few = np.zeros(len(terms), np.bool_)
     if counts_sites(question):
         few = sites.are_few(totals[f"{sites.PREFIX}estimates"], _least(question))
     estimated = np.array([term.estimate is not None for term in terms])
@@ -61,8 +65,11 @@ def advance(question: Question, totals: Arrays, result: RegressionResult) -> Que
         return question.replace(heterogeneity=_RANDOM, tau_squared=tau_squared)
     found = []
     for at in np.flatnonzero(compared):
-        unit, freedom, (weight, weighted) = question["error_units"][at], int(counts[at]) - 1, totals["random"][:, at]
-        estimate, error = unit * weighted / weight, unit / math.sqrt(weight)
+        unit = question["error_units"][at]
+        freedom = int(counts[at]) - 1
+        weight, weighted = totals["random"][:, at]
+        estimate = unit * weighted / weight
+        error = unit / math.sqrt(weight)
         values = {"estimate": estimate, "lower": estimate - Z95 * error, "upper": estimate + Z95 * error}
         ratios = zip(("ratio", "ratio_lower", "ratio_upper"), values.values(), strict=True)
         fields = {
@@ -77,27 +84,38 @@ def advance(question: Question, totals: Arrays, result: RegressionResult) -> Que
             **{name: math.exp(value) for name, value in ratios if result.ratio_name and value < 709},
         }
         found.append(Heterogeneity(term=terms[at].name, sites=freedom + 1, **fields))
-    problems = list(result.problems)
-    if names := [terms[at].name for at in np.flatnonzero(estimated & few & (counts > 1))]:
+    has_small_sites = bool(found and totals["small_sites"])
+    problems = [*result.problems, *_problems(question, totals, terms, few, has_small_sites=has_small_sites)]
+    return result.model_copy(update={"heterogeneity": found, "problems": problems})
+
+
+def _problems(
+    question: Question, totals: Arrays, terms: list[Term], few: NDArray[np.bool_], *, has_small_sites: bool
+) -> Iterator[Problem]:
+    """Yield what limits the comparison. `few` marks the terms that too few sites have estimated."""
+    counts = totals["estimates"]
+    estimated = np.array([term.estimate is not None for term in terms])
+    names = [terms[at].name for at in np.flatnonzero(estimated & few & (counts > 1))]
+    if names:
         message = (
             f"no heterogeneity for {listed(names)}: fewer than {_least(question)} sites have an estimate, so their "
             "estimates could be solved from the sums; ask these sites to set showOwnSums"
         )
-        problems.append(Problem(reason=ProblemReason.FEW_SITES, message=message, terms=names))
-    if names := [terms[at].name for at in np.flatnonzero(estimated & (counts < max(totals["sites_with_rows"], 2)))]:
+        yield Problem(reason=ProblemReason.FEW_SITES, message=message, terms=names)
+    names = [terms[at].name for at in np.flatnonzero(estimated & (counts < max(totals["sites_with_rows"], 2)))]
+    if names:
         message = (
             f"the heterogeneity of {listed(names)} leaves out sites without an estimate of their own, and needs two "
             "that have one; such a site has too few rows, a constant term, or only one outcome; a site of release "
             "0.4.0 is also left out for few events, which tends to make the effect and I² too small"
         )
-        problems.append(Problem(reason=ProblemReason.SITES_WITHOUT_ESTIMATE, message=message, terms=names))
-    if found and totals["small_sites"]:
+        yield Problem(reason=ProblemReason.SITES_WITHOUT_ESTIMATE, message=message, terms=names)
+    if has_small_sites:
         message = (
             "some sites have so few persons, in all or in a group, that their own robust errors tend to be too small; "
             "I² and τ² then tend to be too large, and the p-values of heterogeneity too small"
         )
-        problems.append(Problem(reason=ProblemReason.SMALL_SAMPLE, message=message))
-    return result.model_copy(update={"heterogeneity": found, "problems": problems})
+        yield Problem(reason=ProblemReason.SMALL_SAMPLE, message=message)
 
 
 def _least(question: Question) -> int:

@@ -62,19 +62,19 @@ class Model(ABC):
     has_intercept: bool
 
     is_stratified: bool = False
-    """Only the rows of one site are compared with each other."""
+    """Whether only the rows of one site are compared with each other."""
 
     hidden_coefficients: int = 0
-    """So many coefficients of a question precede those of the terms, and are not part of the result."""
+    """The number of a question's coefficients that precede those of the terms, and are not part of the result."""
 
     has_events: bool = True
-    """The outcome is an event or a number of events."""
+    """Whether the outcome is an event or a number of events."""
 
     both_outcomes: bool = False
-    """Rows without an event are a group like those with one."""
+    """Whether the rows without an event are a group like those with one."""
 
     is_count: bool = False
-    """A row can have several events."""
+    """Whether a row can have several events."""
 
     def __init__(self, reader: RowReader) -> None:
         self.reader = reader
@@ -95,7 +95,7 @@ class Model(ABC):
 
     @abstractmethod
     def derivatives(self, prepared: Any, stage: Fitting) -> dict[str, ArrayLike]:
-        """Floats: likelihood, score, the triangle of information, and what else the result needs."""
+        """Return the likelihood, the score, the triangle of the information, and other floats that the result needs."""
 
     @abstractmethod
     def begin(self, totals: Arrays) -> dict[str, Any]:
@@ -144,7 +144,10 @@ class Model(ABC):
     def informs(self, rows: Rows) -> bool:
         """Whether the site adds to the sums of a stratified model."""
         outcome = self.outcome(rows)
-        return bool(outcome.any() and not (self.both_outcomes and outcome.all()) if self.has_events else len(outcome))
+        if not self.has_events:
+            return len(outcome) > 0
+        has_only_events = self.both_outcomes and outcome.all()
+        return bool(outcome.any() and not has_only_events)
 
     def persons(self, rows: Rows) -> NDArray[np.intp] | None:
         """With clustered errors, the person of each used row, from 0."""
@@ -156,7 +159,7 @@ class Model(ABC):
         return np.asarray(rows.cache["persons"], np.intp)
 
     def count_persons(self, rows: Rows, chosen: NDArray[np.bool_]) -> int:
-        """Those who have one of the `chosen` used rows."""
+        """Count the persons who have one of the `chosen` used rows."""
         persons = self.persons(rows)
         return int(np.count_nonzero(chosen) if persons is None else len(np.unique(persons[chosen])))
 
@@ -194,11 +197,10 @@ class Model(ABC):
         return stage.coding.change @ units
 
     def scaled_design(self, rows: Rows, scaling: Scaling) -> Floats:
-        """Shape (terms, used rows)."""
+        """Return the centred and scaled design, with the shape (terms, used rows)."""
         design = np.ones((len(self.terms), self.reader.used(rows).sum()))
-        for index, line in enumerate(
-            self.design.lines(lambda name: self.reader.values(rows, name)), self.has_intercept
-        ):
+        lines = self.design.lines(lambda name: self.reader.values(rows, name))
+        for index, line in enumerate(lines, start=int(self.has_intercept)):
             design[index] = line
         design -= scaling.centre[:, None]
         design /= scaling.scale[:, None]

@@ -14,7 +14,7 @@ from metisfl.analyses.interface import Arrays, Question
 MAX_ITERATIONS = 50
 
 _CONVERGED = 1e-14
-"""Of the gain, scoreᵀ·step. The coefficients are then within 10⁻⁷ standard errors of the maximum."""
+"""The gain, scoreᵀ·step, at which a fit ends. The coefficients are then within 10⁻⁷ standard errors of the maximum."""
 
 _FLAT = 1e-6
 _GROWTH = 1.5
@@ -24,24 +24,26 @@ growth after a gain below _FLAT identifies the terms, whatever their units."""
 _COLLINEAR = 1e-9
 
 NEGLIGIBLE = 1e-4
-"""Of a scaled term's part in a relation. A term counts as collinear although about the root of _COLLINEAR is left."""
+"""The largest part of a scaled term in a relation that counts as 0. A term counts as collinear although about the root
+of _COLLINEAR is left."""
 
 
 @dataclass(frozen=True)
 class Fit:
-    """Of the scaled terms. Those that are not `kept` are 0 in `beta` and `covariance`."""
+    """The fit of the scaled terms. Those that are not `kept` are 0 in `beta` and `covariance`."""
 
     beta: Floats
     covariance: Floats
     kept: NDArray[np.bool_]
     unbounded: NDArray[np.bool_]
-    """Of the terms in their own units."""
+    """Which of the terms, in their own units, have an infinite coefficient."""
 
 
 def estimable(information: Floats, floor: float = 0.0) -> NDArray[np.bool_]:
     """The terms that are not combinations of earlier ones. `floor`: the usual size of the diagonal, by which a term
     that has nothing but rounding errors is recognised."""
-    kept, rest = np.zeros(len(information), np.bool_), information.copy()
+    kept = np.zeros(len(information), np.bool_)
+    rest = information.copy()
     for j in range(len(rest)):
         if rest[j, j] > _COLLINEAR * max(information[j, j], floor):
             kept[j] = True
@@ -58,7 +60,8 @@ def relations(fit: Fit, information: Floats) -> Floats:
 
 def without_first(count: int, fit: Fit, information: Floats) -> tuple[Fit, Floats]:
     """The fit and the profile information of the other coefficients. `fit.unbounded` is only of these already."""
-    mixed, rest = information[:count, count:], slice(count, None)
+    mixed = information[:count, count:]
+    rest = slice(count, None)
     profile = information[rest, rest] - mixed.T @ np.linalg.solve(information[:count, :count], mixed)
     return Fit(fit.beta[rest], fit.covariance[rest, rest], fit.kept[rest], fit.unbounded), profile
 
@@ -77,8 +80,10 @@ def advance(
     matrix that turns scaled coefficients into those of the terms. `dropped`: the coefficients that stay 0.
     `floor`: see `estimable`.
     """
-    beta, iteration = question["beta"], int(question["iteration"])
-    likelihood, before = float(totals["likelihood"]), float(question.get("likelihood", -np.inf))
+    beta = question["beta"]
+    iteration = int(question["iteration"])
+    likelihood = float(totals["likelihood"])
+    before = float(question.get("likelihood", -np.inf))
     information = symmetric(totals["information"])
     if "kept" in question:
         kept = question["kept"].astype(np.bool_)
@@ -91,7 +96,8 @@ def advance(
             return None
         return question.replace(beta=(beta + question["last"]) / 2, iteration=iteration + 1)
     step = covariance @ totals["score"]
-    gain, variances = float(step @ totals["score"]), ((units @ covariance) * units).sum(axis=1)
+    gain = float(step @ totals["score"])
+    variances = ((units @ covariance) * units).sum(axis=1)
     unbounded = np.zeros(len(units), np.bool_)
     if question.get("gain", np.inf) < _FLAT:
         unbounded = variances > _GROWTH * question["variances"]
@@ -104,8 +110,9 @@ def advance(
 
 
 def inverse(information: Floats, kept: NDArray[np.bool_]) -> Floats | None:
-    """None unless the kept part is positive definite."""
-    part, covariance = np.ix_(kept, kept), np.zeros_like(information)
+    """Return the inverse of the kept part, with 0 elsewhere, or None unless that part is positive definite."""
+    part = np.ix_(kept, kept)
+    covariance = np.zeros_like(information)
     try:
         root = np.linalg.inv(np.linalg.cholesky(information[part]))
     except np.linalg.LinAlgError:

@@ -17,6 +17,7 @@ from metisfl.analyses.built_in import (
     Counts,
     Floats,
     RowReader,
+    level_count,
     listed,
     named,
     triangle,
@@ -45,7 +46,7 @@ class _Prepared(NamedTuple):
 
     persons: NDArray[np.intp] | None
     varying: NDArray[np.bool_]
-    """For each of `_indicators`."""
+    """Whether each line of `_indicators` varies at the site."""
 
 
 class PiecewiseCox(Hazards):
@@ -75,17 +76,22 @@ class PiecewiseCox(Hazards):
         return newton.start(np.concatenate([hazards, np.zeros(len(self.terms))]))
 
     def prepare(self, rows: Rows, design: Floats) -> _Prepared:
-        weights, events = self.reader.weights(rows), self._in_piece(rows) * self.outcome(rows)
+        weights = self.reader.weights(rows)
+        events = self._in_piece(rows) * self.outcome(rows)
         varying = np.array([(line != line[:1]).any() for line in self._indicators(rows)])
         return _Prepared(design, self._exposure(rows) * weights, events * weights, self.persons(rows), varying)
 
     def derivatives(self, prepared: _Prepared, stage: Fitting) -> dict[str, ArrayLike]:
-        x, beta, pieces = prepared.x, stage.beta, self.hidden_coefficients
+        x = prepared.x
+        beta = stage.beta
+        pieces = self.hidden_coefficients
         eta = beta[:pieces, None] + beta[pieces:] @ x
         expected = prepared.exposure * np.exp(eta)
         residuals = prepared.events - expected
         # Each term acts on all pieces. In the test of proportional hazards, it also acts in proportion to their rank.
-        trends = [np.ones(pieces), np.linspace(-0.5, 0.5, pieces)][: 1 + self.has_diagnostics(stage)]
+        trends = [np.ones(pieces)]
+        if self.has_diagnostics(stage):
+            trends.append(np.linspace(-0.5, 0.5, pieces))
         scores = np.vstack([residuals, *(x * (trend @ residuals) for trend in trends)])
         mixed = np.hstack([(trend[:, None] * expected) @ x.T for trend in trends])
         slopes = np.block([[(x * ((one * other) @ expected)) @ x.T for other in trends] for one in trends])
@@ -102,7 +108,7 @@ class PiecewiseCox(Hazards):
         return sums | self.split(score, information, len(beta)) | {"varying": prepared.varying}
 
     def further_problems(self, stage: Fitting, totals: Arrays, fit: newton.Fit) -> Iterator[Problem]:
-        sizes = [len(each.values or "1") for each in self.reader.variables]
+        sizes = [level_count(column) for column in self.reader.variables]
         varying = np.split(totals["varying"], np.cumsum(sizes)[:-1])
         kept = compress(self.terms, fit.kept[self.hidden_coefficients :])
         estimated = {name for term in kept for name in self.design.columns_of(term)}
@@ -129,17 +135,22 @@ class PiecewiseCox(Hazards):
         """Each number, and each value of a category with its reference."""
         for column in self.reader.variables:
             values = self.reader.values(rows, column.name)
-            yield from [values] if column.values is None else (values == at for at in range(len(column.values)))
+            if column.values is None:
+                yield values
+            else:
+                yield from (values == level for level in range(len(column.values)))
 
     def persons_at_risk(self, rows: Rows) -> dict[str, Counts]:
         """For each column and each interaction, of shape (groups, pieces): the persons at risk. The
         information has the time at risk of each group in each piece."""
-        reached, persons = (self._exposure(rows) > 0).sum(axis=0), self.persons(rows)
+        reached = (self._exposure(rows) > 0).sum(axis=0)
+        persons = self.persons(rows)
 
         def count(group: NDArray[np.bool_]) -> Counts:
             last = reached[group]
             if persons is not None:
-                np.maximum.at(last := np.zeros(len(persons), np.int64), persons[group], reached[group])
+                last = np.zeros(len(persons), np.int64)
+                np.maximum.at(last, persons[group], reached[group])
             return np.bincount(last, minlength=self.hidden_coefficients + 1)[:0:-1].cumsum()[::-1]
 
         groups = self.design.groups(lambda name: self.reader.values(rows, name))
@@ -154,9 +165,11 @@ class PiecewiseCox(Hazards):
         return np.asarray(np.clip(self.times(rows) - starts, 0, np.diff(starts, axis=0, append=np.inf)))
 
     def piece_counts(self, rows: Rows) -> NDArray[np.int64]:
-        """Shape (2, pieces): the persons with an event, and those at risk."""
-        chosen = (self._in_piece(rows) & (self.outcome(rows) != 0), self._exposure(rows) > 0)
-        return np.array([[self.count_persons(rows, piece) for piece in each] for each in chosen], np.int64)
+        """Count the persons with an event and those at risk in each piece. The result has the shape (2, pieces)."""
+        with_event = self._in_piece(rows) & (self.outcome(rows) != 0)
+        events = [self.count_persons(rows, piece) for piece in with_event]
+        at_risk = [self.count_persons(rows, piece) for piece in self._exposure(rows) > 0]
+        return np.array([events, at_risk], np.int64)
 
     def piece_name(self, chosen: NDArray[np.bool_]) -> str:
         at = int(chosen.argmax())

@@ -68,7 +68,7 @@ def covering_curves(entry: AnalysisSpec, table: TableSpec, study: Sequence[Analy
 
 
 class CoxWithPooledCurve(Regression):
-    """`curves` is the analysis that `covering_curves` returns."""
+    """A Cox model that is tested along the curve of `curves`, the analysis that `covering_curves` returns."""
 
     def __init__(self, spec: AnalysisSpec, table: TableSpec, masked: bool, curves: AnalysisSpec) -> None:
         super().__init__(spec, table, masked)
@@ -91,9 +91,11 @@ class CoxWithPooledCurve(Regression):
         return stage
 
     def contribute(self, rows: Rows, question: Question) -> Mapping[str, ArrayLike]:
-        sums, stage = dict(super().contribute(rows, question)), self.stage(question)
+        sums = dict(super().contribute(rows, question))
+        stage = self.stage(question)
         if isinstance(stage, Fitting) and CURVE in question:
-            sums["curve_refusals"] = is_refused = not self._accepts(rows, question[CURVE].astype(np.float64))
+            is_refused = not self._accepts(rows, question[CURVE].astype(np.float64))
+            sums["curve_refusals"] = is_refused
             if is_refused and stage.is_final:
                 raise AnalysisError(
                     "the controller asks for a test of proportional hazards along a survival curve that the site "
@@ -112,7 +114,7 @@ class CoxWithPooledCurve(Regression):
         return found.model_copy(update={"proportional_hazards": tests})
 
     def _survival_at(self, survival: Floats, times: Floats) -> Floats:
-        """Times are rounded up to multiples of `timeStep` first, because a site's policy can forbid finer ones."""
+        """Interpolate the curve at times that are rounded up to `timeStep`, as a policy can forbid finer ones."""
         return np.asarray(np.interp(self._edges.searchsorted(times), self._ends, survival))
 
     def _accepts(self, rows: Rows, survival: Floats) -> bool:

@@ -54,7 +54,7 @@ class Results(Rules):
         return sums
 
     def of_fit(self, stage: Fitting, totals: Arrays, fit: newton.Fit | None) -> RegressionResult:
-        """`fit` is None if it has not converged."""
+        """Return the result of a fit. `fit` is None if it has not converged."""
         iterations = int(stage.question["iteration"])
         if fit is None:
             message = (
@@ -105,7 +105,8 @@ class Results(Rules):
         return self._shows_rows_with_event(totals)
 
     def _shows_rows_with_event(self, totals: Arrays) -> bool:
-        rows, events = int(totals["rows"]), int(totals["events"])
+        rows = int(totals["rows"])
+        events = int(totals["events"])
         return (
             self.model.has_events
             and not self.analysis.small([rows, events, rows - events, *totals.get("outcome_persons", ())]).any()
@@ -113,7 +114,8 @@ class Results(Rules):
 
     def _terms(self, stage: Fitting, totals: Arrays, estimates: Estimates) -> tuple[list[Term], list[Problem]]:
         unknown, collinear = diagnostics.collinear(self.model, stage, estimates, is_alone=False)
-        coding, errors = stage.coding, estimates.errors
+        coding = stage.coding
+        errors = estimates.errors
         terms = list(coding.terms)
         for at in np.flatnonzero(~(unknown | estimates.fit.unbounded | coding.hidden)):
             terms[at] = _estimated(
@@ -144,51 +146,50 @@ class Results(Rules):
     def _counted(self) -> list[ColumnSpec]:
         """The columns whose values can have counts. With several rows for a person, counts of rows could show a few
         persons. The coefficients of an interaction would turn them into the counts of its cells."""
-        return (
-            [] if self.model.errors is Errors.CLUSTERED or self.model.design.interactions else self.model.design.plain
-        )
+        if self.model.errors is Errors.CLUSTERED or self.model.design.interactions:
+            return []
+        return self.model.design.plain
 
     def _counts_by_value(self, rows: Rows, stage: Fitting) -> dict[str, ArrayLike]:
-        """Sites of release 0.3.0 do not send these."""
+        """Return a site's counts for each value of the columns. Sites of release 0.3.0 do not send these."""
         if not stage.has_new_sums:
             return {}
         if "by_value" not in rows.cache:
-            outcome, counts = self.model.outcome(rows), ValueCounts(self._counted)
-            scaled = dict(
-                zip(
-                    (term.column for term in self.model.terms),
-                    self.model.scaled_design(rows, stage.scaling),
-                    strict=True,
-                )
-            )
-            values = [
-                scaled[each.name] if each.is_number else self.analysis.values(rows, each.name) for each in self._counted
-            ]
-            sums = counts.contribute(values, outcome, self.min_count, is_count=self.model.is_count) if values else {}
-            rows.cache["by_value"] = sums | {
-                "other_outcomes": self.model.count_persons(rows, (outcome != 0) & (outcome != 1))
-            }
+            rows.cache["by_value"] = self._count_values(rows, stage.scaling)
         found = rows.cache["by_value"]
-        return {
-            **found,
-            **presence(
-                stage.question, **{name: found[name] for name in ("by_value", "other_outcomes") if name in found}
-            ),
-        }
+        judged = {name: found[name] for name in ("by_value", "other_outcomes") if name in found}
+        return {**found, **presence(stage.question, **judged)}
+
+    def _count_values(self, rows: Rows, scaling: Scaling) -> dict[str, ArrayLike]:
+        outcome = self.model.outcome(rows)
+        columns = [term.column for term in self.model.terms]
+        scaled = dict(zip(columns, self.model.scaled_design(rows, scaling), strict=True))
+        values = []
+        for column in self._counted:
+            values.append(scaled[column.name] if column.is_number else self.analysis.values(rows, column.name))
+        sums: dict[str, ArrayLike] = {}
+        if values:
+            sums |= ValueCounts(self._counted).contribute(values, outcome, self.min_count, is_count=self.model.is_count)
+        sums["other_outcomes"] = self.model.count_persons(rows, (outcome != 0) & (outcome != 1))
+        return sums
 
     def _with_counts(self, terms: list[Term], stage: Fitting, totals: Arrays) -> tuple[list[Term], list[Problem]]:
         if "by_value" not in totals:
             return terms, []
-        question, coding = stage.question, stage.coding
-        counts, min_count = ValueCounts(self._counted), self.min_count
+        question = stage.question
+        coding = stage.coding
+        counts = ValueCounts(self._counted)
+        min_count = self.min_count
         few = self.analysis.of_few_sites(question, totals, "by_value")
-        with_events, is_binary = self.shows_events(question, totals), self.model.is_binary(totals)
+        with_events = self.shows_events(question, totals)
+        is_binary = self.model.is_binary(totals)
         # A linear model of 0 and 1 tells events, too. The sum of a true count does not tell the rows without one.
         told = (is_binary or (self.model.is_count and not with_events), is_binary or self.model.is_count)
         withheld = counts.withheld(totals, min_count, few, told)
         counted = dict(counts.counted(totals, with_events=with_events))
         withheld |= {column.name for column in self._counted if column.values and column.name in coding.rare_columns}
-        cells, fields = totals["by_value"], {}
+        cells = totals["by_value"]
+        fields = {}
         few = np.broadcast_to(few, cells.shape)
         for column, own, own_few in zip(self._counted, counts.split(cells), counts.split(few), strict=True):
             shown = counted[column.name]
@@ -197,7 +198,8 @@ class Results(Rules):
             for index, value in enumerate(column.values or ()):
                 fields[column.name, value] = shown.fields(index, coding.reference(column.name))
         terms = [term.model_copy(update=fields.get((term.column or "", term.value or ""))) for term in terms]
-        if not (names := [column.name for column in self.analysis.variables if column.name in withheld]):
+        names = [column.name for column in self.analysis.variables if column.name in withheld]
+        if not names:
             return terms, []
         sites = f", or a count of fewer than {question[MIN_SITES]} sites" if counts_sites(question) else ""
         message = (
@@ -207,9 +209,12 @@ class Results(Rules):
         return terms, [Problem(reason=ProblemReason.COUNTS_WITHHELD, message=message, terms=names)]
 
     def _review_of_events(self, rows: Rows, scaling: Scaling) -> dict[str, ArrayLike]:
-        """The test of a term that only a few events have, or lack, would tell when these happened. So each term gets a
-        histogram of the rows with an event, in which a person counts once."""
-        chosen, persons = np.flatnonzero(self.model.outcome(rows)), self.model.persons(rows)
+        """Return a histogram of each term in the rows with an event, in which a person counts once.
+
+        The test of a term that only a few events have, or lack, would tell when these happened.
+        """
+        chosen = np.flatnonzero(self.model.outcome(rows))
+        persons = self.model.persons(rows)
         if persons is not None:
             chosen = chosen[np.unique(persons[chosen], return_index=True)[1]]
         lines = self.model.scaled_design(rows, scaling)[:, chosen]
@@ -218,8 +223,11 @@ class Results(Rules):
             for each in self.analysis.variables
             if each.values
         ]
-        cells, powers = zip(*((rules.histogram(line), power_sums(line)) for line in (*lines, *references)), strict=True)
-        sums: dict[str, ArrayLike] = {"event_cells": np.array(cells), "event_powers": np.array(powers)}
+        reviewed = [*lines, *references]
+        sums: dict[str, ArrayLike] = {
+            "event_cells": np.array([rules.histogram(line) for line in reviewed]),
+            "event_powers": np.array([power_sums(line) for line in reviewed]),
+        }
         if self.model.design.interactions:  # Some of their cells have no term of their own.
             has_event = self.model.outcome(rows) != 0
             sums["event_groups"] = [
@@ -233,7 +241,7 @@ class Results(Rules):
     def _shown_tests(
         self, coding: Coding, totals: Arrays, tests: list[HazardsTest]
     ) -> tuple[list[HazardsTest], list[Problem]]:
-        """The test of all terms is shown if that of any entry is."""
+        """Return the tests that may be shown, and their problems. The test of all terms is shown if any other is."""
         if not self.model.is_small_enough_to_diagnose:
             return [], [_not_tested([], f"it has more than {MOST_DIAGNOSED} terms")]
         entries = [test.term for test in tests if test.term]
@@ -252,7 +260,8 @@ class Results(Rules):
             return entries
         categories = [each.name for each in self.analysis.variables if each.values]
         owners = [*(term.entry or term.column for term in coding.terms), *categories]
-        sparse, enough = set(), Counter[str | None]()
+        sparse = set()
+        enough = Counter[str | None]()
         for owner, cells, powers in zip(owners, totals["event_cells"], totals["event_powers"], strict=True):
             if rules.shows_few_rows(cells, rules.squares_of(cells.sum(), powers), self.min_count):
                 sparse.add(owner)
@@ -269,7 +278,11 @@ def _not_tested(names: list[str], cause: str) -> Problem:
 
 def _not_proportional(tests: list[HazardsTest]) -> list[Problem]:
     # Among many terms, the test of all misses a single one. Those of the others have Bonferroni's correction.
-    if not any(test.p * (len(tests) - 1 if test.term else 1) < _SIGNIFICANT for test in tests):
+    def is_significant(test: HazardsTest) -> bool:
+        comparisons = len(tests) - 1 if test.term else 1
+        return test.p * comparisons < _SIGNIFICANT
+
+    if not any(map(is_significant, tests)):
         return []
     names = [test.term for test in tests if test.term and test.p < 0.05]
     ratios = f"the ratios of {listed(names)}" if names else "the ratios"

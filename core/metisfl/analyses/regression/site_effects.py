@@ -17,7 +17,8 @@ from metisfl.analyses.regression import newton
 
 _SIGNIFICANT = 0.01
 _SHIFT = 0.5
-"""In standard errors. With such a bias, 8 % of the intervals miss the true value instead of 5 %."""
+"""The shift of an estimate, in standard errors, that counts as confounding. With such a bias, 8 % of the intervals miss
+the true value instead of 5 %."""
 
 
 def within_site(score: Floats, information: Floats) -> tuple[Floats, Floats, Floats]:
@@ -28,16 +29,22 @@ def within_site(score: Floats, information: Floats) -> tuple[Floats, Floats, Flo
 
 
 def logistic_intercept(eta: Floats, outcome: Floats, weights: Floats) -> float:
-    """The one with which the expected events equal the observed ones. The rows must have both outcomes."""
+    """Return the intercept with which the expected events equal the observed ones. The rows must have both outcomes."""
     events = float(weights @ outcome)
     odds = math.log(events / float(weights @ (1 - outcome)))
-    low, high, intercept = odds - float(eta.max()), odds - float(eta.min()), odds - float(eta.mean())
+    low = odds - float(eta.max())
+    high = odds - float(eta.min())
+    intercept = odds - float(eta.mean())
     for _ in range(200):
         risks = 0.5 + 0.5 * np.tanh((eta + intercept) / 2)
-        excess, slope = events - float(weights @ risks), float((weights * risks) @ (1 - risks))
+        excess = events - float(weights @ risks)
+        slope = float((weights * risks) @ (1 - risks))
         if abs(excess) <= 1e-8 * slope:
             return intercept + excess / slope if slope else intercept
-        low, high = (intercept, high) if excess > 0 else (low, intercept)
+        if excess > 0:
+            low = intercept
+        else:
+            high = intercept
         following = intercept + excess / slope if slope else math.inf
         intercept = following if low < following < high else (low + high) / 2
     return intercept
@@ -47,11 +54,13 @@ def pooling_sums(score: Floats, information: Floats, *, with_terms: bool) -> dic
     """A site's part of `outcomes_differ`, and `with_terms` of `confounded`, from its sums at the pooled estimate."""
     own_score, own_information, _ = within_site(score, information)
     has_rows = bool(information[0, 0] > 0)
-    return {
+    sums: dict[str, ArrayLike] = {
         "site_excess": float(score[0] ** 2 / information[0, 0]) if has_rows else 0.0,
         "strata": int(has_rows),
-        **({"within_score": own_score, "within_information": triangle(own_information)} if with_terms else {}),
     }
+    if with_terms:
+        sums |= {"within_score": own_score, "within_information": triangle(own_information)}
+    return sums
 
 
 def outcomes_differ(totals: Arrays, dispersion: float, of_terms: float = 0, explained: int = 0) -> bool:
@@ -59,7 +68,8 @@ def outcomes_differ(totals: Arrays, dispersion: float, of_terms: float = 0, expl
     `explained`: the differences between sites for which the model has terms. If these are all, no test can clear it."""
     if totals["strata"] < 2 or not dispersion > 0:
         return False
-    freedom, statistic = int(totals["strata"]) - 1 - explained, (float(totals["site_excess"]) + of_terms) / dispersion
+    freedom = int(totals["strata"]) - 1 - explained
+    statistic = (float(totals["site_excess"]) + of_terms) / dispersion
     return freedom < 1 or chi_square_p(statistic, freedom) < _SIGNIFICANT
 
 
@@ -67,14 +77,18 @@ def confounded(totals: Arrays, fit: newton.Fit, dispersion: float) -> NDArray[np
     """The terms whose estimates would move with site intercepts, if the score test finds that the sites differ. The
     first step of Newton's method tells how far they would move. The terms of a combination that is constant at each
     site would have no estimate at all."""
-    found, score, information = np.zeros(len(fit.beta), np.bool_), totals["within_score"], totals["within_information"]
+    found = np.zeros(len(fit.beta), np.bool_)
+    score = totals["within_score"]
+    information = symmetric(totals["within_information"])
     unbounded = np.pad(fit.unbounded, (len(fit.kept) - len(fit.unbounded), 0))  # It lacks the pieces of a baseline.
-    information, estimated = symmetric(information), fit.kept & ~unbounded
+    estimated = fit.kept & ~unbounded
     information *= np.outer(fit.kept[1:], fit.kept[1:])
     kept = newton.estimable(information, floor=1e-3 * float(totals["information"][0]))
-    if (covariance := newton.inverse(information, kept)) is None:
+    covariance = newton.inverse(information, kept)
+    if covariance is None:
         return found
-    shift, lost = covariance @ score, estimated[1:] & ~kept
+    shift = covariance @ score
+    lost = estimated[1:] & ~kept
     if outcomes_differ(totals, dispersion, float(shift @ score), int(lost.sum())):
         constant = newton.relations(newton.Fit(shift, covariance, kept, unbounded[1:]), information)[lost]
         found[1:] = constant.any(axis=0) | (shift**2 > _SHIFT**2 * dispersion * fit.covariance.diagonal()[1:])

@@ -16,7 +16,7 @@ from metisfl.analyses.regression.coding import Coding
 from metisfl.analyses.regression.design import Design
 
 ONLY_POOLED = "only_pooled"
-"""In the questions of a model whose sums within the sites would be those of a few sites."""
+"""Marks the questions of a model whose sums within the sites would be those of a few sites."""
 
 
 @dataclass(frozen=True)
@@ -89,9 +89,12 @@ def stage_of(
 
 
 def scaling_of(question: Question, terms: int) -> Scaling:
-    centre, scale = 0.0, 1.0
+    centre = 0.0
+    scale = 1.0
     if "outcome" in question:
         centre, scale = question.checked("outcome", (2,)).tolist()
     return Scaling(
-        question.checked("centre", (terms,)), question.checked("scale", (terms,), low=1e-100), (centre, scale)
+        centre=question.checked("centre", (terms,)),
+        scale=question.checked("scale", (terms,), low=1e-100),
+        outcome=(centre, scale),
     )

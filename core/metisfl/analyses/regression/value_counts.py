@@ -55,19 +55,23 @@ class Counted(NamedTuple):
 
 @dataclass(frozen=True)
 class ValueCounts:
-    """Numbers have no counts in the result. One with few values is judged like a category, in any coding."""
+    """Counts the values of `columns`.
+
+    Numbers have no counts in the result. One with few values is judged like a category, in any coding.
+    """
 
     columns: list[ColumnSpec]
 
     def contribute(
         self, values: list[Floats], outcome: Floats, min_count: int, *, is_count: bool
     ) -> dict[str, NDArray[Any]]:
-        """`by_value` has the shape (2, values of all columns): the rows whose outcome is 0, and the others.
-        `values`: numbers are centred and scaled. `is_count`: an outcome can be more than one event."""
-        levels = [
-            _cells(each, min_count) if column.is_number else each.astype(np.intp)
-            for column, each in zip(self.columns, values, strict=True)
-        ]
+        """Return a site's counts. `by_value` has the shape (2, values of all columns): rows with outcome 0, and others.
+
+        The numbers among `values` are centred and scaled. `is_count` says that an outcome can be more than one event.
+        """
+        levels = []
+        for column, own in zip(self.columns, values, strict=True):
+            levels.append(_cells(own, min_count) if column.is_number else own.astype(np.intp))
         widths = self._widths
 
         def totals(weights: NDArray[Any]) -> Floats:
@@ -77,7 +81,9 @@ class ValueCounts:
         sums: dict[str, NDArray[Any]] = {"by_value": np.array([totals(outcome == 0), totals(outcome != 0)], np.int64)}
         for a, b in self._pairs:
             sums[f"cross{a},{b}"] = np.bincount(levels[a] * widths[b] + levels[b], minlength=widths[a] * widths[b])
-        return sums | {"sum_by_value": totals(outcome)} if is_count else sums
+        if is_count:
+            sums["sum_by_value"] = totals(outcome)
+        return sums
 
     def withheld(
         self, totals: Arrays, min_count: int, of_few_sites: NDArray[np.bool_], told: tuple[bool, bool]
@@ -100,7 +106,7 @@ class ValueCounts:
         return {column.name for column in self.columns if column.values and (takes_all or column.name in found)}
 
     def counted(self, totals: Arrays, *, with_events: bool) -> Iterator[tuple[str, Counted]]:
-        """For each column. Sums of events that are not whole numbers are left out."""
+        """Yield each column's name and counts. Sums of events that are not whole numbers are left out."""
         cells = totals["by_value"]
         events = totals.get("sum_by_value", cells[1])
         with_events &= bool((events == events.round()).all())
@@ -109,7 +115,7 @@ class ValueCounts:
 
     @property
     def _widths(self) -> list[int]:
-        return [len(column.values) if column.values else _CELLS for column in self.columns]
+        return [len(column.values or ()) or _CELLS for column in self.columns]
 
     @property
     def _is_small_model(self) -> bool:
@@ -126,13 +132,17 @@ class ValueCounts:
 
 
 def _rounded(counts: Sequence[int | None], hidden: NDArray[np.bool_]) -> list[int | None]:
-    pairs = zip(counts, hidden, strict=True)
-    return [None if is_hidden or count is None else rounded_count(count) for count, is_hidden in pairs]
+    found: list[int | None] = []
+    for count, is_hidden in zip(counts, hidden, strict=True):
+        found.append(None if is_hidden or count is None else rounded_count(count))
+    return found
 
 
 def _cells(scaled: Floats, min_count: int) -> NDArray[np.intp]:
-    """Of a number whose deviation is near 1, so that its two or three values differ by about that much. If the site
-    has more values, or a few rows, all are in the last cell: the controller must not get a histogram of them."""
+    """Return the cell of each value of a scaled number, whose two or three values differ by about 1.
+
+    If the site has more values, or a few rows, all are in the last cell, so that the controller gets no histogram.
+    """
     if len(scaled) < min_count or len(np.unique(scaled)) > _FEW_VALUES:
         return np.full(len(scaled), _CELLS - 1, np.intp)
     return np.asarray(np.floor(scaled + _CELLS // 2).clip(0, _CELLS - 2), np.intp)

@@ -26,15 +26,19 @@ _Mask: TypeAlias = NDArray[np.bool_]
 
 
 class Estimate:
-    """Of a group that has at least `min_count` rows.
+    """The Kaplan-Meier estimate of a group that has at least `min_count` rows.
 
     `counts`: the censored rows and the events, with shape (2, cells). `edges`: the time at which each cell ends.
     `stride`: the cells from one round time to the next. `chosen`: the cells of the chosen times, in ascending order.
     """
 
     def __init__(self, counts: Counts, edges: Floats, stride: int, chosen: list[int], min_count: int) -> None:
-        self._edges, self._chosen, self._min_count = edges, chosen, min_count
-        self._rows, self._risk, events = int(counts.sum()), at_risk(counts), counts[1]
+        self._edges = edges
+        self._chosen = chosen
+        self._min_count = min_count
+        self._rows = int(counts.sum())
+        self._risk = at_risk(counts)
+        events = counts[1]
         self._lost, self._ended = counts.cumsum(axis=1)
         self._remaining = self._rows - self._lost - self._ended
         self._survival, self._error = self._estimate(counts)
@@ -55,20 +59,23 @@ class Estimate:
         self._with_risk = self._with_lost & set(self._shown)
 
     def curve(self, name: str, *, is_rounded: bool) -> Curve:
-        """`is_rounded`: some times were not at the end of their cell."""
-        points, before = [], 0
+        """Return what is shown of the estimate. `is_rounded` says that some times were not at the end of their cell."""
+        points = []
+        before = 0
         for cell in self._shown:
             # A last point without events says until when the curve stays level.
-            if (events := int(self._ended[cell] - before)) or (cell == self._shown[-1] and self._risk[cell]):
+            events = int(self._ended[cell] - before)
+            if events or (cell == self._shown[-1] and self._risk[cell]):
                 points.append(CurvePoint(**self._at(cell), events=events if self._shows_events else None))
             before = self._ended[cell]
+        has_median = points and not self._small(self._ended[-1])
         curve = Curve(
             name=name,
             rows=self._rows,
             events=int(self._ended[-1]) if self._shows_events else None,
             points=points,
             at_times=[self._at_chosen(cell) for cell in self._chosen],
-            **(self._median(is_rounded) if points and not self._small(self._ended[-1]) else withheld_median()),
+            **(self._median(is_rounded) if has_median else withheld_median()),
         )
         return self._with_rounded(curve) if self._has_rounded_curve() else curve
 
@@ -104,12 +111,15 @@ class Estimate:
         return is_small(counts, self._min_count)
 
     def _few_remain(self) -> _Mask:
-        """If the last rows are few, this includes the cells after them, which would show the longest time."""
+        """Mark the cells after which few rows remain.
+
+        If the last rows are few, this includes the cells after them, which would show the longest time.
+        """
         last = self._remaining[self._is_round & (self._remaining > 0)][-1:]
         return np.asarray(self._small(self._remaining) | ((self._remaining == 0) & self._small(last).any()))
 
     def _shown_cells(self) -> list[int]:
-        """No small number of events lies between two of them, and none leaves a small number of events or rows."""
+        """Return the cells that are shown. No few events lie between two, and none leaves a few events or rows."""
         if self._small(self._ended[-1]):
             return []
         # If few rows have no event, the last level of the curve shows their number, also after they are censored.
@@ -153,7 +163,8 @@ class Estimate:
 
     def _survival_bounds(self, cell: int, at_risk_least: int) -> dict[str, float]:
         """What the shown numbers imply. Nothing if they leave open whether the time is after the longest one."""
-        before, after = [each for each in self._shown if each < cell], [each for each in self._shown if each > cell]
+        before = [each for each in self._shown if each < cell]
+        after = [each for each in self._shown if each > cell]
         most, ended = (self._survival[before[-1]], self._ended[before[-1]]) if before else (1.0, 0)
         if after:
             return {"survival_least": self._survival[after[0]], "survival_most": most}
@@ -164,20 +175,28 @@ class Estimate:
         return {"survival_least": least, "survival_most": most}
 
     def _median(self, is_rounded: bool) -> dict[str, Any]:
-        """The interval is that of Brookmeyer and Crowley: the times at which the curve's interval includes one half."""
-        cells, few_remain = np.flatnonzero(self._is_round), self._few_remain()
+        """Return the fields of the median.
+
+        Its interval is that of Brookmeyer and Crowley: the times at which the curve's interval includes one half.
+        """
+        cells = np.flatnonzero(self._is_round)
+        few_remain = self._few_remain()
 
         def halved(curve: Floats) -> tuple[int | None, MedianStatus]:
             # The limits of an interval can rise again, so they may be below one half only between two round times.
             found = np.flatnonzero(np.minimum.accumulate(curve)[cells] <= 0.5 + 1e-12)
             if not len(found):
                 return None, "NotReached"
-            return (None, "Withheld") if few_remain[cells[found[0]]] else (int(found[0]), "Reached")
+            if few_remain[cells[found[0]]]:
+                return None, "Withheld"
+            return int(found[0]), "Reached"
 
         def time(index: int | None) -> float | None:
             return None if index is None else float(self._edges[cells[index]])
 
-        (median, status), (lower, _), (upper, upper_status) = map(halved, (self._survival, self._lower, self._upper))
+        median, status = halved(self._survival)
+        lower, _ = halved(self._lower)
+        upper, upper_status = halved(self._upper)
         if lower and (is_rounded or cells[lower] - cells[lower - 1] > 1):
             lower -= 1  # It is rounded down, so that rounding only widens the interval.
         return {

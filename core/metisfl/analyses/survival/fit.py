@@ -14,7 +14,7 @@ from metisfl.api.analyses import LogRankTest
 
 
 def at_risk(counts: Counts | Floats) -> Floats:
-    """Shape (…, cells), from (…, 2, cells). Rows that are censored in a cell are at risk in it."""
+    """Return the rows at risk in each cell, with the shape (…, cells). A row is at risk in the cell that it ends in."""
     return np.asarray(counts.sum(axis=-2)[..., ::-1].cumsum(axis=-1)[..., ::-1], np.float64)
 
 
@@ -25,7 +25,7 @@ def product_limit(events: Counts, risk: Floats) -> tuple[Floats, Floats]:
 
 
 def log_log_interval(survival: Floats, error: Floats) -> tuple[Floats, Floats]:
-    """`error`: the standard error of the logarithm. The interval has no width where the survival is 0 or 1."""
+    """Return the 95 % interval, from the standard `error` of the logarithm. It has no width at a survival of 0 or 1."""
     is_inside = (survival > 0) & (survival < 1)
     factor = np.exp(Z95 * error / -np.log(np.where(is_inside, survival, 0.5)))
     return survival**factor, survival ** (1 / factor)
@@ -33,15 +33,17 @@ def log_log_interval(survival: Floats, error: Floats) -> tuple[Floats, Floats]:
 
 def log_rank_sums(counts: Counts) -> tuple[Floats, Floats]:
     """Observed less expected events of each group, and their covariance."""
-    risk, events = at_risk(counts), counts[:, 1]
-    all_risk, all_events = risk.sum(axis=0), events.sum(axis=0)
+    risk = at_risk(counts)
+    events = counts[:, 1]
+    all_risk = risk.sum(axis=0)
+    all_events = events.sum(axis=0)
     shares = risk / np.maximum(all_risk, 1)
     weights = all_events * (all_risk - all_events) / np.maximum(all_risk - 1, 1)
     return (events - shares * all_events).sum(axis=1), np.diag(shares @ weights) - (shares * weights) @ shares.T
 
 
 def log_rank_test(excess: Floats, variance: Floats) -> LogRankTest | None:
-    """None unless two groups are at risk together."""
+    """Return the log-rank test, or None unless two groups are at risk together."""
     kept = estimable(variance, floor=1.0)
     if not kept.any():
         return None

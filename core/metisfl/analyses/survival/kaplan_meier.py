@@ -22,10 +22,10 @@ from metisfl.api.analyses import Curve, Problem, ProblemReason, SurvivalResult
 from metisfl.spec.analyses import time_cells
 
 _ROUND_TIMES = 200
-"""At most so many times of the usual follow-up are round."""
+"""The largest number of round times in the usual follow-up."""
 
 _DEFAULT_TIMES = 7
-"""At most so many have numbers at risk, unless the entry names its own."""
+"""The largest number of times with numbers at risk, unless the entry names its own."""
 
 _FEWEST_CELLS = 50
 """With fewer, rounding changes the results visibly: 35 cells moved the lung study's χ² from 10.3 to 11.2."""
@@ -73,26 +73,26 @@ class KaplanMeier(BuiltIn):
         may_test = not (self.small([sizes, events]).any() or withheld.any())
         may_stratify = may_test and not self.of_few_sites(question, totals, "strata").any()
         has_curve = (sizes >= self.table.min_count) & ~withheld
-        stride, is_rounded = self._stride(counts[has_curve]), bool(totals["rounds"])
+        stride = self._stride(counts[has_curve])
+        is_rounded = bool(totals["rounds"])
         chosen = self._chosen_cells(counts[has_curve], stride)
-        curves = [
-            self.estimate(totals, group, stride, chosen).curve(name, is_rounded=is_rounded)
-            if is_shown
-            else Curve(name=name, **withheld_median())
-            if is_withheld or each.any()
-            else Curve(name=name, rows=0, events=0)
-            for group, (name, each, is_shown, is_withheld) in enumerate(
-                zip(self.groups, counts, has_curve, withheld, strict=True)
-            )
-        ]
+        curves = []
+        for group, name in enumerate(self.groups):
+            if has_curve[group]:
+                curves.append(self.estimate(totals, group, stride, chosen).curve(name, is_rounded=is_rounded))
+            elif withheld[group] or counts[group].any():
+                curves.append(Curve(name=name, **withheld_median()))
+            else:
+                curves.append(Curve(name=name, rows=0, events=0))
         problems = [*self._problems(sizes, events, curves), *self._coarseness(totals)]
-        if names := [self.groups[index] for index in np.flatnonzero(withheld)]:
+        if names := self.group_names(withheld):
             what = f"no curve for {listed(names)}, and no test"
             problems.append(self.few_sites(question, what, "rows or events in such a group", names))
         elif may_test and not may_stratify:
             problems.append(self.few_sites(question, "no stratified test", "one of the groups beside another one"))
         # The total would show the size of a group that is left out.
         rows = None if (self.small(sizes) | withheld).any() else int(counts.sum())
+        stratified = log_rank_test(totals["excess"], symmetric(totals["variance"])) if may_stratify else None
         return SurvivalResult(
             **self.summary(rows, totals, problems),
             rounded_rows=self.rounded_total(counts.sum(axis=(1, 2)), withheld),
@@ -105,9 +105,7 @@ class KaplanMeier(BuiltIn):
             curves=curves,
             pooled_survival=pooled_survival(counts.sum(axis=0), self.table.min_count) if may_test else [],
             log_rank=log_rank_test(*self.log_rank_sums(totals)) if may_test else None,
-            stratified_log_rank=log_rank_test(totals["excess"], symmetric(totals["variance"]))
-            if may_stratify
-            else None,
+            stratified_log_rank=stratified,
         )
 
     def judged_counts(self, totals: Arrays) -> tuple[Counts, Counts]:
@@ -130,27 +128,28 @@ class KaplanMeier(BuiltIn):
             (ProblemReason.SMALL_GROUP, "rows", self.small(sizes)),
             (ProblemReason.TOO_FEW_EVENTS, "events", self.small(events) & ~self.small(sizes)),
         ):
-            if names := [self.groups[index] for index in np.flatnonzero(is_small)]:
+            if names := self.group_names(is_small):
                 message = (
                     f"no curve for {listed(names)}, and no test: fewer than {self.table.min_count} {effective}{what}"
                 )
                 yield Problem(reason=reason, message=message, terms=names)
         limit = self.table.min_count
-        if names := [
-            each.name
-            for each, count in zip(curves, events, strict=True)
-            if not self.small(count)
-            and each.rows
-            and not [point for point in (*each.points, *each.rounded_points) if point.survival < 1 or not count]
-        ]:
+        names = []
+        for curve, count in zip(curves, events, strict=True):
+            points = (*curve.points, *curve.rounded_points)
+            has_points = any(point.survival < 1 or not count for point in points)
+            if curve.rows and not self.small(count) and not has_points:
+                names.append(curve.name)
+        if names:
             message = f"no curve for {listed(names)}: each of its points would leave fewer than {limit} events or rows"
             yield Problem(reason=ProblemReason.TOO_FEW_EVENTS, message=message, terms=names)
 
     def _coarseness(self, totals: Arrays) -> Iterator[Problem]:
-        """Judged by the bulk of the rows, so that a few long times do not decide."""
+        """Yield the problem if `timeStep` makes many times equal. A few long times do not decide that."""
         counts = totals["counts"].sum(axis=0)
         events = counts[1].astype(np.float64)
-        tied, pairs = events @ (events - 1), events.sum() * (events.sum() - 1)
+        tied = events @ (events - 1)
+        pairs = events.sum() * (events.sum() - 1)
         has_ties = not self.small(events.sum()) and tied > _MOST_TIES * pairs
         if totals["rounds"] and (has_ties or _cell_of_share(counts, 0.9) < _FEWEST_CELLS):
             message = (
@@ -167,7 +166,7 @@ class KaplanMeier(BuiltIn):
         return int(round_step(max(span / _ROUND_TIMES, 2)))
 
     def _chosen_cells(self, counts: Counts, stride: int) -> list[int]:
-        """Those of the entry's `times`. By default, a few round times at which a tenth of the rows are left."""
+        """Return the cells of the entry's `times`, or else a few round times at which a tenth of the rows are left."""
         if self.spec.times is not None:
             return sorted({int(Decimal(time) / self.spec.step_of_time) for time in self.spec.times})
         end = self._follow_up(counts, 0.9)
@@ -176,7 +175,8 @@ class KaplanMeier(BuiltIn):
 
     def _follow_up(self, counts: Counts, share: float) -> int:
         """The cells until this share of the rows have left, but at most twice those that nearly all events take."""
-        end, events = _cell_of_share(counts, share), counts[:, 1]
+        end = _cell_of_share(counts, share)
+        events = counts[:, 1]
         events = events[~self.small(events.sum(axis=1))]
         return min(end, 2 * _cell_of_share(events, 0.95) or end)
 

@@ -24,8 +24,8 @@ _UNSEEN = 7.23
 """The upper 95 % limit of a Poisson count of 2, which is the largest that is rounded to 0."""
 
 _LARGEST_STEP = 3
-"""As a multiple of the first step. Where most rows are censored, five events at once would draw a fall that did not
-happen."""
+"""The largest step of a curve, as a multiple of its first one. Where most rows are censored, five events at once would
+draw a fall that did not happen."""
 
 
 def estimate_of_rounded(counts: Counts | Floats) -> tuple[Floats, Floats]:
@@ -43,7 +43,7 @@ def with_survival_ranges(curve: Curve) -> Curve:
 
 
 def _as_range(at: SurvivalAt, error: float) -> SurvivalAt:
-    """The true estimate is within `error` of the rounded one, and within the bounds that the exact points give."""
+    """Replace a rounded estimate by the range that is within `error` of it, and within the exact points' bounds."""
     if not at.rounded or at.survival is None:
         return at
     least = max(at.survival - error, at.survival_least or 0.0)
@@ -53,12 +53,18 @@ def _as_range(at: SurvivalAt, error: float) -> SurvivalAt:
 
 
 class RoundedEstimate:
-    """`counts`: shape (2, cells). `estimate`: that of `estimate_of_rounded`. `sizes`: the effective rows at risk."""
+    """A group's curve from rounded counts.
+
+    `counts` has the shape (2, cells). `estimate` is that of `estimate_of_rounded`, and `sizes` has the effective rows
+    at risk.
+    """
 
     def __init__(
         self, counts: Counts, estimate: tuple[Floats, Floats], sizes: Floats, edges: Floats, min_count: int
     ) -> None:
-        self._edges, self._min_count, self._risk = edges, min_count, at_risk(counts)
+        self._edges = edges
+        self._min_count = min_count
+        self._risk = at_risk(counts)
         self._survival, self._error = estimate
         self._lower, self._upper = log_log_interval(*estimate)
         self._sizes = rounded_counts(sizes)

@@ -24,7 +24,8 @@ from metisfl.api.analyses import SurvivalAt
 
 class WeightedKaplanMeier(KaplanMeier):
     def contribute(self, rows: Rows, question: Question) -> Mapping[str, ArrayLike]:
-        unweighted, weights = super().contribute(rows, question), self.weights(rows)
+        unweighted = super().contribute(rows, question)
+        weights = self.weights(rows)
         cells = self.edges.searchsorted(self.times(rows))
         events = self.events(rows, named(self.spec.event)).astype(np.intp)
         sums = np.zeros((len(self.groups), 2, 2, len(self.edges)))
@@ -34,7 +35,8 @@ class WeightedKaplanMeier(KaplanMeier):
         return {**unweighted, "weights": sums, "excess": excess, "variance": triangle(variance)}
 
     def estimate(self, totals: Arrays, group: int, stride: int, chosen: list[int]) -> Estimate:
-        counts, sums = totals["counts"][group], totals["weights"][group]
+        counts = totals["counts"][group]
+        sums = totals["weights"][group]
         return _WeightedEstimate(sums, counts, self.edges, stride, chosen, self.table.min_count)
 
     def log_rank_sums(self, totals: Arrays) -> tuple[Floats, Floats]:
@@ -57,7 +59,8 @@ class _WeightedEstimate(Estimate):
 
     def _estimate(self, counts: Counts) -> tuple[Floats, Floats]:
         weights, (lost, ended) = self._sums
-        risk, events = at_risk(weights), weights[1]
+        risk = at_risk(weights)
+        events = weights[1]
         left = _after(weights.sum(axis=0)) + weights[0]
         jump = _ratio(np.ones(len(left)), left)
         drift = np.cumsum(_ratio(events, risk) * jump)
@@ -69,7 +72,7 @@ class _WeightedEstimate(Estimate):
         return super()._has_rounded_curve() and not self._small(effective_rows(self._sums[:, 1].sum(axis=1)))
 
     def _rounded(self) -> RoundedEstimate:
-        """Weights are rounded in the unit of an effective row. The robust error changes only with the estimate."""
+        """Round the weights in the unit of an effective row. The robust error changes only with the estimate."""
         weights, squares = self._sums
         survival, _ = estimate_of_rounded(weights * weights.sum() / squares.sum())
         _, first, step = np.unique(survival, return_index=True, return_inverse=True)
@@ -81,29 +84,37 @@ class _WeightedEstimate(Estimate):
         return super()._few_remain() | self._small(effective_rows(_after(self._sums.sum(axis=1))))
 
     def _shown_cells(self) -> list[int]:
-        events, shown = self._sums[:, 1], list[int]()
+        events = self._sums[:, 1]
+        shown = list[int]()
         for cell in sorted(super()._shown_cells(), key=lambda each: each not in self._chosen):
             at = bisect_left(shown, cell)
-            start, end = shown[at - 1] + 1 if at else 0, shown[at] + 1 if at < len(shown) else None
+            start = shown[at - 1] + 1 if at else 0
+            end = shown[at] + 1 if at < len(shown) else None
             sides = np.array([events[:, start : cell + 1].sum(axis=1), events[:, cell + 1 : end].sum(axis=1)])
             if not self._small(effective_rows(sides.T)).any():
                 shown.insert(at, cell)
         return shown
 
     def _at_chosen(self, cell: int) -> SurvivalAt:
-        """Without the bounds that hold only if all rows have the same weight."""
-        unknown = [] if self._shows_events else ["at_risk_least", "at_risk_most"]
-        unknown += [] if any(each > cell for each in self._shown) else ["survival_least", "survival_most"]
+        """Return the estimate at a chosen time, without the bounds that hold only if all rows have the same weight."""
+        unknown = []
+        if not self._shows_events:
+            unknown += ["at_risk_least", "at_risk_most"]
+        if not any(shown > cell for shown in self._shown):
+            unknown += ["survival_least", "survival_most"]
         return super()._at_chosen(cell).model_copy(update=dict.fromkeys(unknown))
 
 
 def _log_rank_sums(sums: Floats) -> tuple[Floats, Floats]:
     """Weighted observed less expected events of each group, and their robust covariance. `sums`: of all groups."""
-    risk, events = at_risk(sums[:, 0]), sums[:, 0, 1]
-    shares, hazard = _ratio(risk, risk.sum(axis=0)), _ratio(events.sum(axis=0), risk.sum(axis=0))
+    risk = at_risk(sums[:, 0])
+    events = sums[:, 0, 1]
+    shares = _ratio(risk, risk.sum(axis=0))
+    hazard = _ratio(events.sum(axis=0), risk.sum(axis=0))
     variance = np.zeros((len(sums), len(sums)))
     for own, (lost, ended) in zip(np.eye(len(sums)), sums[:, 1], strict=True):
-        expected = np.cumsum(hazard * (surprise := own[:, None] - shares), axis=1)
+        surprise = own[:, None] - shares
+        expected = np.cumsum(hazard * surprise, axis=1)
         variance += (expected * lost) @ expected.T + ((surprise - expected) * ended) @ (surprise - expected).T
     return (events - risk * hazard).sum(axis=1), variance
 

@@ -13,10 +13,12 @@ from metisfl.analyses.built_in import (
     Floats,
     Rules,
     counts_sites,
+    level_count,
     power_sums,
     presence,
     rough_scale,
     variation,
+    without,
 )
 from metisfl.analyses.interface import Arrays, Question, Rows, refuse_small
 from metisfl.analyses.trees import bins, grid_search
@@ -41,7 +43,10 @@ class Admission(Rules):
             refuse_small(np.bincount(self.booster.held_out(rows)), min_count, "training rows, or held-out rows")
 
     def begin(self, question: Question, totals: Arrays) -> Question | Problem:
-        rows, codes, min_count = int(totals["training"]), totals["counts"][0, 1:], self.min_count
+        """Return the first question with grids, or why no trees may be grown."""
+        rows = int(totals["training"])
+        codes = totals["counts"][0, 1:]
+        min_count = self.min_count
         if rows < 2 * min_count:
             return self.analysis.too_few_rows(2 * min_count)
         is_binary = codes[:2].sum() == rows
@@ -49,30 +54,33 @@ class Admission(Rules):
         if self.analysis.small(rows - codes).any() or (is_logistic and not codes[:2].all()):
             message = (
                 f"all or nearly all training rows have the same value of '{self.booster.outcome}', so no trees were "
-                f"grown"
+                "grown"
             )
             return Problem(reason=ProblemReason.TOO_FEW_EVENTS, message=message)
-        # The scale of a few values, or of a few exceptions, would show them.
-        grids = [
-            rough_scale(int(counts[0]), moments) if counts[0] - counts[1:].max() >= min_count else (0.0, 1.0)
-            for counts, moments in zip(totals["counts"], totals["moments"], strict=True)
-        ]
+        outcome_grid, *feature_grids = map(self._first_grid, totals["counts"], totals["moments"])
+        outcome_scale = outcome_grid[1]
         mean = float(totals["moments"][0, 0]) / rows
         if min_count > 1 and not is_logistic:
             # The model has the mean. With all its digits, it would give an outcome that is no multiple of the others.
-            step = 2.0 ** math.floor(math.log2(grids[0][1] / math.sqrt(rows)))
+            step = 2.0 ** math.floor(math.log2(outcome_scale / math.sqrt(rows)))
             mean = round(mean / step) * step
         # No value is more than √rows deviations from the mean. The total of a cell stays below 2⁵⁰.
         bound = 1.0 if is_logistic else 2.0 ** math.ceil(math.log2(2 * math.sqrt(rows)))
         unit = min(FINEST_UNIT, 2.0 ** math.floor(math.log2(2**48 / rows / bound)))
-        outcome = (mean, 1.0 if is_logistic else grids[0][1])
+        outcome = (mean, 1.0 if is_logistic else outcome_scale)
         # A feature of CODES needs no search, and the scale of a few typos in it would merge its codes.
         searched = totals["counts"][1:, 0] - totals["counts"][1:, 1:].sum(axis=1) >= min_count
-        grids = [
-            each if is_free or each[1] <= 1 else (0.0, 1.0) for each, is_free in zip(grids[1:], searched, strict=True)
-        ]
+        grids = []
+        for (centre, scale), is_searched in zip(feature_grids, searched, strict=True):
+            grids.append((centre, scale) if is_searched or scale <= 1 else (0.0, 1.0))
         setting = {"binary": is_binary, "logistic": is_logistic, "outcome": outcome, "rounding": (bound, unit)}
         return question.replace(grids=grids, **setting, **grid_search.start(searched))
+
+    def _first_grid(self, counts: Counts, moments: Floats) -> tuple[float, float]:
+        """Return a column's centre and scale, unless these would show a few values or a few exceptions."""
+        if counts[0] - counts[1:].max() < self.min_count:
+            return 0.0, 1.0
+        return rough_scale(int(counts[0]), moments)
 
     def choose_cuts(self, question: Question, stage: Binning, totals: Arrays) -> Question | Problem:
         if stage.with_outcome and (problem := self.shows_outcomes(question, totals)):
@@ -99,8 +107,8 @@ class Admission(Rules):
         if are_dominated(self.min_count, totals["outcomes"], totals["powers"]):
             message = (
                 f"fewer than {min_count} training rows make up nearly all of the variance of "
-                f"'{self.booster.outcome}', so no "
-                "trees were grown: they would show these values; correct or transform extreme values"
+                f"'{self.booster.outcome}', so no trees were grown: they would show these values; correct or "
+                "transform extreme values"
             )
             return Problem(reason=ProblemReason.FEW_ROWS_DOMINATE, message=message, terms=[self.booster.outcome])
         if self.analysis.varies_at_few_sites(question, totals):
@@ -111,7 +119,8 @@ class Admission(Rules):
 
     def sides(self, rows: Rows, question: Question) -> dict[str, ArrayLike]:
         """Whether the site has training rows below and above each cut, and without and with a value of each feature."""
-        cuts, training = self.booster.cuts(question), ~self.booster.held_out(rows)
+        cuts = self.booster.cuts(question)
+        training = ~self.booster.held_out(rows)
         sides = np.zeros((2, *cuts.shape), np.bool_)
         filled = np.zeros((2, len(cuts)), np.int64)
         for index, cells in enumerate(self.booster.cells(rows, question)):
@@ -122,10 +131,13 @@ class Admission(Rules):
         return {"missing": filled[0], **presence(question, sides=sides, filled=filled)}
 
     def with_cuts_of_many_sites(self, question: Question, totals: Arrays) -> Question:
-        """A category loses all its features with one, because the rows of that one are those of no other."""
+        """Drop the cuts that have too few sites on one side.
+
+        A category loses all its features with one, because the rows of that one are those of no other.
+        """
         cuts = question["cuts"]
         few = self.analysis.of_few_sites(question, totals, "sides").any(axis=0) & (cuts < bins.EDGES)
-        ends = np.cumsum([len(column.values or "1") for column in self.analysis.variables])
+        ends = np.cumsum([level_count(column) for column in self.analysis.variables])
         unused = []
         for column, own, own_cuts in zip(
             self.analysis.variables, np.split(few, ends), np.split(cuts, ends), strict=False
@@ -134,12 +146,10 @@ class Admission(Rules):
                 own |= own.any()
             unused.append(own.any() and (own | (own_cuts == bins.EDGES)).all())
         kept = [each[~dropped & (each < bins.EDGES)].tolist() for each, dropped in zip(cuts, few, strict=True)]
-        others = {name: each for name, each in question.items() if name != "sides"}
         # A split by missing values has no threshold. A few missing values follow the majority anyway.
-        tied = self.analysis.of_few_sites(question, totals, "filled").any(axis=0) & (
-            totals["missing"] >= self.min_count
-        )
-        return Question(**others).replace(cuts=bins.padded(kept), unused=unused, tied=tied)
+        filled_at_few = self.analysis.of_few_sites(question, totals, "filled").any(axis=0)
+        tied = filled_at_few & (totals["missing"] >= self.min_count)
+        return without(question, "sides").replace(cuts=bins.padded(kept), unused=unused, tied=tied)
 
 
 def are_dominated(min_count: int, cells: Counts, powers: Floats) -> bool:

@@ -22,13 +22,13 @@ def _octaves(first: int, steps: list[int]) -> Floats:
 
 _FROM_CENTRE = np.concatenate([np.arange(1, 128) / 128, _octaves(0, [128, 32, 16, 16, 16])])
 _FROM_ZERO = _octaves(-14, [16] * 16)
-"""In deviations. The second family resolves skewed values, most of which are far smaller than their deviation."""
+"""Distances of edges, in deviations. These resolve skewed values, which are mostly far below their deviation."""
 
 EDGES = 2 * (len(_FROM_CENTRE) + len(_FROM_ZERO)) + 2
-"""Of a grid. It has EDGES + 1 cells, each with its left edge, and one more for missing values."""
+"""The number of edges of a grid. It has EDGES + 1 cells, each with its left edge, and one more for missing values."""
 
 TAIL = 0.05
-"""So many of the rows may lie beyond the ends of a grid."""
+"""The share of the rows that may lie beyond the ends of a grid."""
 
 _FEWEST_CELLS = 16
 """Half of the rows take about 170 cells if they are normal, and 60 if they are very skewed."""
@@ -52,9 +52,11 @@ def choose_cuts(counts: Counts, edges: NDArray[np.float32], most: int, min_count
     """The indices of up to `most` edges, which divide the values into bins of about equal size, and of `min_count` at
     least. `counts`: of the cells, without missing values."""
     occupied = np.flatnonzero(counts)
-    total, below = int(counts.sum()), counts[occupied].cumsum().tolist()
+    total = int(counts.sum())
+    below = counts[occupied].cumsum().tolist()
     size = min_count if len(occupied) <= most + 1 else max(min_count, total / most)
-    cuts, before = [], 0
+    cuts = []
+    before = 0
     for cell, following, count in zip(occupied, occupied[1:], below, strict=False):
         if count - before >= size and total - count >= min_count:
             middle = edges.searchsorted(edges[cell] / 2 + edges[following - 1] / 2)
@@ -66,16 +68,19 @@ def choose_cuts(counts: Counts, edges: NDArray[np.float32], most: int, min_count
 def narrower(counts: Counts, centre: float, scale: float, min_count: int) -> tuple[float, float] | None:
     """The centre and the scale of a grid around most rows; None if this one resolves them. Sites see both, so they have
     few digits, and follow from a range with at least `min_count` rows. `counts`: as in `choose_cuts`."""
-    edges, total = grid(centre, scale).astype(np.float64), int(counts.sum())
+    edges = grid(centre, scale).astype(np.float64)
+    total = int(counts.sum())
     below = counts[1:-1].cumsum() - counts[1:-1]
     for share in (1 - TAIL, 0.5):
         # For each closed cell, the end of the shortest run from there that has this share of the rows.
         wanted = max(min(math.ceil(share * total), total - min_count), min_count)
         ends = np.append(below, counts[1:-1].sum()).searchsorted(below + wanted)
-        if not len(starts := np.flatnonzero(ends < EDGES)):
+        starts = np.flatnonzero(ends < EDGES)
+        if not len(starts):
             continue
         start = starts[(edges[ends[starts]] - edges[starts]).argmin()]
-        low, high = edges[start], edges[ends[start]]
+        low = edges[start]
+        high = edges[ends[start]]
         if 1e-25 < high - low < scale / 4 and (share > 0.5 or ends[start] - start < _FEWEST_CELLS):
             step = 2.0 ** round(math.log2(high - low) - 1)
             return round((low + high) / 2 / step) * step, step
@@ -83,13 +88,13 @@ def narrower(counts: Counts, centre: float, scale: float, min_count: int) -> tup
 
 
 def padded(cuts: list[list[int]]) -> NDArray[np.int16]:
-    """Shape (features, bins - 2). The index EDGES is a cut above all values."""
+    """Return all cuts with the shape (features, bins - 2). The index EDGES is a cut above all values."""
     width = max(map(len, cuts))
     return np.array([each + [EDGES] * (width - len(each)) for each in cuts], np.int16).reshape(len(cuts), width)
 
 
 def bins_of(cells: NDArray[np.uint16], cuts: NDArray[np.int16]) -> NDArray[np.uint8]:
-    """Of one feature. The last of its len(cuts) + 2 bins is for missing values."""
+    """Return the bin of each of one feature's cells. The last of its len(cuts) + 2 bins is for missing values."""
     of_cell = np.sort(cuts).searchsorted(np.arange(EDGES + 2)).astype(np.uint8)
     of_cell[-1] = len(cuts) + 1
     return of_cell.take(cells)

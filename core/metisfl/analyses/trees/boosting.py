@@ -43,7 +43,9 @@ class BoostedTrees(BuiltIn):
                 return self._booster.counts(rows) | self._booster.describe(rows)
             case Binning(with_outcome):
                 sums = self._booster.fine_histograms(rows, question)
-                return sums | self._admission.spread(rows, question) if with_outcome else sums
+                if with_outcome:
+                    return sums | self._admission.spread(rows, question)
+                return sums
             case CheckingCuts():
                 return self._admission.sides(rows, question)
             case Growing() as stage:

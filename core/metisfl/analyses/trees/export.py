@@ -20,7 +20,10 @@ _NO_PARENT = 2**31 - 1
 def xgboost_model(
     forest: Forest, thresholds: NDArray[np.float32], names: list[str], *, is_logistic: bool, base: float, scale: float
 ) -> dict[str, Any]:
-    """`thresholds`: by feature and bin. `base`: the prediction without trees. `scale`: the unit of the values."""
+    """Return the forest as an XGBoost model.
+
+    `thresholds` is by feature and bin. `base` is the prediction without trees, and `scale` the unit of the values.
+    """
     # With names, XGBoost refuses columns in another order. It does not allow these characters in them.
     has_names = len(set(names)) == len(names) and not set("[]<") & set("".join(names))
     return {
@@ -60,8 +63,10 @@ def _tree(forest: Forest, tree: int, thresholds: NDArray[np.float32], scale: flo
     for node in splits[::-1]:
         cover[node] = cover[2 * node + 1] + cover[2 * node + 2]
     nodes = np.sort(np.concatenate([[0], 2 * splits + 1, 2 * splits + 2]))
-    is_split, feature = forest.feature[tree, nodes] >= 0, np.maximum(forest.feature[tree, nodes], 0)
-    left, values = nodes.searchsorted(2 * nodes + 1), forest.value[tree, nodes].astype(np.float64) * scale
+    is_split = forest.feature[tree, nodes] >= 0
+    feature = np.maximum(forest.feature[tree, nodes], 0)
+    left = nodes.searchsorted(2 * nodes + 1)
+    values = forest.value[tree, nodes].astype(np.float64) * scale
     return {
         "id": tree,
         "tree_param": {

@@ -38,7 +38,8 @@ class Booster:
     hold them."""
 
     def __init__(self, reader: RowReader) -> None:
-        self.reader, self.spec = reader, reader.spec
+        self.reader = reader
+        self.spec = reader.spec
 
     @property
     def outcome(self) -> str:
@@ -50,11 +51,13 @@ class Booster:
 
     @cached_property
     def features(self) -> list[str]:
-        return [
-            column.name if column.is_number else f"{column.name}={value}"
-            for column in self.reader.variables
-            for value in column.values or "1"
-        ]
+        names = []
+        for column in self.reader.variables:
+            if column.is_number:
+                names.append(column.name)
+            else:
+                names.extend(f"{column.name}={value}" for value in column.values or ())
+        return names
 
     @cached_property
     def most_cuts(self) -> int:
@@ -66,13 +69,15 @@ class Booster:
         return {"cells": np.array(counts)[:, :-1]}
 
     def histograms(self, rows: Rows, question: Question, stage: Growing) -> Mapping[str, ArrayLike]:
-        forest, loss = self.forest(question), _loss(question)
+        forest = self.forest(question)
+        loss = _loss(question)
         descent, targets = self._descent(rows, question, held_out=False)
         nodes = forest.smaller_siblings(stage.level) if stage.only_halves else forest.open_nodes(stage.level)
         return loss.to_counts(descent.histograms(forest, stage.level, nodes, loss, targets))
 
     def evaluate(self, rows: Rows, question: Question, stage: Evaluating) -> dict[str, ArrayLike]:
-        forest, loss = self.forest(question), _loss(question)
+        forest = self.forest(question)
+        loss = _loss(question)
         descent, targets = self._descent(rows, question, held_out=True)
         metrics = _metric_sums(descent.scores(forest), targets, loss.is_logistic)
         if stage.with_outcome and not loss.is_logistic:
@@ -80,7 +85,8 @@ class Booster:
         return self.counts(rows) | metrics | presence(question, held_out=len(targets))
 
     def grow(self, question: Question, stage: Growing, totals: Arrays, rule: SplitRule) -> Question:
-        forest, level = self.forest(question), stage.level
+        forest = self.forest(question)
+        level = stage.level
         histograms = _loss(question).from_counts(totals["rows"], totals["high"], totals["low"])
         if stage.only_halves:
             question = without(question, HALVES)
@@ -105,11 +111,15 @@ class Booster:
         return {"training": (~held_out).sum(), "held_out": held_out.sum(), "left_out": self.reader.left_out(rows)}
 
     def targets(self, rows: Rows) -> Floats:
-        return (self.reader.events if self.spec.family is Family.BINOMIAL else self.reader.values)(rows, self.outcome)
+        if self.spec.family is Family.BINOMIAL:
+            return self.reader.events(rows, self.outcome)
+        return self.reader.values(rows, self.outcome)
 
     def describe(self, rows: Rows) -> dict[str, ArrayLike]:
-        """Of the training rows, for the outcome and each feature."""
-        training, counts, moments = ~self.held_out(rows), [], []
+        """Return the counts and the moments of the training rows, for the outcome and each feature."""
+        training = ~self.held_out(rows)
+        counts = []
+        moments = []
         for column in (self.targets(rows), *self._features(rows)):
             values = column[training & ~np.isnan(column)]
             counts.append([len(values), *code_counts(values)])
@@ -124,7 +134,7 @@ class Booster:
         return Forest.of(question, self.trees, self.spec.depth, len(self.features))
 
     def cells(self, rows: Rows, question: Question) -> list[NDArray[np.uint16]]:
-        """Of the used rows, for each feature."""
+        """Return the cells of the used rows, for each feature."""
         grids = question.checked("grids", (len(self.features), 2), -1e25, 1e25).tolist()
         if rows.cache.get("grids") != grids:
             pairs = zip(self._features(rows), grids, strict=True)
@@ -153,9 +163,11 @@ class Booster:
             if scale < 1e-30 or (is_logistic and not 0 < mean < 1):
                 raise AnalysisError("the question has an impossible mean or scale of the outcome")
             if is_logistic:
-                base, targets = math.log(mean / (1 - mean)), self.reader.events(rows, self.outcome)
+                base = math.log(mean / (1 - mean))
+                targets = self.reader.events(rows, self.outcome)
             else:
-                base, targets = 0.0, (self.targets(rows) - mean) / scale
+                base = 0.0
+                targets = (self.targets(rows) - mean) / scale
             rows.cache.update(descent=(Descent(binned, width + 2, self.spec.depth, base), targets[chosen]), setting=key)
         descent, targets = rows.cache["descent"]
         return descent, targets
@@ -171,10 +183,13 @@ def _with_siblings(forest: Forest, level: int, halves: Floats, above: Floats) ->
 
     Raises AnalysisError if the two levels have different rows. A site that has lost its state cannot notice that.
     """
-    nodes, asked = forest.open_nodes(level), forest.smaller_siblings(level)
-    places, parents = nodes.searchsorted(asked), forest.open_nodes(level - 1).searchsorted((asked - 1) // 2)
+    nodes = forest.open_nodes(level)
+    asked = forest.smaller_siblings(level)
+    places = nodes.searchsorted(asked)
+    parents = forest.open_nodes(level - 1).searchsorted((asked - 1) // 2)
     histograms = np.empty((3, len(nodes), *halves.shape[2:]))
-    histograms[:, places], histograms[:, places ^ 1] = halves, above[:, parents] - halves
+    histograms[:, places] = halves
+    histograms[:, places ^ 1] = above[:, parents] - halves
     # Each bin of a parent's feature belongs to one child, so the other child has nothing in it.
     split = histograms[:, np.arange(len(nodes)), forest.feature[-1, (nodes - 1) // 2]] != 0
     if histograms[0].min() < 0 or (split[:, ::2] & split[:, 1::2]).any():
@@ -194,7 +209,10 @@ def metrics_of(totals: Arrays, is_logistic: bool, scale: float) -> dict[str, flo
     rows = int(totals["held_out"])
     if is_logistic:
         return {"auc": roc.area(totals["scores"][:, None].astype(np.float64)), "log_loss": float(totals["loss"]) / rows}
-    (squared, absolute), (first, second) = totals["errors"].tolist(), totals["targets"].tolist()
+    (squared, absolute) = totals["errors"].tolist()
+    (first, second) = totals["targets"].tolist()
     metrics = {"rmse": scale * math.sqrt(squared / rows), "mae": scale * absolute / rows}
     spread = second - first**2 / rows
-    return metrics | {"r2": 1 - squared / spread} if spread > 1e-12 * second else metrics
+    if spread > 1e-12 * second:
+        metrics["r2"] = 1 - squared / spread
+    return metrics

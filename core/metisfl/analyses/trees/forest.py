@@ -81,7 +81,7 @@ class Forest:
         return nodes[self.feature[-1, (nodes - 1) // 2] >= 0] if level else nodes
 
     def smaller_siblings(self, level: int) -> NDArray[np.intp]:
-        """Of each two open nodes at a level below the root, the one with the smaller cover."""
+        """Return the one with the smaller cover of each two open siblings, at a level below the root."""
         left = self.open_nodes(level)[::2]
         return np.where(self.cover[-1, left + 1] < self.cover[-1, left], left + 1, left)
 
@@ -92,14 +92,17 @@ class Forest:
         is 1, values and gains are rounded. Exact ones would give the sum of each node, and nodes of different trees
         can differ by a single row.
         """
-        min_count, tied = rule.min_count, rule.tied
+        min_count = rule.min_count
+        tied = rule.tied
         set_node = partial(self._set, rate=rate, min_count=min_count)
         for node, histogram in zip(self.open_nodes(level), histograms.swapaxes(0, 1), strict=True):
-            whole, missing = histogram[:, 0].sum(axis=1), histogram[:, None, :, -1:]
+            whole = histogram[:, 0].sum(axis=1)
+            missing = histogram[:, None, :, -1:]
             if not level:
                 set_node(node, whole)
             # The axes: the three sums, whether missing values go left, the feature, the last bin on the left.
-            below, goes_left = histogram[:, None, :, :-1].cumsum(axis=-1), np.array([False, True])[:, None, None]
+            below = histogram[:, None, :, :-1].cumsum(axis=-1)
+            goes_left = np.array([False, True])[:, None, None]
             # Without missing values, both directions have the same sums.
             left = below + missing * goes_left if missing[0].any() else below
             right = whole[:, None, None, None] - left
@@ -122,7 +125,8 @@ class Forest:
         if min_count > 1:
             # The step is the sum's standard deviation, so rounding adds only a twelfth to its variance.
             step = math.sqrt(cover + _PENALTY)
-            gradient, hessian = step * round(gradient / step), cover
+            gradient = step * round(gradient / step)
+            hessian = cover
         self.value[-1, node] = -rate * gradient / (hessian + _PENALTY)
 
 

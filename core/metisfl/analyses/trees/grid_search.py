@@ -11,12 +11,12 @@ from typing import Any
 import numpy as np
 from numpy.typing import NDArray
 
-from metisfl.analyses.built_in import Counts
+from metisfl.analyses.built_in import Counts, without
 from metisfl.analyses.interface import Question
 from metisfl.analyses.trees import bins
 
 MAX_STEPS = 8
-"""Each narrows a grid up to 256 times, or 32,768 times around 0."""
+"""The most steps of the search. Each narrows a grid up to 256 times, or 32,768 times around 0."""
 
 _STATE = ("searched", "search_step", "best_grids", "best_cuts")
 
@@ -29,12 +29,17 @@ def start(searched: NDArray[np.bool_]) -> dict[str, Any]:
 def advance(question: Question, cells: Counts, most_cuts: int, min_count: int) -> Question:
     """A question with other grids, or the last one, which has `cuts`. Its `coarse` marks the features of which a
     narrower grid resolves far more values, but loses too many others."""
-    grids, step = question["grids"].copy(), int(question.get("search_step", 0))
-    searched, coarse = (np.array(question.get(name, [False] * len(grids))) for name in ("searched", "coarse"))
+    grids = question["grids"].copy()
+    step = int(question.get("search_step", 0))
+    searched = np.array(question.get("searched", [False] * len(grids)))
+    coarse = np.array(question.get("coarse", [False] * len(grids)))
     best_grids = question.get("best_grids", grids).copy()
-    best = [each[each < bins.EDGES].tolist() for each in question["best_cuts"]] if step else [[] for _ in grids]
+    best: list[list[int]] = [[] for _ in grids]
+    if step:
+        best = [padded[padded < bins.EDGES].tolist() for padded in question["best_cuts"]]
     for index in np.flatnonzero(searched | (step == 0)):
-        counts, (centre, scale) = cells[index], grids[index].tolist()
+        counts = cells[index]
+        (centre, scale) = grids[index].tolist()
         cuts = bins.choose_cuts(counts, bins.grid(centre, scale), most_cuts, min_count)
         loses_tails = counts[0] + counts[-1] > max(bins.TAIL * counts.sum(), min_count)
         if step and (loses_tails or len(cuts) < len(best[index])):
@@ -43,9 +48,12 @@ def advance(question: Question, cells: Counts, most_cuts: int, min_count: int) -
             coarse[index] = len(cuts) > 2 * (np.count_nonzero((low <= earlier) & (earlier <= high)) + 1)
             searched[index] = False
         elif not step or len(cuts) > len(best[index]):
-            best[index], best_grids[index] = cuts, grids[index]
+            best[index] = cuts
+            best_grids[index] = grids[index]
         following = bins.narrower(counts, centre, scale, min_count) if searched[index] and step < MAX_STEPS else None
-        searched[index], grids[index] = following is not None, following or grids[index]
+        searched[index] = following is not None
+        if following is not None:
+            grids[index] = following
     if searched.any():
         state: dict[str, Any] = {
             "searched": searched,
@@ -54,5 +62,4 @@ def advance(question: Question, cells: Counts, most_cuts: int, min_count: int) -
             "best_cuts": bins.padded(best),
         }
         return question.replace(grids=grids, coarse=coarse, **state)
-    others = {name: each for name, each in question.items() if name not in _STATE}
-    return Question(**others).replace(grids=best_grids, cuts=bins.padded(best), coarse=coarse)
+    return without(question, *_STATE).replace(grids=best_grids, cuts=bins.padded(best), coarse=coarse)

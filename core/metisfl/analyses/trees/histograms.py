@@ -31,7 +31,7 @@ class Loss:
 
     is_logistic: bool
     bound: float
-    """Of the magnitude of gradients. It is added to each, because counts cannot be negative."""
+    """The bound on the magnitude of gradients. It is added to each, because counts cannot be negative."""
 
     unit: float
     """Gradients and Hessians are multiples of its inverse."""
@@ -62,13 +62,16 @@ class Descent:
     _packed: NDArray[np.complex128] | None
 
     def __init__(self, bins: NDArray[np.uint8], width: int, depth: int, base: float) -> None:
-        """`bins`: shape (features, rows), below `width`. `base`: the score before the first tree."""
-        self._bins, self._width, self._depth, self._base = bins, width, depth, base
+        """`bins` has the shape (features, rows) and values below `width`. `base` is the score before the first tree."""
+        self._bins = bins
+        self._width = width
+        self._depth = depth
+        self._base = base
         self._positions = np.arange(bins.shape[1])
         self._start()
 
     def scores(self, forest: Forest) -> Floats:
-        """After all trees."""
+        """Return the rows' scores after all trees."""
         if len(self._positions):
             self._move(forest, len(forest), 0)
         return self._scores
@@ -84,11 +87,13 @@ class Descent:
 
     def _start(self) -> None:
         self._scores = np.full(len(self._positions), self._base)
-        self._tree, self._taken = 0, b""
+        self._tree = 0
+        self._taken = b""
         self._enter_tree()
 
     def _enter_tree(self) -> None:
-        self._level, self._node = 0, np.zeros(len(self._positions), np.intp)
+        self._level = 0
+        self._node = np.zeros(len(self._positions), np.intp)
         self._packed = None
 
     def _move(self, forest: Forest, tree: int, level: int) -> None:
@@ -122,7 +127,8 @@ class Descent:
             self._node[block] = children.take(node * self._width + bins)
 
     def _count(self, nodes: NDArray[np.intp], packed: NDArray[np.complex128]) -> Counts:
-        shape, offsets = (len(nodes), len(self._bins), self._width), np.full(2 << self._level, -1)
+        shape = (len(nodes), len(self._bins), self._width)
+        offsets = np.full(2 << self._level, -1)
         offsets[nodes] = np.arange(len(nodes)) * len(self._bins) * self._width
         sums = np.zeros((3, math.prod(shape)), np.int64)
         for block in self._blocks():
@@ -130,10 +136,12 @@ class Descent:
             if self._level:
                 offset = offsets.take(self._node[block])
                 rows = np.flatnonzero(offset >= 0)
-                offset, values = offset.take(rows), packed[block].take(rows)
+                offset = offset.take(rows)
+                values = packed[block].take(rows)
                 places = (offset + bins.take(rows) for bins in self._bins[:, block])
             else:
-                values, places = packed[block], (bins.astype(np.intp) for bins in self._bins[:, block])
+                values = packed[block]
+                places = (bins.astype(np.intp) for bins in self._bins[:, block])
             for feature, place in enumerate(places):
                 np.add.at(cells[feature * self._width :], place, values)
             both = cells.imag.astype(np.int64)

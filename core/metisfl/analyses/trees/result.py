@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from typing import Any
 
 import numpy as np
@@ -27,40 +28,16 @@ class Results(Rules):
         self.booster = booster
 
     def finish(self, question: Question, forest: Forest, totals: Arrays) -> TreesResult:
-        is_logistic, (mean, scale) = bool(question["logistic"]), question["outcome"].tolist()
+        is_logistic = bool(question["logistic"])
+        (mean, scale) = question["outcome"].tolist()
         pairs = zip(question["grids"], question["cuts"], strict=True)
         thresholds = np.array([bins.thresholds(bins.grid(*each), cuts) for each, cuts in pairs])
         is_split = forest.feature >= 0
         gains = np.bincount(forest.feature[is_split], forest.gain[is_split], len(self.booster.features))
-        groups = totals["scores"].reshape(2, -1).sum(axis=1) if is_logistic else [totals["held_out"]]
-        problems = []
-        if min(groups) < self.min_count:
-            message = f"no metrics: fewer than {self.min_count} rows{' of an outcome' * is_logistic} are held out"
-            problems.append(Problem(reason=ProblemReason.NO_HELD_OUT_ROWS, message=message))
-        elif self.analysis.of_few_sites(question, totals, "held_out"):
-            problems.append(self.analysis.few_sites(question, "no metrics", "held-out rows"))
-        elif "outcomes" in totals and are_dominated(self.min_count, totals["outcomes"], totals["targets"]):
-            message = (
-                f"no metrics: fewer than {self.min_count} held-out rows make up nearly all of the variance of "
-                f"'{self.booster.outcome}'; correct or transform extreme values"
-            )
-            problems.append(
-                Problem(reason=ProblemReason.FEW_ROWS_DOMINATE, message=message, terms=[self.booster.outcome])
-            )
-        metrics = {} if problems else metrics_of(totals, is_logistic, scale)
-        if names := [self.analysis.variables[index].name for index in np.flatnonzero(question.get("unused", ()))]:
-            problems.append(
-                self.analysis.few_sites(question, f"the trees do not use {listed(names)}", "some values", names)
-            )
-        if names := [self.booster.features[index] for index in np.flatnonzero(question.get("tied", ()))]:
-            what = f"the trees do not set apart the missing values of {listed(names)}"
-            problems.append(self.analysis.few_sites(question, what, "rows without, or with, a value", names))
-        if names := [self.booster.features[index] for index in np.flatnonzero(question.get("coarse", ()))]:
-            message = (
-                f"the values of {listed(names)} lie on very different scales, so the trees cannot tell many of them "
-                "apart; check that all sites use one unit, or take logarithms"
-            )
-            problems.append(Problem(reason=ProblemReason.COARSE_BINS, message=message, terms=names))
+        withheld = self._why_no_metrics(question, totals, is_logistic=is_logistic)
+        metrics = {} if withheld else metrics_of(totals, is_logistic, scale)
+        problems = [withheld] if withheld else []
+        problems.extend(self._feature_problems(question))
         if not is_split.any():
             message = "no split improves the fit and leaves enough rows on both sides, so all predictions are equal"
             problems.append(Problem(reason=ProblemReason.TOO_FEW_ROWS, message=message))
@@ -77,6 +54,38 @@ class Results(Rules):
             ),
         )
 
+    def _why_no_metrics(self, question: Question, totals: Arrays, *, is_logistic: bool) -> Problem | None:
+        groups = totals["scores"].reshape(2, -1).sum(axis=1) if is_logistic else [totals["held_out"]]
+        if min(groups) < self.min_count:
+            rows = "rows of an outcome" if is_logistic else "rows"
+            message = f"no metrics: fewer than {self.min_count} {rows} are held out"
+            return Problem(reason=ProblemReason.NO_HELD_OUT_ROWS, message=message)
+        if self.analysis.of_few_sites(question, totals, "held_out"):
+            return self.analysis.few_sites(question, "no metrics", "held-out rows")
+        if "outcomes" in totals and are_dominated(self.min_count, totals["outcomes"], totals["targets"]):
+            message = (
+                f"no metrics: fewer than {self.min_count} held-out rows make up nearly all of the variance of "
+                f"'{self.booster.outcome}'; correct or transform extreme values"
+            )
+            return Problem(reason=ProblemReason.FEW_ROWS_DOMINATE, message=message, terms=[self.booster.outcome])
+        return None
+
+    def _feature_problems(self, question: Question) -> Iterator[Problem]:
+        unused = [self.analysis.variables[index].name for index in np.flatnonzero(question.get("unused", ()))]
+        if unused:
+            yield self.analysis.few_sites(question, f"the trees do not use {listed(unused)}", "some values", unused)
+        tied = [self.booster.features[index] for index in np.flatnonzero(question.get("tied", ()))]
+        if tied:
+            what = f"the trees do not set apart the missing values of {listed(tied)}"
+            yield self.analysis.few_sites(question, what, "rows without, or with, a value", tied)
+        coarse = [self.booster.features[index] for index in np.flatnonzero(question.get("coarse", ()))]
+        if coarse:
+            message = (
+                f"the values of {listed(coarse)} lie on very different scales, so the trees cannot tell many of them "
+                "apart; check that all sites use one unit, or take logarithms"
+            )
+            yield Problem(reason=ProblemReason.COARSE_BINS, message=message, terms=coarse)
+
     def result(self, totals: Arrays, problems: list[Problem], *, is_binary: bool = False, **fields: Any) -> TreesResult:
         if (
             is_binary
@@ -84,10 +93,8 @@ class Results(Rules):
             or not self.analysis.declared[self.booster.outcome].is_number
         ):
             fields |= self.analysis.event_values(self.booster.outcome)
-        summary, held_out = (
-            self.analysis.summary(int(totals["training"]), totals, problems),
-            self.analysis.shown(totals["held_out"]),
-        )
+        summary = self.analysis.summary(int(totals["training"]), totals, problems)
+        held_out = self.analysis.shown(totals["held_out"])
         return TreesResult(
             **summary, **fields, outcome=self.booster.outcome, features=self.booster.features, held_out_rows=held_out
         )

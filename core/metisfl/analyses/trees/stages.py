@@ -46,7 +46,7 @@ class Evaluating:
 
 
 def stage_of(question: Question, depth: int) -> Describing | Binning | CheckingCuts | Growing | Evaluating:
-    """Raises AnalysisError."""
+    """Decode the stage of a question. Raises AnalysisError."""
     if "grids" not in question:
         return Describing()
     if "sides" in question:
