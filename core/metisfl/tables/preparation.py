@@ -118,7 +118,7 @@ class Preparation(BaseModel):
     @property
     def features(self) -> list[str]:
         """The names of the model's inputs, such as "age" and "stage=II"."""
-        names = []
+        names: list[str] = []
         for column in self.table.inputs:
             if column.values:
                 names.extend(f"{column.name}={value}" for value in column.values)

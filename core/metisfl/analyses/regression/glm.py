@@ -254,7 +254,8 @@ class Glm(Model):
             return 2 * (y * (np.log(np.where(y > 0, y, 1)) - eta) - (y - mean)), y - mean, mean
         # In this form, probabilities near 0 and near 1 both keep their digits.
         sign = 2 * y - 1
-        margin, odds = sign * eta, np.exp(-np.abs(eta))
+        margin = sign * eta
+        odds = np.exp(-np.abs(eta))
         larger = 1 / (1 + odds)
         smaller = odds * larger
         deviance = 2 * (np.log1p(odds) - np.minimum(margin, 0))
