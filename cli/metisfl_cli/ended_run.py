@@ -11,7 +11,7 @@ from metisfl.archive.manifest import HISTORY
 from metisfl.spec.termination import MetricSource
 from metisfl.spec.tracking import MlflowSpec, TensorBoardSpec
 from metisfl_controller.state.database import temporary_copy
-from metisfl_controller.state.history import RoundHistory
+from metisfl_controller.state.history import HistoryReader
 from metisfl_controller.state.privacy import PrivacyTable
 from metisfl_controller.state.records import Outcome
 from metisfl_controller.tracking.points import PointReader
@@ -47,7 +47,7 @@ def _all_points(folder: Path, last_version: int, *, private: bool) -> list[Point
     try:
         with closing(temporary_copy(folder)) as database:
             reader = PointReader(PrivacyTable(database) if private else None)
-            while more := reader.read(RoundHistory(database), below, ended=True):
+            while more := reader.read(HistoryReader(database), below, ended=True):
                 points += more
     except sqlite3.Error as error:
         raise TrackingError(f"{folder / HISTORY} cannot be read: {error}") from error

@@ -35,6 +35,7 @@ from metisfl_controller.aggregation.engine import Engine
 from metisfl_controller.aggregation.memory import ModelMemory, default_budget, streams_that_fit
 from metisfl_controller.aggregation.registry import kept_bytes, learner_state, maker_of_state, max_slots, stored_updates
 from metisfl_controller.clock import Clock, steady_clock
+from metisfl_controller.conductor.assembly import assemble_conductor
 from metisfl_controller.conductor.conductor import Conductor
 from metisfl_controller.conductor.requests.requested_round import RequestedRound
 from metisfl_controller.conductor.resuming import load
@@ -199,7 +200,7 @@ async def create_conductor(
     newest = committed.latest.version if committed.latest else None
     request = read_request(settings.state_dir, newest) if spec.parent else None
     secret_rounds = federation.spec.noise.facts.secret_participants and not simulated
-    return Conductor(
+    return assemble_conductor(
         configuration=configuration,
         uid=uid,
         registry=registry

@@ -22,6 +22,6 @@ def test_a_committed_version_outlives_the_disks_failure(disk: Disk) -> None:
     store.close()
     disk.mend()
     store = Store(disk.root / "state", "uid", "test")
-    assert [version.version for version in store.versions()] == [0, 1]
-    assert store.tasks_after(0) == ["a task"]
+    assert [version.version for version in store.history.versions()] == [0, 1]
+    assert store.history.tasks_after(0) == ["a task"]
     store.close()

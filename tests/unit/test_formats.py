@@ -81,7 +81,7 @@ def test_a_state_directory_is_migrated_once_its_feature_is_used(state: Path) -> 
     use(state, NEWEST + 1)
     assert sites(state) == [("silo-0", "site of silo-0", 1.0), ("silo-1", "site of silo-1", 1.0)]
     with closing(opened(state)) as store:
-        assert (store.format, len(store.rounds())) == (NEWEST + 2, 6)
+        assert (store.format, len(store.history.rounds())) == (NEWEST + 2, 6)
 
 
 def test_a_migration_that_fails_leaves_the_directory_as_it_was(state: Path, newer: pytest.MonkeyPatch) -> None:
@@ -125,7 +125,7 @@ def test_an_archive_has_the_format_of_its_state(state: Path, tmp_path: Path, new
 def test_an_archive_of_release_0_1_0_is_migrated_like_a_state_directory(state: Path, tmp_path: Path) -> None:
     unpack(io.BytesIO((state / "archive.tar").read_bytes()), tmp_path / "restored")
     with closing(opened(tmp_path / "restored")) as store:
-        assert (store.format, len(store.rounds())) == (1, 5)
+        assert (store.format, len(store.history.rounds())) == (1, 5)
     use(tmp_path / "restored", NEWEST + 2)
     assert len(sites(tmp_path / "restored")) == 2
 

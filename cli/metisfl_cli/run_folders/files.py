@@ -24,7 +24,7 @@ def save_model(run: LocalRun, version: Version | None, target: Path, key: ModelK
     Raises click.ClickException, DownloadError, EncryptionError and OSError.
     """
     with run.store() as store:
-        outcome, stored = store.snapshot().outcome, {each.version: each for each in store.stored()}
+        outcome, stored = store.snapshot().outcome, {each.version: each for each in store.history.stored()}
         if not stored:
             raise click.ClickException(f"the run in {run} has no model; see `metisfl describe {run}`")
         if version == "best":
@@ -48,7 +48,7 @@ def save_archive(run: LocalRun, target: Path) -> tuple[Manifest, str]:
     """Returns the archive's manifest and SHA-256. Raises click.ClickException, ArchiveError and OSError."""
     spec = run.federation.spec
     with run.store() as store:
-        learners = {learner for record in store.rounds() for learner in (*record.contributed, *record.lost)}
+        learners = {learner for record in store.history.rounds() for learner in (*record.contributed, *record.lost)}
         plan = plan_of(run.folder.partitions.current(spec), spec, learners)
         with closing(export(store, run.identity.federation, run.identity.uid, plan)) as archive:
             save(archive.content(), target, None)

@@ -49,7 +49,7 @@ class LocalRun:
 
     @property
     def is_running(self) -> bool:
-        from metisfl_controller.state.store import is_in_use
+        from metisfl_controller.state.opening import is_in_use
 
         return is_in_use(self.folder.root)
 

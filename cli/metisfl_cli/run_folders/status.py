@@ -77,7 +77,9 @@ def site_evaluations(run: LocalRun) -> tuple[FederationDocument, Sequence[Evalua
     if (document := status_of(run).document) is None:
         raise click.ClickException(f"the run in {run} has stored no status; continue it with `metisfl resume {run}`")
     with run.store() as store:
-        return document, list(map(evaluation_document, store.learner_evaluations(evaluated_version(document), 1)))
+        return document, list(
+            map(evaluation_document, store.history.learner_evaluations(evaluated_version(document), 1))
+        )
 
 
 def details(run: LocalRun, status: RunStatus) -> list[str]:

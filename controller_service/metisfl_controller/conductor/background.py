@@ -10,7 +10,7 @@ T = TypeVar("T")
 
 
 class Background:
-    """Keeps the tasks, and the first error of one."""
+    """Keeps the running tasks, and the first error that any of them raises."""
 
     def __init__(self) -> None:
         self._tasks: set[asyncio.Task[Any]] = set()

@@ -29,30 +29,32 @@ _POLL_SECONDS = 0.05
 
 @dataclass(eq=False)
 class Handover:
-    """`spec`: returns the latest one."""
+    """Offers the final model to the sites, and waits until they have it. `spec` returns the latest spec."""
 
     spec: Callable[[], FederationSpec]
     registry: Registry
     committed: CommittedState
     _downloads: dict[str, asyncio.Future[Download]] = field(default_factory=dict)
-    """By the digest of the file."""
+    """The opened downloads, by the digest of their file."""
     _closed: bool = False
 
     @property
     def allowed(self) -> bool:
-        """The versions of an aggregator's group are not the federation's."""
+        """Whether sites may get the model. The versions of an aggregator's group are not the federation's."""
         return not self.spec().learner.withhold_model and self.spec().parent is None
 
     @property
     def version(self) -> StoredVersion | None:
         """The version that sites may download now."""
-        outcome, version = self.committed.outcome, self.committed.published_version
-        complete = outcome is not None and outcome.state == FederationState.COMPLETE
-        return version if complete and self.allowed and version is not None and version.stored else None
+        outcome = self.committed.outcome
+        if outcome is None or outcome.state != FederationState.COMPLETE or not self.allowed:
+            return None
+        version = self.committed.published_version
+        return version if version is not None and version.stored else None
 
     @property
     def offered(self) -> list[StoredVersion]:
-        """That version, followed by the best one if the federation keeps it."""
+        """The version that sites may download, followed by the best one if the federation keeps it."""
         if self.version is None:
             return []
         best = self.committed.best_version
@@ -85,7 +87,8 @@ class Handover:
             await asyncio.sleep(_POLL_SECONDS)
         departed = self.committed.members.departed
         learners = [each for each in self.registry.learners.values() if each.id not in departed]
-        if missing := sorted(each.id for each in learners if each.wants_model and not each.has_model):
+        missing = sorted(learner.id for learner in learners if learner.wants_model and not learner.has_model)
+        if missing:
             message = f"the final model has not reached {', '.join(missing)}: send them the file"
             self.committed.warnings.add(WarningReason.MODEL_NOT_RECEIVED, message)
             await self.committed.save_warnings()
@@ -95,7 +98,7 @@ class Handover:
         self._closed = True
 
     async def download(self, sha256: str) -> Download | None:
-        """None unless sites may download a file with this digest. Raises OSError and ValueError."""
+        """Return the file with this digest, or None unless sites may download it. Raises OSError and ValueError."""
         version = next((each for each in self.offered if each.published.sha256 == sha256), None)
         if version is None:
             return None
@@ -105,12 +108,14 @@ class Handover:
         return await asyncio.shield(opening)
 
     def _open(self, version: StoredVersion) -> Download:
-        nbytes, source = version.published.bytes, self.committed.store.published(version)
+        nbytes = version.published.bytes
+        source = self.committed.store.published(version)
         if isinstance(source, Path):
             content = mapped_file(source, nbytes)
         else:
             with source:
-                content, offset = self.committed.allocate_mapped(nbytes), 0
+                content = self.committed.allocate_mapped(nbytes)
+                offset = 0
                 while piece := source.read(1 << 20):
                     content.data[offset : offset + len(piece)] = piece
                     offset += len(piece)

@@ -81,7 +81,7 @@ class Attempt:
     lease: str
 
     def check_not_taken_over(self, upload: Arriving) -> None:
-        """Raises NotTakenError."""
+        """Raise NotTakenError if another attempt has taken over the upload."""
         if upload.stream is not self:
             raise NotTakenError(pb.OUTCOME_LATE, "another stream has taken over this upload")
 
@@ -100,18 +100,19 @@ class Attempt:
 
 
 class LearnerCalls:
-    """Has no state of its own."""
+    """Executes the calls of learners on a conductor. It has no state of its own."""
 
     def __init__(self, conductor: Conductor) -> None:
         self._conductor = conductor
 
     def join(self, request: pb.JoinRequest) -> Learner:
-        """Raises JoinRefusedError."""
-        if (given := self._conductor.given_preparation) is not None and not (given.for_join or request.only_to_leave):
+        """Give a learner its lease. Raises JoinRefusedError."""
+        given = self._conductor.tables.given_preparation
+        if given is not None and not given.for_join and not request.only_to_leave:
             self._conductor.registry.refuse(request.group, request.ordinal, "spec.initialModel cannot be used")
         learner = self._conductor.connections.join(request)
-        if self._conductor.statistics is not None and not request.only_to_leave:
-            self._conductor.statistics.splits.joined(learner)
+        if self._conductor.tables.statistics is not None and not request.only_to_leave:
+            self._conductor.tables.statistics.splits.joined(learner)
         if not (learner.evaluator or request.only_to_leave):
             spec = self._conductor.federation.spec
             self._conductor.privacy.joined(learner.id, spec)
@@ -123,8 +124,14 @@ class LearnerCalls:
     def terms(self, learner: Learner) -> pb.JoinResponse:
         """The answer to a learner that has joined."""
         conductor = self._conductor
-        spec, registry, committed = conductor.federation.spec, conductor.registry, conductor.committed
-        layout, plain_mean = committed.layout, is_plain_mean(spec)
+        spec = conductor.federation.spec
+        registry = conductor.registry
+        committed = conductor.committed
+        plain_mean = is_plain_mean(spec)
+        if committed.layout is None:
+            all_trainable = plain_mean
+        else:
+            all_trainable = all(tensor.trainable for tensor in committed.layout.tensors)
         terms = pb.JoinResponse(
             learner_id=learner.id,
             lease=pb.Lease(
@@ -140,7 +147,7 @@ class LearnerCalls:
             federation=conductor.federation.metadata.name,
             federation_uid=conductor.uid,
             earlier_uids=committed.store.earlier_uids,
-            all_trainable=plain_mean if layout is None else all(tensor.trainable for tensor in layout.tensors),
+            all_trainable=all_trainable,
             wrapped_name=committed.wrapped_name,
             frozen_scales=committed.frozen_scales,
             plain_mean=plain_mean,
@@ -155,13 +162,14 @@ class LearnerCalls:
             differential_privacy=differential_privacy_of(spec.differential_privacy),
             encryption=encryption_of(spec, committed.key_fingerprint),
         )
-        conductor.transport.tell(terms)
+        conductor.committed.transport.tell(terms)
         terms.sends_model = conductor.handover.allowed
-        if conductor.statistics is not None:
-            terms.statistics = conductor.statistics.for_join
-            terms.stable_split = conductor.statistics.splits.is_stable(learner)
-        elif conductor.given_preparation is not None:
-            terms.preparation, terms.stable_split = conductor.given_preparation.for_join, True
+        if conductor.tables.statistics is not None:
+            terms.statistics = conductor.tables.statistics.for_join
+            terms.stable_split = conductor.tables.statistics.splits.is_stable(learner)
+        elif conductor.tables.given_preparation is not None:
+            terms.preparation = conductor.tables.given_preparation.for_join
+            terms.stable_split = True
         terms.trained_on.update(trained_on(spec, learner.group))
         if learner.framework == AGGREGATOR:
             terms.group_settings = json.dumps(inherited_settings(spec, at_site=True))
@@ -174,18 +182,18 @@ class LearnerCalls:
         model: tuple[Layout, UnsentTensors, InputNames],
         outbox: asyncio.Queue[pb.Task | Exception] | None = None,
     ) -> TaskStream:
-        """From now on, the learner gets its tasks in the outbox of the returned stream. Raises StreamRefusedError if
-        its model does not match the federation's."""
+        """Open the stream in whose outbox the learner gets its tasks from now on. Raises StreamRefusedError if its
+        model does not match the federation's."""
         spec = self._conductor.federation.spec
         learner.offers_earlier_layout = ready.offers_earlier_layout and tolerates_earlier_layout(spec)
         return self._conductor.connections.open_stream(learner, ready, *model, outbox)
 
     def disconnect(self, stream: TaskStream) -> None:
-        """The learner can return until its lease ends."""
+        """Close a learner's stream. The learner can return until its lease ends."""
         self._conductor.connections.close_stream(stream)
 
     def report(self, learner: Learner, message: pb.LearnerMessage) -> None:
-        """Any message after Ready. Raises UploadError if it is invalid."""
+        """Handle any message that follows Ready. Raises UploadError if it is invalid."""
         conductor = self._conductor
         self.warn(learner, message.warnings)
         if message.has_personal_tensors:
@@ -216,15 +224,15 @@ class LearnerCalls:
             self._conductor.privacy.warned({warning.reason for warning in warnings})
 
     def leave(self, learner: Learner, error: str = "", reason: int = 0, *, forget: bool = False) -> None:
-        """`error`: why it cannot take part. `reason`: a LeaveReason. `forget`: remove it from the list of learners,
-        which would otherwise grow with a simulated population."""
+        """End a learner's lease. `error` says why it cannot take part, and `reason` is a LeaveReason. With `forget`, it
+        is removed from the list of learners, which would otherwise grow with a simulated population."""
         self._conductor.connections.leave(learner, error[:MAX_ERROR_CHARACTERS], reason)
         if forget:
             del self._conductor.registry.learners[learner.id]
 
     async def version(self, number: int, *, unrounded: bool = False) -> GlobalModel | None:
         """A version for download; None if it is not served. Raises StateError and OSError."""
-        versions = self._conductor.unrounded if unrounded else self._conductor.served
+        versions = self._conductor.versions.serving.unrounded if unrounded else self._conductor.served
         return await versions.of(number)
 
     def held_step(self, number: int, checksum: bytes) -> HeldDownload | None:
@@ -240,9 +248,11 @@ class LearnerCalls:
         return self._conductor.machine.will_expect(task)
 
     def begin_upload(self, attempt: Attempt, task: TaskId, header: pb.UploadHeader) -> Arriving:
-        """A new upload, or one whose earlier attempt broke. Raises NotTakenError, TooEarlyError, and OSError if the
-        disk has no room for frozen tensors."""
-        conductor, machine, committed = self._conductor, self._conductor.machine, self._conductor.committed
+        """Begin an upload, or resume one whose earlier attempt broke. Raises NotTakenError, TooEarlyError, and OSError
+        if the disk has no room for frozen tensors."""
+        conductor = self._conductor
+        machine = conductor.machine
+        committed = conductor.committed
         attempt.learner.uploaded_task = str(task)
         if task in conductor.validator.accepted or committed.counted.get(task.learner) == str(task):
             raise NotTakenError(pb.OUTCOME_DUPLICATE, "this task was already accepted")
@@ -268,7 +278,8 @@ class LearnerCalls:
         return upload
 
     def _take_evaluation(self, learner: Learner, evaluation: pb.Evaluation) -> None:
-        """If the upload has overtaken its task's evaluation, the round could close without that."""
+        """Report the evaluation in an upload's header. The upload may have overtaken the evaluation's own message, and
+        the round could close without it."""
         if evaluation.task_id != learner.evaluated_task:
             with suppress(UploadError):  # reported when the same message arrives on the task stream
                 check_evaluation(evaluation)
@@ -281,7 +292,8 @@ class LearnerCalls:
             return True
         if upload.validation is not None:
             return False
-        uploads, admitted = self._conductor.uploads, upload.slot.admitted
+        uploads = self._conductor.uploads
+        admitted = upload.slot.admitted
         self.continue_upload(attempt, upload)
         while not admitted.done():
             await asyncio.wait({admitted}, timeout=POLL_SECONDS)
@@ -294,7 +306,7 @@ class LearnerCalls:
         return True
 
     def continue_upload(self, attempt: Attempt, upload: Arriving) -> None:
-        """The learner sends data or waits for the controller, so its lease is extended. Raises NotTakenError and
+        """Check that the upload is still needed, and extend the learner's lease. Raises NotTakenError and
         UnknownLeaseError."""
         attempt.check_not_taken_over(upload)
         if not self._conductor.validator.is_needed(upload.task):
@@ -304,8 +316,8 @@ class LearnerCalls:
         attempt.learner.last_seen = self._conductor.clock()
 
     async def finish_upload(self, upload: Arriving) -> tuple[pb.Outcome.ValueType, str]:
-        """All data have been stored. Returns the outcome and the text for the receipt. Raises OSError, and FrameError
-        if a chunk could not be stored and the caller has not called `upload.finish`."""
+        """Validate an upload whose data have all been stored, and return the outcome and the text for the receipt.
+        Raises OSError, and FrameError if a chunk could not be stored and the caller has not called `upload.finish`."""
         if isinstance(upload, Upload):
             upload.check_stored()
             return await self._conductor.validator.validate(upload)

@@ -16,7 +16,7 @@ async def load(committed: CommittedState, protocol: ProtocolSpec) -> Resumed:
     return Resumed(
         version=version,
         started_at=snapshot.started_at,
-        active_seconds=await committed.in_store(committed.store.active_seconds),
+        active_seconds=await committed.in_store(committed.store.history.active_seconds),
         ended=snapshot.outcome is not None,
         observed=committed.observed,
         learners=committed.learners,
@@ -31,5 +31,5 @@ async def _counted(committed: CommittedState, protocol: ProtocolSpec, version: i
         return frozenset()
     limit = protocol.asynchronous_or_default.max_staleness
     since = 0 if limit is None else version - limit
-    ids = await committed.in_store(lambda: committed.store.tasks_after(since))
+    ids = await committed.in_store(lambda: committed.store.history.tasks_after(since))
     return frozenset(map(TaskId.parse, ids))

@@ -251,7 +251,7 @@ class Delivery:
         missing = await self._committed.in_store(
             lambda: [
                 version
-                for version in wanted(store.stored(), outcome, target.output.versions, best)
+                for version in wanted(store.history.stored(), outcome, target.output.versions, best)
                 if version.version not in target.delivered and store.path(version).exists()
             ]
         )
@@ -272,14 +272,14 @@ class Delivery:
             federation.metadata.name,
             self._uid,
             federation.spec,
-            await committed.in_store(committed.store.versions),
-            await committed.in_store(committed.store.rounds),
+            await committed.in_store(committed.store.history.versions),
+            await committed.in_store(committed.store.history.rounds),
             dict(committed.version_metrics),
             outcome,
             frozenset(target.delivered),
             committed.best,
             await committed.in_store(committed.store.privacy.epsilons),
-            await committed.in_store(committed.store.sources),
+            await committed.in_store(committed.store.history.sources),
             committed.unknown_privacy,
             list(committed.code),
         )

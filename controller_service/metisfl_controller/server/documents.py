@@ -80,9 +80,9 @@ def federation_document(
     committed_rounds = latest.version if latest else 0
     latest = published_version or latest
     state, reason, message = _state(conductor)
-    compiling = conductor.compiling
+    compiling = conductor.compilation.progress
     # That of the statistics is larger if persons have several rows.
-    statistics = conductor.statistics and conductor.statistics.document
+    statistics = conductor.tables.statistics and conductor.tables.statistics.document
     min_count = max(each.min_count if each else 1 for each in (spec.table, statistics))
     matrices, partial_matrices = _without_small_cells(
         [_with_classes(matrix, committed) for matrix in _confusion_matrices(committed)], min_count
@@ -90,7 +90,7 @@ def federation_document(
     return FederationDocument(
         name=conductor.federation.metadata.name,
         uid=conductor.uid,
-        configuration=conductor.configuration.digest,
+        configuration=conductor.specs.configuration.digest,
         incarnation=committed.incarnation,
         state=state,
         reason=reason,
@@ -138,16 +138,20 @@ def federation_document(
 def _state(conductor: Conductor) -> tuple[FederationState, str, str]:
     """State, reason and message."""
     machine, outcome, output = conductor.machine, conductor.committed.outcome, conductor.delivery.document
-    if conductor.delivering and (sites := conductor.handover.awaited):
+    if conductor.ending.is_delivering and (sites := conductor.handover.awaited):
         told = f"the final model is being sent to {listed(sites, _MAX_NAMES)}"
         return FederationState.DELIVERING, RunReason.DELIVERING_MODEL, told
-    if outcome is not None and conductor.delivering and output is not None:
+    if outcome is not None and conductor.ending.is_delivering and output is not None:
         return (
             FederationState.DELIVERING,
             RunReason.DELIVERING_MODEL,
             f"the final model is being copied to {output.url}",
         )
-    if outcome is not None and conductor.delivering and conductor.configuration.federation.spec.tracking is not None:
+    if (
+        outcome is not None
+        and conductor.ending.is_delivering
+        and conductor.specs.configuration.federation.spec.tracking is not None
+    ):
         return (
             FederationState.DELIVERING,
             RunReason.DELIVERING_MODEL,
@@ -155,12 +159,12 @@ def _state(conductor: Conductor) -> tuple[FederationState, str, str]:
         )
     if outcome is not None:
         return FederationState(outcome.state), outcome.reason, outcome.message
-    if (analyses := conductor.analyses) is not None:
+    if (analyses := conductor.tables.analyses) is not None:
         if analyses.has_begun:
             return FederationState.TRAINING, RunReason.ANALYSING, analyses.progress
         return FederationState.WAITING_FOR_LEARNERS, RunReason.LEARNERS_MISSING, analyses.progress + _away(conductor)
-    if conductor.statistics is not None and conductor.statistics.pending:
-        return _waiting(conductor, conductor.statistics.progress)
+    if conductor.tables.statistics is not None and conductor.tables.statistics.pending:
+        return _waiting(conductor, conductor.tables.statistics.progress)
     if (validating := machine.plan.validating) is not None:
         if awaited := machine.validation.awaited(validating):
             return FederationState.WAITING_FOR_LEARNERS, RunReason.LEARNERS_MISSING, f"waiting for {awaited}"
@@ -175,7 +179,11 @@ def _state(conductor: Conductor) -> tuple[FederationState, str, str]:
         return _waiting(conductor, told)
     if machine.round is not None and machine.awaited:
         return _waiting(conductor, f"{conductor.federation.spec.protocol.type.unit} {machine.round.number} is on hold")
-    if machine.phase is Phase.CLOSING and conductor.transport.scheme.facts.learners_merge and machine.round is not None:
+    if (
+        machine.phase is Phase.CLOSING
+        and conductor.committed.transport.scheme.facts.learners_merge
+        and machine.round is not None
+    ):
         who = f"{machine.round.merger} is merging" if machine.round.merger else "waiting for a learner that may merge"
         return FederationState.TRAINING, "", f"round {machine.round.number}: {who}"
     status = None if conductor.privacy.noise.facts.secret_participants else machine.round
@@ -381,7 +389,7 @@ def _evaluators(conductor: Conductor, listed: list[Learner]) -> list[EvaluatorDo
 
 
 def _seen(conductor: Conductor, learner: Learner) -> dict[str, Any]:
-    sums = conductor.sums
+    sums = conductor.tables.sums
     connected = conductor.connections.is_connected(learner) or (
         sums is not None and bool(learner.lease) and learner.id in sums.rounds.streams.open
     )

@@ -138,16 +138,16 @@ class Events:
             or known.federation is None
             or document.configuration != known.federation.configuration
         ):
-            found["settings"] = known.settings = settings_document(conductor.configuration.federation)
+            found["settings"] = known.settings = settings_document(conductor.specs.configuration.federation)
         await self._add_rounds(known, document, found)
         if (federation := head(document)) != known.federation:
             found["federation"] = known.federation = federation
         if (ends_by := self._ends_by(known, document)) != known.ends_by:
             found["ends_by"] = known.ends_by = ends_by
-        if conductor.statistics is not None and conductor.statistics.document is not known.statistics:
-            found["statistics"] = known.statistics = conductor.statistics.document
-        if conductor.analyses is not None and conductor.analyses.document is not known.analyses:
-            known.analyses = conductor.analyses.document
+        if conductor.tables.statistics is not None and conductor.tables.statistics.document is not known.statistics:
+            found["statistics"] = known.statistics = conductor.tables.statistics.document
+        if conductor.tables.analyses is not None and conductor.tables.analyses.document is not known.analyses:
+            known.analyses = conductor.tables.analyses.document
             found["analyses"] = for_web_page(known.analyses)
         self._add_learners(known, document, found)
         activities = conductor.connections.activities
@@ -193,16 +193,16 @@ class Events:
         ):
             return
         after, store = max(0, known.position.round - RECENT), committed.store
-        records = await committed.in_store(lambda: store.rounds(after, PAGE))
+        records = await committed.in_store(lambda: store.history.rounds(after, PAGE))
         rounds = [round_document(record, committed) for record in records]
         if changed := [entry for entry in rounds if known.rounds.get(entry.number) != entry]:
             found["rounds"] = summaries(changed)
             known.rounds = {entry.number: entry for entry in rounds[-RECENT:]}
         reached = rounds[-1].number if len(rounds) == PAGE else document.committed_rounds
         known.position = replace(known.position, round=reached)
-        found["models"] = [model_document(each, committed) for each in await committed.in_store(store.stored)]
+        found["models"] = [model_document(each, committed) for each in await committed.in_store(store.history.stored)]
         version = evaluated_version(document)
-        reports = await committed.in_store(lambda: store.learner_evaluations(version, 1))
+        reports = await committed.in_store(lambda: store.history.learner_evaluations(version, 1))
         if (evaluations := [evaluation_document(report) for report in reports]) != known.evaluations:
             found["evaluations"] = known.evaluations = evaluations
 

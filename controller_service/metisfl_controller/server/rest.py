@@ -117,13 +117,13 @@ def build_app(conductor: Conductor, events: Events) -> FastAPI:
 
     @app.get("/v1/rounds", summary="Committed rounds, oldest first")
     async def rounds(after: _After = 0, limit: _Limit = 100) -> list[RoundDocument]:
-        records = await committed.in_store(lambda: store.rounds(after, limit))
+        records = await committed.in_store(lambda: store.history.rounds(after, limit))
         return [round_document(record, committed) for record in records]
 
     @app.get("/v1/evaluations", summary="Each learner's metrics of the evaluated versions, oldest version first")
     async def evaluations(since: _Since = 0, limit: _Limit = 100) -> list[EvaluationDocument]:
         """`limit` counts versions. Learners that keep their metrics to themselves are not listed."""
-        found = await committed.in_store(lambda: store.learner_evaluations(since, limit))
+        found = await committed.in_store(lambda: store.history.learner_evaluations(since, limit))
         return [evaluation_document(evaluation) for evaluation in found]
 
     @app.get("/v1/activities", summary="What learners did when, as reported; the newest 20,000 changes are kept")
@@ -144,11 +144,11 @@ def build_app(conductor: Conductor, events: Events) -> FastAPI:
 
     @app.get("/v1/models", summary="Stored model versions, oldest first")
     async def models() -> list[ModelDocument]:
-        return [model_document(version, committed) for version in await committed.in_store(store.stored)]
+        return [model_document(version, committed) for version in await committed.in_store(store.history.stored)]
 
     @app.get("/v1/updates", summary="The last updates of each learner, if spec.aggregation.keepUpdates is set")
     async def updates() -> list[UpdateDocument]:
-        kept = [] if conductor.update_writer is None else await conductor.update_writer.kept()
+        kept = [] if conductor.versions.update_writer is None else await conductor.versions.update_writer.kept()
         return [update_document(update) for update in kept]
 
     @app.get(
@@ -160,7 +160,7 @@ def build_app(conductor: Conductor, events: Events) -> FastAPI:
     async def model(version: Annotated[str, _VERSION], sent_only: _SentOnly = False) -> Response:
         if version == "best":
             version = str(_best(await committed.in_store(store.best)))
-        stored = _find(await committed.in_store(store.stored), version, committed.outcome)
+        stored = _find(await committed.in_store(store.history.stored), version, committed.outcome)
         if sent_only:
             stored = replace(stored, whole=None)
         name, headers = f"{conductor.federation.metadata.name}-{stored.file}", _headers(stored)
@@ -180,7 +180,7 @@ def build_app(conductor: Conductor, events: Events) -> FastAPI:
         responses=_content("application/x-tar", _409="There is nothing to archive"),
     )
     async def archive() -> StreamingResponse:
-        name, configuration = conductor.federation.metadata.name, conductor.configuration
+        name, configuration = conductor.federation.metadata.name, conductor.specs.configuration
         plan = plan_of(configuration.plan, configuration.federation.spec, committed.learners)
         try:
             made = await committed.in_store(lambda: export(store, name, conductor.uid, plan))

@@ -62,8 +62,8 @@ class Servicer:
             )
         name = f"{request.group}-{request.ordinal}"
         await admitted(self._authorizer, name, context)
-        if self._conductor.given_preparation is not None:
-            await self._conductor.given_preparation.settled()  # The call has the learner's deadline.
+        if self._conductor.tables.given_preparation is not None:
+            await self._conductor.tables.given_preparation.settled()  # The call has the learner's deadline.
         try:
             if refusal := self._conductor.code_check.refusal(request):
                 self._conductor.registry.refuse(request.group, request.ordinal, refusal)

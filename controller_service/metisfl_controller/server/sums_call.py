@@ -31,7 +31,7 @@ class SumsCall:
     async def serve(self, messages: AsyncIterator[pb.SumMessage], context: Context) -> None:
         lease = (await first_message(messages, context)).lease_id
         learner = await holder(self._conductor, self._authorizer, lease, context)
-        if (sums := self._conductor.sums) is None:
+        if (sums := self._conductor.tables.sums) is None:
             await abort(context, grpc.StatusCode.FAILED_PRECONDITION, "this federation has no spec.table")
         streams = sums.rounds.streams
         stream = streams.add(learner.id)

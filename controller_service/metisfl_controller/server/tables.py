@@ -26,7 +26,7 @@ def table_routes(conductor: Conductor) -> APIRouter:
         responses={404: {"description": "There are none, or not yet"}},
     )
     async def statistics() -> StatisticsDocument:
-        found = conductor.statistics
+        found = conductor.tables.statistics
         if found is None or not found.table.has_statistics:
             raise HTTPException(404, "this federation collects no statistics; see spec.table")
         if found.document is None:
@@ -39,9 +39,9 @@ def table_routes(conductor: Conductor) -> APIRouter:
         responses={404: {"description": "spec.analyses is not set"}},
     )
     async def results() -> AnalysesDocument:
-        if conductor.analyses is None:
+        if conductor.tables.analyses is None:
             raise HTTPException(404, "this federation has no analyses; see spec.analyses")
-        return conductor.analyses.document
+        return conductor.tables.analyses.document
 
     if conductor.federation.spec.parent is not None:
         _add_group_routes(routes, conductor)
@@ -49,7 +49,7 @@ def table_routes(conductor: Conductor) -> APIRouter:
 
 
 def _add_group_routes(routes: APIRouter, conductor: Conductor) -> None:
-    if (statistics := conductor.statistics) is not None:
+    if (statistics := conductor.tables.statistics) is not None:
 
         @routes.post("/v1/sums", summary=_SUM)
         async def sums(question: Question) -> Response:
@@ -64,7 +64,7 @@ def _add_group_routes(routes: APIRouter, conductor: Conductor) -> None:
             await statistics.commit(document)
             return Response(status_code=204)
 
-    elif (analyses := conductor.analyses) is not None:
+    elif (analyses := conductor.tables.analyses) is not None:
 
         @routes.post("/v1/analyses/sums", summary=_SUM, name="sums")
         async def sums_of_analysis(request: Request) -> Response:

@@ -14,7 +14,7 @@ from metisfl_controller.state.statistics import StoredSum
 
 
 class AnalysisTables:
-    """All methods block."""
+    """The tables `census` and `analyses`. All methods block."""
 
     def __init__(self, database: sqlite3.Connection) -> None:
         self._database = database
@@ -34,7 +34,7 @@ class AnalysisTables:
         self._database.execute("INSERT OR REPLACE INTO census VALUES (1, ?, ?, ?)", row)
 
     def question(self, name: str) -> str | None:
-        """A `Step` as JSON; None if the analysis has not begun, or has its result."""
+        """Return the current `Step` of an analysis as JSON, or None if the analysis has not begun or has its result."""
         row = self._database.execute("SELECT question FROM analyses WHERE name = ?", (name,)).fetchone()
         return row[0] if row else None
 

@@ -75,7 +75,7 @@ class CommittedState:
         self.version_metrics: dict[int, dict[str, Mean]] = {}
         """Metrics of every evaluated version, from learners."""
         self.evaluator_metrics: dict[int, dict[str, Mean]] = {}
-        """The same from evaluators."""
+        """Metrics of every evaluated version, from evaluators."""
         self.totals: dict[MetricSource, tuple[int, dict[str, Total]]] = {}
         """For each source, the newest version that it has evaluated, and the totals of its pooled metrics."""
         self.observed: list[Observed] = []
@@ -114,34 +114,40 @@ class CommittedState:
         """Load the state of an earlier controller. Raises StateError."""
         await self.in_store(lambda: finish_replacement(self.store))
         snapshot = await self.in_store(self.store.snapshot)
-        self.incarnation, self.latest, self.outcome = snapshot.incarnation, snapshot.latest, snapshot.outcome
+        self.incarnation = snapshot.incarnation
+        self.latest = snapshot.latest
+        self.outcome = snapshot.outcome
         if snapshot.layout is not None:
             self.take_layout(snapshot.layout, snapshot.unsent)
         await self._restore_key_fingerprint()
         self.published_version = await self.published()
-        self.code = CodeRecord(await self.in_store(self.store.learner_code))
-        self.warnings.restore(await self.in_store(self.store.warnings))
+        self.code = CodeRecord(await self.in_store(self.store.history.learner_code))
+        self.warnings.restore(await self.in_store(self.store.history.warnings))
         if self.store.changed_fields:
             self.warnings.add(WarningReason.SETTINGS_CHANGED, "; ".join(self.store.changed_fields))
             await self.save_warnings()
         await self.find_best()
-        self._warn_of_changed_code(await self.in_store(self.store.sources))
-        self.version_metrics = await self.in_store(self.store.metrics)
-        self.evaluator_metrics = await self.in_store(lambda: self.store.metrics(MetricSource.EVALUATORS))
-        for source in MetricSource:
-            if (version := max(self.metrics_of(source), default=None)) is not None:
-                self.totals[source] = version, await self.in_store(partial(self.store.totals, version, source))
-        if snapshot.latest is not None:
-            newest = snapshot.latest.version
-            self.observed = await self.in_store(lambda: self.store.observed(newest))
-        for record in await self.in_store(self.store.rounds):
+        self._warn_of_changed_code(await self.in_store(self.store.history.sources))
+        await self._load_metrics()
+        for record in await self.in_store(self.store.history.rounds):
             self._count(record)
-        self.members = Members(await self.in_store(self.store.members))
+        self.members = Members(await self.in_store(self.store.history.members))
         if self.outcome is None:
             self.members.mark_away({*self.members.known, *self.contributions})
         else:
             await self.weigh_up_to(self.outcome.published_version)
         return snapshot
+
+    async def _load_metrics(self) -> None:
+        history = self.store.history
+        self.version_metrics = await self.in_store(history.metrics)
+        self.evaluator_metrics = await self.in_store(lambda: history.metrics(MetricSource.EVALUATORS))
+        for source in MetricSource:
+            version = max(self.metrics_of(source), default=None)
+            if version is not None:
+                self.totals[source] = version, await self.in_store(partial(history.totals, version, source))
+        if self.latest is not None:
+            self.observed = await self.in_store(partial(history.observed, self.latest.version))
 
     async def weigh_up_to(self, version: int | None) -> None:
         """Make `weights` describe this version, if the run has ended with an earlier one than the newest."""
@@ -149,12 +155,13 @@ class CommittedState:
         if version is None or newest is None or version >= newest.version:
             return
         weights = ModelWeights(self.weights.weighing)
-        for record in await self.in_store(lambda: self.store.rounds(0, version)):
+        for record in await self.in_store(lambda: self.store.history.rounds(0, version)):
             weights.add(record)
         self.weights = weights
 
     async def _restore_key_fingerprint(self) -> None:
-        encryption, latest = self.store.encryption, self.latest
+        encryption = self.store.encryption
+        latest = self.latest
         if encryption is None or latest is None:
             return
         try:
@@ -164,7 +171,7 @@ class CommittedState:
 
     @property
     def key_fingerprint(self) -> str:
-        """Of the learners' model key; empty without encryption, and until it is known."""
+        """The fingerprint of the learners' model key. It is empty without encryption, and until it is known."""
         return "" if self.store.encryption is None else self.store.encryption.key_fingerprint
 
     def _warn_of_changed_code(self, sources: list[Source]) -> None:
@@ -178,12 +185,13 @@ class CommittedState:
     async def read_latest(self) -> Buffer:
         """Read the newest version from its file. Raises StateError."""
         assert self.latest is not None
-        stored, layout = self.latest, self.download_of(self.latest.version).model.layout
+        stored = self.latest
+        layout = self.download_of(stored.version).model.layout
         await self.in_store(lambda: self.store.check_published(stored))
         return await self.in_store(lambda: self.store.read(stored, layout, self.allocate))
 
     async def restore_input_names(self) -> None:
-        """Take them from the newest version's file. Raises StateError, OSError and ValueError."""
+        """Read the input names from the newest version's file. Raises StateError, OSError and ValueError."""
         assert self.latest is not None
         path = self.store.path(self.latest)
         self.input_names = input_names_in(await self.in_store(lambda: read_metadata(path)))
@@ -199,16 +207,17 @@ class CommittedState:
         OSError."""
         if self.layout is None:
             return None
-        layout, store = self.download_of(version).model.layout, self.store
+        layout = self.download_of(version).model.layout
+        store = self.store
 
         def read() -> Buffer | None:
-            found = store.version(version)
+            found = store.history.version(version)
             return store.read(found, layout, self.allocate_mapped) if found and found.stored else None
 
         return await self.in_store(read)
 
     def allocate_mapped(self, nbytes: int) -> Buffer:
-        """A mapped file. Raises OSError if there is not enough disk space."""
+        """Allocate a buffer in a mapped file. Raises OSError if there is not enough disk space."""
         return mapped_zeros(self.memory.directory, nbytes)
 
     def allocate(self, nbytes: int) -> Buffer:
@@ -230,9 +239,12 @@ class CommittedState:
     def take_layout(self, layout: Layout, unsent: UnsentTensors = ALL_SENT) -> None:
         """Set the federation's layout. Raises CodecError if the codec does not support it, and LayoutError if it cannot
         have control variates."""
-        self.uploads, self._downloads = self.transport.upload_sections(layout), self.transport.download_sections(layout)
+        uploads = self.transport.upload_sections(layout)
+        self._downloads = self.transport.download_sections(layout)
+        self.uploads = uploads
         self._initial_download = self.transport.of_version(0).download_sections(layout)
-        self.layout, self.unsent = layout, unsent
+        self.layout = layout
+        self.unsent = unsent
 
     def download_of(self, version: int) -> Sections:
         """The sections in which a version is sent, once the layout is known."""
@@ -254,10 +266,12 @@ class CommittedState:
         return await self.in_store(lambda: self.store.commit_initial(layout, model, unsent, self.input_names))
 
     async def replace_frozen(self, file: BinaryIO) -> None:
-        """See `frozen_replacement`. Raises ValueError and StateError."""
+        """Replace the frozen tensors by those in the file: see `frozen_replacement`. Raises ValueError and
+        StateError."""
         await self.in_store(lambda: replace_frozen(self.store, file))
         snapshot = await self.in_store(self.store.snapshot)
-        self.unsent, self.latest = snapshot.unsent, snapshot.latest
+        self.unsent = snapshot.unsent
+        self.latest = snapshot.latest
 
     async def commit_round(
         self, stored: StoredVersion, record: RoundRecord, state: StoredState | None, keep: Set[int]
@@ -284,30 +298,37 @@ class CommittedState:
 
     def _best_with_file(self) -> tuple[BestVersion | None, StoredVersion | None]:
         best = self.store.best()
-        return best, None if best is None else self.store.version(best.version)
+        if best is None:
+            return None, None
+        return best, self.store.history.version(best.version)
 
     async def warn_if_best_is_missing(self) -> None:
         by = self.store.best_by
         if by is None or self.latest is None:
             return
         await self.find_best()
-        ever, reason = await self.in_store(lambda: self.store.best(stored=False)), WarningReason.BEST_VERSION_MISSING
-        if ever is None:
-            self.warnings.add(reason, f"there is no best version: {by.source.lower()} have not reported {by.metric}")
-        elif self.best is None or ever.value != self.best.value:
-            message = f"version {ever.version} had the best {by.metric}, {ever.value:.6g}, but is no longer stored"
-            self.warnings.add(reason, message)
+        best_ever = await self.in_store(lambda: self.store.best(stored=False))
+        if best_ever is None:
+            message = f"there is no best version: {by.source.lower()} have not reported {by.metric}"
+            self.warnings.add(WarningReason.BEST_VERSION_MISSING, message)
+        elif self.best is None or best_ever.value != self.best.value:
+            message = (
+                f"version {best_ever.version} had the best {by.metric}, {best_ever.value:.6g}, but is no longer stored"
+            )
+            self.warnings.add(WarningReason.BEST_VERSION_MISSING, message)
 
     async def published(self) -> StoredVersion | None:
         """The published version, if the federation has ended."""
         number = self.outcome.published_version if self.outcome else None
-        return None if number is None else await self.in_store(lambda: self.store.version(number))
+        return None if number is None else await self.in_store(lambda: self.store.history.version(number))
 
     async def publishable(self, wanted: int | None, message: str) -> tuple[int | None, str]:
         """The version to publish: the given one, or the newest if its file is not kept any more. The message then says
         so."""
-        versions = await self.in_store(self.store.versions)
-        if wanted is None or not versions or any(v.stored for v in versions if v.version == wanted):
+        versions = await self.in_store(self.store.history.versions)
+        if wanted is None or not versions:
+            return wanted, message
+        if any(each.version == wanted and each.stored for each in versions):
             return wanted, message
         newest = versions[-1].version
         if newest == wanted:  # without checkpoints there are no files
@@ -322,7 +343,8 @@ class CommittedState:
     async def save_code(self) -> None:
         """Store the digests of learners' code, if they have changed."""
         if self.code.changed:
-            entries, self.code.changed = list(self.code), False
+            entries = list(self.code)
+            self.code.changed = False
             await self.in_store(lambda: self.store.record_learner_code(entries))
 
     async def save_members(self) -> None:
@@ -334,7 +356,7 @@ class CommittedState:
         await self.save_members()
         await self.save_code()
         if (number := outcome.published_version) is not None:
-            self.published_version = await self.in_store(lambda: self.store.version(number))
+            self.published_version = await self.in_store(lambda: self.store.history.version(number))
         await self.save_warnings()
         await self.in_store(lambda: self.store.record_outcome(outcome))
         self.outcome = outcome
@@ -351,7 +373,11 @@ class CommittedState:
         for learner in (*record.contributed, *record.lost):
             before = self.learners.get(learner, History())
             report = record.contributed.get(learner)
-            told, seconds = (report.metrics, report.seconds) if report else ({}, before.seconds)
-            self.learners[learner] = History(record.number, before.rounds + 1, {**before.metrics, **told}, seconds)
+            self.learners[learner] = History(
+                last_round=record.number,
+                rounds=before.rounds + 1,
+                metrics={**before.metrics, **report.metrics} if report else dict(before.metrics),
+                seconds=report.seconds if report else before.seconds,
+            )
         for task in sorted(map(TaskId.parse, record.tasks), key=lambda task: (task.base_version, task.attempt)):
             self.counted[task.learner] = str(task)

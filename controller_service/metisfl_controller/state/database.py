@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import sqlite3
-from contextlib import closing
+from collections.abc import Iterator
+from contextlib import closing, contextmanager
 from importlib.resources import files
 from pathlib import Path
 from typing import Literal
@@ -11,7 +12,7 @@ from typing import Literal
 from metisfl.archive.manifest import HISTORY
 
 Isolation = Literal["DEFERRED"] | None
-"""None: the caller starts transactions explicitly."""
+"""The isolation level of a connection. With None, the caller starts transactions explicitly."""
 
 
 def connect(directory: Path, isolation: Isolation, timeout: float, durable: bool = True) -> sqlite3.Connection:
@@ -25,6 +26,14 @@ def connect(directory: Path, isolation: Isolation, timeout: float, durable: bool
     database.execute("PRAGMA journal_mode = DELETE")
     database.execute(f"PRAGMA synchronous = {'EXTRA' if durable else 'OFF'}")
     return database
+
+
+@contextmanager
+def transaction(database: sqlite3.Connection) -> Iterator[None]:
+    """Execute all statements of the block, or none of them."""
+    database.execute("BEGIN IMMEDIATE")
+    with database:
+        yield
 
 
 def create_missing_tables(database: sqlite3.Connection) -> None:

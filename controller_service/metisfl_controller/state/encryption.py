@@ -10,12 +10,13 @@ from metisfl.wire.encrypted import EncryptedModel, encrypted_layout, encryption_
 from metisfl.wire.layout import Layout
 
 _KEY_FINGERPRINT = "metisfl.key_fingerprint"
-"""In the metadata of version 0, which is not encrypted, but determines the key of all later versions."""
+"""The key of the fingerprint in the metadata of version 0, which is not encrypted, but determines the key of all later
+versions."""
 
 
 @dataclass
 class StoredEncryption:
-    """`key_fingerprint` is empty until a learner has joined."""
+    """The encryption of a federation's versions. `key_fingerprint` is empty until a learner has joined."""
 
     scheme: Scheme
     key_fingerprint: str = ""

@@ -32,8 +32,8 @@ _STATE_COPY = "export-rule.safetensors"
 
 @dataclass(frozen=True)
 class Export:
-    """Uses open files, so the content does not change if files are removed in the meantime. Read it once, or close
-    it."""
+    """An archive that can be read once, and must otherwise be closed. It holds open files, so its content does not
+    change if files are removed in the meantime."""
 
     manifest: Manifest
     files: Sequence[BinaryIO]
@@ -63,17 +63,19 @@ class _File(NamedTuple):
 
 def export(store: Store, federation: str, uid: str, plan: PartitionPlan) -> Export:
     """All stored versions, and the history up to the newest one. Raises StateError without a model or result."""
-    stored = store.stored()
+    stored = store.history.stored()
     if not stored and not store.analyses.results().root:
         raise StateError("no model version has been committed yet, so there is nothing to export")
-    copy, state_copy, models = store.directory / _COPY, store.directory / _STATE_COPY, store.directory / MODELS
+    copy = store.directory / _COPY
+    state_copy = store.directory / _STATE_COPY
+    models = store.directory / MODELS
     with ExitStack() as undo:
         try:
             copy.unlink(missing_ok=True)
             store.copy_history(copy)
             states = _leave_out(copy, models, state_copy)
             history = undo.enter_context(copy.open("rb"))
-            kept = [_File(v.file, models / v.file, v.sha256) for v in stored] + states
+            kept = [_File(version.file, models / version.file, version.sha256) for version in stored] + states
             if frozen := store.frozen_sha256:
                 kept.append(_File(FROZEN_FILE, models / FROZEN_FILE, frozen))
             files = [undo.enter_context(file.path.open("rb")) for file in kept]
@@ -84,7 +86,8 @@ def export(store: Store, federation: str, uid: str, plan: PartitionPlan) -> Expo
         finally:
             for temporary in (copy, state_copy, state_copy.with_suffix(".tmp")):
                 temporary.unlink(missing_ok=True)
-        members += [_member(f"{MODELS}/{name}", file, sha) for (name, _, sha), file in zip(kept, files, strict=True)]
+        for entry, file in zip(kept, files, strict=True):
+            members.append(_member(f"{MODELS}/{entry.name}", file, entry.sha256))
         manifest = Manifest(
             format=store.format,
             release=metisfl.__version__,
@@ -123,7 +126,8 @@ def _leave_out(copy: Path, models: Path, state_copy: Path) -> list[_File]:
         database.execute("DROP TABLE IF EXISTS certificates")
         database.execute("DELETE FROM rule_states WHERE version < (SELECT max(version) FROM rule_states)")
         row = database.execute("SELECT version, sha256 FROM rule_states").fetchone()
-        state, files = StoredState(*row) if row else None, []
+        state = StoredState(*row) if row else None
+        files = []
         if state and (found := transferable_file(state, models, state_copy)):
             path, sha256 = found
             database.execute("UPDATE rule_states SET sha256 = ?", (sha256,))

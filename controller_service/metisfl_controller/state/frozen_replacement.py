@@ -19,7 +19,8 @@ from metisfl_controller.state.store import Store
 
 
 def replace_frozen(store: Store, file: BinaryIO) -> None:
-    """Raises ValueError unless the safetensors file has exactly the model's frozen tensors, and OSError."""
+    """Replace the frozen tensors by those in a safetensors file. Raises ValueError unless it has exactly the model's
+    frozen tensors, and OSError."""
     frozen = store.snapshot().unsent.frozen
     if frozen is None:
         raise ValueError("the model has no frozen tensors")

@@ -92,7 +92,8 @@ def _differences(arrays: Mapping[str, NDArray[Any]], expected: Mapping[str, Tens
         if found is None:
             continue
         if (found.dtype.name, found.shape) != (tensor.dtype, tensor.shape):
-            have, want = f"{found.dtype.name}{list(found.shape)}", f"{tensor.dtype}{list(tensor.shape)}"
+            have = f"{found.dtype.name}{list(found.shape)}"
+            want = f"{tensor.dtype}{list(tensor.shape)}"
             problems.append(f"tensor '{name}' is {have}, and the learners' is {want}")
         elif is_float(found.dtype) and not _is_finite(found):
             problems.append(f"tensor '{name}' has values that are nan or infinity")

@@ -1,29 +1,53 @@
-"""The history of rounds and metrics in the store's database."""
+"""Reads the history of a federation from its database."""
 
 from __future__ import annotations
 
 import json
 import sqlite3
 import sys
-from collections.abc import Mapping
 
-from metisfl.api import BestVersion
+from metisfl.api import BestVersion, WarningDocument
 from metisfl.metrics.pooled import sums_of
 from metisfl.metrics.private import NOISY_COUNTS
 from metisfl.spec.best import BestSpec
 from metisfl.spec.termination import Goal, MetricSource
 from metisfl_controller.rounds.bookkeeping.termination import Observed
-from metisfl_controller.rounds.values.evaluation import EvaluationReport, Mean, Total, private_means
+from metisfl_controller.rounds.values.evaluation import Mean, Total, private_means
 from metisfl_controller.rounds.values.training_report import TrainingReport
-from metisfl_controller.state.records import LearnerEvaluation, MetricRow, RoundRecord, TaskWeight
+from metisfl_controller.state.learner_code import LearnerCode, read_learner_code
+from metisfl_controller.state.members import Member, read_members
+from metisfl_controller.state.records import LearnerEvaluation, MetricRow, RoundRecord, StoredVersion, TaskWeight
+from metisfl_controller.state.sources import Source, read_sources
+from metisfl_controller.state.version_table import read_versions
+from metisfl_controller.state.warnings import read_warnings
 
 
-class RoundHistory:
-    """The tables `rounds`, `participants`, `tasks`, `evaluations`, `metric_totals` and `learner_evaluations`. Inserts
-    are part of the caller's transaction."""
+class HistoryReader:
+    """Reads versions, metrics, rounds, and the other records of a run. It never writes. All methods block."""
 
     def __init__(self, database: sqlite3.Connection) -> None:
         self._database = database
+
+    # ---- versions
+
+    def versions(self) -> list[StoredVersion]:
+        """Return all committed versions, oldest first, including those whose file is no longer kept."""
+        return read_versions(self._database, "ORDER BY version")
+
+    def stored(self) -> list[StoredVersion]:
+        """Return the versions whose file is kept, oldest first."""
+        return read_versions(self._database, "WHERE stored ORDER BY version")
+
+    def version(self, number: int) -> StoredVersion | None:
+        found = read_versions(self._database, "WHERE version = ?", number)
+        return found[0] if found else None
+
+    def newest_number(self) -> int | None:
+        """Return the number of the newest version, or None if there is none yet."""
+        newest: int | None = self._database.execute("SELECT max(version) FROM versions").fetchone()[0]
+        return newest
+
+    # ---- metrics
 
     def metrics(self, source: MetricSource = MetricSource.LEARNERS) -> dict[int, dict[str, Mean]]:
         """Metrics of every evaluated version, from learners or evaluators."""
@@ -39,7 +63,7 @@ class RoundHistory:
         return found
 
     def _private_metrics(self, source: MetricSource, versions: range) -> dict[int, dict[str, Mean]]:
-        """With their errors, which are not stored."""
+        """Return the private metrics of these versions with their errors, which are computed from the stored totals."""
         rows = self._database.execute(
             "SELECT version FROM metric_totals WHERE source = ? AND name = ? AND version >= ? AND version < ?",
             (source, NOISY_COUNTS, versions.start, versions.stop),
@@ -69,11 +93,12 @@ class RoundHistory:
             "WHERE source = ? AND version >= ? AND version < ? ORDER BY version, name",
             (source, versions.start, versions.stop),
         )
-        private, found = self._private_metrics(source, versions), []
-        for version, name, value, *rest in rows.fetchall():
-            found.append(MetricRow(version, name, value, *rest))
+        private = self._private_metrics(source, versions)
+        found = []
+        for version, name, value, conclusive, created_at in rows.fetchall():
+            found.append(MetricRow(version, name, value, conclusive, created_at))
             if (mean := private.get(version, {}).get(name)) is not None:
-                found.append(MetricRow(version, f"error/{name}", mean.error or 0.0, *rest))
+                found.append(MetricRow(version, f"error/{name}", mean.error or 0.0, conclusive, created_at))
         return found
 
     def learner_evaluations(self, since: int, limit: int) -> list[LearnerEvaluation]:
@@ -99,6 +124,8 @@ class RoundHistory:
             found.setdefault((version, MetricSource(source)), {})[name] = value
         return [Observed(source, version, values) for (version, source), values in found.items()]
 
+    # ---- rounds
+
     def rounds(self, after: int = 0, limit: int | None = None) -> list[RoundRecord]:
         """Committed rounds with numbers above `after`, oldest first; all of them, or at most `limit`."""
         rows = self._database.execute(
@@ -108,32 +135,15 @@ class RoundHistory:
         ).fetchall()
         if not rows:
             return []
-        span = rows[0]["number"], rows[-1]["number"]
-        counted = "SELECT round, learner, examples FROM used_examples WHERE round BETWEEN ? AND ?"
-        used = {(number, learner): examples for number, learner, examples in self._database.execute(counted, span)}
-        contributed: dict[int, dict[str, TrainingReport]] = {}
-        lost: dict[int, list[str]] = {}
-        for number, learner, standing, examples, batches, seconds, metrics in self._database.execute(
-            "SELECT round, learner, standing, examples, batches, seconds, metrics FROM participants "
-            "WHERE round BETWEEN ? AND ? ORDER BY learner",
-            span,
-        ):
-            if standing == "contributed":
-                report = TrainingReport(
-                    examples, batches, seconds, json.loads(metrics), used_examples=used.get((number, learner), 0)
-                )
-                contributed.setdefault(number, {})[learner] = report
-            else:
-                lost.setdefault(number, []).append(learner)
-        tasks: dict[int, list[str]] = {}
-        for task, version in self._database.execute(
-            "SELECT id, version FROM tasks WHERE version BETWEEN ? AND ? ORDER BY version, id",
-            (rows[0]["version"], rows[-1]["version"]),
-        ):
-            tasks.setdefault(version, []).append(task)
-        means = self._training_means(*span)
-        task_weights = self._task_weights(rows[0]["version"], rows[-1]["version"])
-        mergers = dict(self._database.execute("SELECT round, learner FROM mergers WHERE round BETWEEN ? AND ?", span))
+        numbers = (rows[0]["number"], rows[-1]["number"])
+        versions = (rows[0]["version"], rows[-1]["version"])
+        contributed, lost = self._participants(*numbers)
+        tasks = self._tasks(*versions)
+        means = self._training_means(*numbers)
+        task_weights = self._task_weights(*versions)
+        mergers = dict(
+            self._database.execute("SELECT round, learner FROM mergers WHERE round BETWEEN ? AND ?", numbers)
+        )
         return [
             RoundRecord(
                 **dict(row),
@@ -146,6 +156,35 @@ class RoundHistory:
             )
             for row in rows
         ]
+
+    def _participants(self, first: int, last: int) -> tuple[dict[int, dict[str, TrainingReport]], dict[int, list[str]]]:
+        """Return the contributors' reports and the lost learners, both by round."""
+        rows = self._database.execute(
+            "SELECT round, learner, examples FROM used_examples WHERE round BETWEEN ? AND ?", (first, last)
+        )
+        used = {(number, learner): examples for number, learner, examples in rows}
+        contributed: dict[int, dict[str, TrainingReport]] = {}
+        lost: dict[int, list[str]] = {}
+        for number, learner, standing, examples, batches, seconds, metrics in self._database.execute(
+            "SELECT round, learner, standing, examples, batches, seconds, metrics FROM participants "
+            "WHERE round BETWEEN ? AND ? ORDER BY learner",
+            (first, last),
+        ):
+            if standing == "contributed":
+                used_examples = used.get((number, learner), 0)
+                report = TrainingReport(examples, batches, seconds, json.loads(metrics), used_examples=used_examples)
+                contributed.setdefault(number, {})[learner] = report
+            else:
+                lost.setdefault(number, []).append(learner)
+        return contributed, lost
+
+    def _tasks(self, first: int, last: int) -> dict[int, list[str]]:
+        tasks: dict[int, list[str]] = {}
+        for task, version in self._database.execute(
+            "SELECT id, version FROM tasks WHERE version BETWEEN ? AND ? ORDER BY version, id", (first, last)
+        ):
+            tasks.setdefault(version, []).append(task)
+        return tasks
 
     def _task_weights(self, first: int, last: int) -> dict[int, dict[str, TaskWeight]]:
         weights: dict[int, dict[str, TaskWeight]] = {}
@@ -167,91 +206,24 @@ class RoundHistory:
         """Ids of the tasks whose results are in versions after this one."""
         return [row[0] for row in self._database.execute("SELECT id FROM tasks WHERE version > ?", (version,))]
 
-    def insert(self, record: RoundRecord) -> None:
-        """A round that is being committed with its version."""
-        self._database.execute(
-            "INSERT INTO rounds (number, version, started_at, ended_at, attempts, train_seconds, "
-            "aggregate_seconds, commit_seconds, bytes_received, bytes_sent) VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?, ?)",
-            (
-                record.number,
-                record.version,
-                record.started_at,
-                record.ended_at,
-                record.attempts,
-                record.train_seconds,
-                record.aggregate_seconds,
-                record.commit_seconds,
-                record.bytes_received,
-                record.bytes_sent,
-            ),
-        )
-        self._database.executemany(
-            "INSERT INTO participants (round, learner, standing, examples, batches, seconds, metrics) "
-            "VALUES (?, ?, ?, ?, ?, ?, ?)",
-            [
-                *(
-                    (record.number, learner, "contributed", c.examples, c.batches, c.seconds, json.dumps(c.metrics))
-                    for learner, c in record.contributed.items()
-                ),
-                *((record.number, learner, "lost", 0, 0, 0.0, "{}") for learner in record.lost),
-            ],
-        )
-        self._database.executemany(
-            "INSERT OR REPLACE INTO used_examples (round, learner, examples) VALUES (?, ?, ?)",
-            [(record.number, learner, c.used_examples) for learner, c in record.contributed.items() if c.used_examples],
-        )
-        if record.merger:
-            self._database.execute("INSERT INTO mergers (round, learner) VALUES (?, ?)", (record.number, record.merger))
-        if any(report.metrics_for_means or report.metric_examples for report in record.contributed.values()):
-            self._database.executemany(
-                "INSERT OR REPLACE INTO training_means (round, name, value, examples) VALUES (?, ?, ?, ?)",
-                [(record.number, name, mean.value, mean.examples) for name, mean in record.training_means.items()],
-            )
-        self._database.executemany(
-            "INSERT INTO tasks (id, version) VALUES (?, ?)", [(task, record.version) for task in record.tasks]
-        )
-        self._database.executemany(
-            "INSERT OR REPLACE INTO task_weights (version, task, weight, scale) VALUES (?, ?, ?, ?)",
-            [(record.version, task, *weight) for task, weight in record.task_weights.items()],
-        )
+    # ---- other records
 
-    def insert_reports(self, version: int, reports: Mapping[str, EvaluationReport]) -> None:
-        """Metrics of each learner, except of those that only allow their use in means."""
-        self._database.executemany(
-            "INSERT OR REPLACE INTO learner_evaluations (version, learner, examples, metrics, baseline) "
-            "VALUES (?, ?, ?, ?, ?)",
-            [
-                (
-                    version,
-                    learner,
-                    report.examples,
-                    json.dumps(report.own_metrics),
-                    json.dumps(dict(report.local_baseline)),
-                )
-                for learner, report in reports.items()
-                if report.examples > 0 and not report.only_for_means
-            ],
-        )
+    def active_seconds(self) -> float:
+        """Return how long the federation has been active. Without a record, that is until its last round ended."""
+        row = self._database.execute(
+            "SELECT coalesce((SELECT seconds FROM active_time), (SELECT max(ended_at) FROM rounds) - started_at, 0) "
+            "FROM federation"
+        ).fetchone()
+        return max(0.0, float(row[0])) if row else 0.0
 
-    def insert_metrics(
-        self,
-        version: int,
-        means: Mapping[str, Mean],
-        totals: Mapping[str, Total],
-        source: MetricSource,
-        conclusive: bool,
-    ) -> None:
-        """Replaces earlier values of the same metrics for this version and source."""
-        self._database.executemany(
-            "DELETE FROM metric_totals WHERE version = ? AND source = ? AND name = ?",
-            [(version, source, name) for name in {*means, *totals}],
-        )
-        self._database.executemany(
-            "INSERT INTO metric_totals (version, source, name, sums, examples) VALUES (?, ?, ?, ?, ?)",
-            [(version, source, name, json.dumps(each.sums.tolist()), each.examples) for name, each in totals.items()],
-        )
-        self._database.executemany(
-            "INSERT OR REPLACE INTO evaluations (version, source, name, value, examples, conclusive) "
-            "VALUES (?, ?, ?, ?, ?, ?)",
-            [(version, source, name, mean.value, mean.examples, conclusive) for name, mean in means.items()],
-        )
+    def sources(self) -> list[Source]:
+        return read_sources(self._database)
+
+    def learner_code(self) -> list[LearnerCode]:
+        return read_learner_code(self._database)
+
+    def members(self) -> dict[str, Member]:
+        return read_members(self._database)
+
+    def warnings(self) -> list[WarningDocument]:
+        return read_warnings(self._database)

@@ -25,8 +25,8 @@ _MODEL = re.compile(r"v([0-9]{6,12})(-rule)?\.safetensors")
 
 
 def check_file(directory: Path) -> None:
-    """Call it before opening the database, because SQLite would create a missing file. Raises StateError if the file is
-    missing or invalid."""
+    """Raise StateError if the directory has models, but no history. Call this before opening the database, because
+    SQLite would create a missing file."""
     history = directory / HISTORY
     if _newest_model(directory) is not None and (not history.exists() or history.stat().st_size == 0):
         raise _lost(directory, "is missing or empty")
@@ -53,13 +53,15 @@ def check_history(directory: Path, database: sqlite3.Connection) -> list[int]:
 
 
 def _check_versions(directory: Path, database: sqlite3.Connection, models: int | None) -> list[int]:
-    """`models`: the newest version that has a file."""
+    """Check the listed versions against the files, and return the lost ones. `models` is the newest version that has a
+    file."""
     has_layout, published = database.execute("SELECT layout IS NOT NULL, published_version FROM federation").fetchone()
     versions, newest, rounds = database.execute(
         "SELECT count(*), max(version), (SELECT count(*) FROM rounds) FROM versions"
     ).fetchone()
     # There may be a file of a version that was never committed, because the file is written first.
-    if (models or 0) > (newest if newest is not None else -1) + 1 or (has_layout and newest is None):
+    next_version = 0 if newest is None else newest + 1
+    if (models or 0) > next_version or (has_layout and newest is None):
         raise _lost(directory, "does not list all of them")
     if versions and rounds != versions - 1:
         raise _lost(directory, f"has {rounds} rounds for them")
@@ -95,10 +97,12 @@ def is_damage(error: Exception) -> bool:
 
 
 def _newest_model(directory: Path) -> int | None:
-    """Determined from the names of the files."""
+    """Return the newest version that has a file, as the names of the files tell."""
     folder = directory / MODELS
-    found = [_MODEL.fullmatch(path.name) for path in folder.iterdir()] if folder.is_dir() else []
-    return max((int(name[1]) for name in found if name), default=None)
+    if not folder.is_dir():
+        return None
+    matches = [_MODEL.fullmatch(path.name) for path in folder.iterdir()]
+    return max((int(match[1]) for match in matches if match), default=None)
 
 
 def _size(file: Path) -> int | None:

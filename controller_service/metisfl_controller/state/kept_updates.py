@@ -76,7 +76,7 @@ class KeptUpdates:
 
 
 def _age(path: Path) -> tuple[int, int, int]:
-    """Larger for newer files. If a controller restarts without checkpoints, it begins again at version 0, but earlier
-    files are still older."""
+    """Return a key that is larger for newer files. If a controller restarts without checkpoints, it begins again at
+    version 0, but earlier files are still older."""
     base, incarnation, attempt = map(int, path.name[1:].removesuffix(_SUFFIX).split("-"))
     return incarnation, base, attempt

@@ -9,7 +9,7 @@ from typing import NamedTuple
 
 
 class LearnerCode(NamedTuple):
-    """It applies until the learner's next entry begins."""
+    """The digest of a learner's code, which applies from `first_round` until the learner's next entry begins."""
 
     learner: str
     first_round: int
@@ -36,16 +36,18 @@ class CodeRecord:
 
     def latest(self, learner: str) -> str:
         """The learner's digest; empty if it is not known."""
-        return entries[-1].sha256 if (entries := self.of(learner)) else ""
+        entries = self.of(learner)
+        return entries[-1].sha256 if entries else ""
 
     def add(self, entry: LearnerCode, *, replace: bool) -> None:
-        """`replace`: forget the learner's earlier entries."""
+        """Add an entry. With `replace`, the learner's earlier entries are forgotten."""
         if before := self.latest(entry.learner):
             self._users[before].remove(entry.learner)
             if not self._users[before]:
                 del self._users[before]
         self._users[entry.sha256].add(entry.learner)
-        self._entries[entry.learner] = [*([] if replace else self.of(entry.learner)), entry]
+        earlier = [] if replace else self.of(entry.learner)
+        self._entries[entry.learner] = [*earlier, entry]
         self.changed = True
 
     @property

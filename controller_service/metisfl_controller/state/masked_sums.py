@@ -34,7 +34,7 @@ class MaskedSums:
         self._path = directory / FILE
 
     def write(self, masked: MaskedSum, content: Buffer) -> None:
-        """Replaces the previous one. Raises OSError."""
+        """Store a sum in place of the previous one. Raises OSError."""
         sha256, _ = write_tensors(self._path, {"sum": content}, {})
         self._database.execute(
             "INSERT OR REPLACE INTO masked_sums (id, sha256, description) VALUES (1, ?, ?)",
@@ -52,7 +52,7 @@ class MaskedSums:
         return row is not None and self._path.exists()
 
     def read_content(self, allocate: Allocate = aligned_zeros) -> Buffer:
-        """The sum itself. Raises OSError or ValueError."""
+        """Read the sum itself. Raises OSError or ValueError."""
         (sha256,) = self._database.execute("SELECT sha256 FROM masked_sums").fetchone()
         return read_buffers(self._path, sha256, allocate)["sum"]
 
@@ -61,7 +61,7 @@ class MaskedSums:
         self._database.execute("UPDATE masked_sums SET sha256 = ''")
 
     def forget(self) -> None:
-        """Part of the transaction that commits its version. `clean` removes the file."""
+        """Delete the sum's row, in the transaction that commits its version. `clean` removes the file."""
         self._database.execute("DELETE FROM masked_sums")
 
     def clean(self) -> None:
@@ -72,7 +72,9 @@ class MaskedSums:
 
 
 def _described(masked: MaskedSum) -> Mapping[str, Any]:
-    commit, roster = masked.commit, masked.roster
+    commit = masked.commit
+    roster = masked.roster
+    reports = [masked.reports[task] for task in commit.tasks]
     return {
         "number": commit.number,
         "attempts": commit.attempts,
@@ -83,7 +85,7 @@ def _described(masked: MaskedSum) -> Mapping[str, Any]:
         "tasks": [str(task) for task in commit.tasks],
         "roster": {
             "session": roster.session,
-            "members": [[part.hex() for part in astuple(each) if part] for each in roster.members],
+            "members": [_hex_keys(member) for member in roster.members],
             "minContributors": roster.min_contributors,
             "tasks": [str(task) for task in masked.tasks],
         },
@@ -91,18 +93,20 @@ def _described(masked: MaskedSum) -> Mapping[str, Any]:
         "metricExamples": {task.learner: dict(masked.reports[task].metric_examples) for task in commit.tasks},
         "attestations": {task.learner: masked.reports[task].attestation.hex() for task in commit.tasks},
         "stepSizes": {task.learner: masked.reports[task].step_size for task in commit.tasks},
-        "reports": [
-            [report.examples, report.batches, report.seconds, dict(report.metrics)]
-            for report in (masked.reports[task] for task in commit.tasks)
-        ],
+        "reports": [[report.examples, report.batches, report.seconds, dict(report.metrics)] for report in reports],
         "largestExamples": masked.largest_examples,
         "shifts": masked.shifts,
         "plannedExamples": masked.planned_examples,
     }
 
 
+def _hex_keys(member: Announcement) -> list[str]:
+    return [key.hex() for key in astuple(member) if key]
+
+
 def _read(found: Mapping[str, Any]) -> MaskedSum:
-    roster, tasks = found["roster"], tuple(map(TaskId.parse, found["tasks"]))
+    roster = found["roster"]
+    tasks = tuple(map(TaskId.parse, found["tasks"]))
     return MaskedSum(
         commit=CommitRound(
             number=found["number"],

@@ -46,12 +46,13 @@ def write_model(path: Path, layout: Layout, model: Buffer, metadata: dict[str, s
 
 
 def write_tensors(path: Path, tensors: Mapping[str, NDArray[Any]], metadata: dict[str, str]) -> tuple[str, int]:
-    """The same for contiguous arrays of any dtype that models can have."""
+    """Write a file of contiguous arrays, sync it, and rename it. Returns its SHA-256 and its size in bytes."""
     make_directory(path.parent)
     unfinished = path.with_suffix(".tmp")
     nbytes = sum(tensor.nbytes for tensor in tensors.values())
     with ThreadPoolExecutor(1, thread_name_prefix="hashing") as thread:
-        digest, pieces_of_file = hashlib.sha256(), content(tensors, metadata)
+        digest = hashlib.sha256()
+        pieces_of_file = content(tensors, metadata)
         hashing = None
         # Mapped files would be read from disk twice.
         if nbytes >= _HASHED_BESIDE_BYTES and not any(map(is_mapped, tensors.values())):

@@ -10,11 +10,13 @@ from dataclasses import dataclass, field
 import numpy as np
 
 from metisfl.differential_privacy.accountant import Divergences, as_divergences
+from metisfl_controller.state.database import transaction
 
 
 @dataclass(frozen=True)
 class Spent:
-    """If learners spend their own budgets, each number is the largest of any learner."""
+    """The privacy that has been spent. If learners spend their own budgets, each number is the largest of any
+    learner."""
 
     epsilon: float = 0.0
     divergences: Divergences = field(default_factory=as_divergences)
@@ -63,8 +65,7 @@ class SpenderTable:
 
     def write(self, changed: Mapping[str, Spender]) -> None:
         rows = [(self._uid, learner, each.epsilon, each.is_late) for learner, each in changed.items()]
-        self._database.execute("BEGIN IMMEDIATE")
-        with self._database:
+        with transaction(self._database):
             self._database.executemany("INSERT OR REPLACE INTO privacy_spenders VALUES (?, ?, ?, ?)", rows)
 
 
@@ -75,14 +76,14 @@ class PrivacyTable:
         self._database = database
 
     def newest(self) -> Spent:
-        """Raises ValueError if the row is damaged."""
+        """Read what has been spent so far. Raises ValueError if the row is damaged."""
         row = self._database.execute(
             "SELECT epsilon, divergences, renyi_order FROM privacy_spent ORDER BY version DESC"
         ).fetchone()
         return Spent() if row is None else Spent(float(row[0]), as_divergences(json.loads(str(row[1]))), row[2])
 
     def shared_cost(self) -> SharedCost:
-        """Raises ValueError if the row is damaged."""
+        """Read the cost of all sums with shared noise. Raises ValueError if the row is damaged."""
         row = self._database.execute("SELECT with_masks, divergences FROM privacy_without_masks").fetchone()
         return SharedCost(*(as_divergences(json.loads(str(text))) for text in row or ()))
 
@@ -101,15 +102,15 @@ class PrivacyTable:
         return {version: epsilon for version, epsilon in rows if epsilon is not None}
 
     def rewind(self) -> None:
-        """Call this in the transaction that removes versions. What they have spent stays spent, and moves to the next
-        version: their rows would otherwise hide those that are written from now on."""
+        """Move what removed versions have spent to the next version, because their rows would hide those that are
+        written from now on. Call this in the transaction that removes the versions."""
         spent = self.newest()
         later = "DELETE FROM privacy_spent WHERE version > (SELECT coalesce(max(version), 0) + 1 FROM versions)"
         if self._database.execute(later).rowcount:
             self.write(spent)
 
     def write(self, spent: Spent) -> None:
-        """For the version that is committed next."""
+        """Record what has been spent, for the version that is committed next."""
         self._database.execute(
             "INSERT OR REPLACE INTO privacy_spent (version, epsilon, divergences, renyi_order) "
             "SELECT coalesce(max(version), 0) + 1, ?, ?, ? FROM versions",

@@ -36,7 +36,7 @@ class _Span:
 
 
 class PublishedForm:
-    """For all versions of one model, whose files are in `directory`."""
+    """Assembles the published files of one model's versions, whose own files are in `directory`."""
 
     def __init__(self, layout: Layout, unsent: UnsentTensors, directory: Path) -> None:
         self._directory = directory
@@ -90,14 +90,17 @@ class PublishedForm:
         return header(self._tensors, published_metadata(read_metadata(version)))
 
     def _begin(self, head: bytes, file: BinaryIO) -> Any:
-        digest, own = hashlib.sha256(head), hashlib.sha256(self._frozen_header)
+        """Hash the published file up to the first tensor that is sent in every round, and check the frozen tensors."""
+        digest = hashlib.sha256(head)
+        frozen_digest = hashlib.sha256(self._frozen_header)
         file.seek(len(head))
         for piece in _read(file, self._frozen_bytes):
             digest.update(piece)
-            own.update(piece)
-        if self._frozen is not None and own.hexdigest() != self._frozen.sha256:
+            frozen_digest.update(piece)
+        found = frozen_digest.hexdigest()
+        if self._frozen is not None and found != self._frozen.sha256:
             raise ValueError(
-                f"{FROZEN_FILE} is damaged: its SHA-256 is {own.hexdigest()}, and {self._frozen.sha256} was committed"
+                f"{FROZEN_FILE} is damaged: its SHA-256 is {found}, and {self._frozen.sha256} was committed"
             )
         for piece in _read(file, self._tied_bytes):
             digest.update(piece)
@@ -130,7 +133,8 @@ class _Joined(io.RawIOBase):
         return self._position
 
     def readinto(self, buffer: Any) -> int:
-        view, start = memoryview(buffer).cast("B"), 0
+        view = memoryview(buffer).cast("B")
+        start = 0
         for span in self._spans:
             within = self._position - start
             if within < span.nbytes:

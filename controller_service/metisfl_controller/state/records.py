@@ -31,7 +31,8 @@ class PublishedFile:
 
 @dataclass(frozen=True)
 class StoredVersion:
-    """`sha256` and `bytes`: of the stored file, which contains the tensors that are sent in every round."""
+    """A committed version. `sha256` and `bytes` describe the stored file, which contains the tensors that are sent in
+    every round. `stored` says whether that file is still kept."""
 
     version: int
     sha256: str
@@ -39,7 +40,7 @@ class StoredVersion:
     created_at: float
     stored: bool
     whole: PublishedFile | None = None
-    """Set if there are unsent tensors."""
+    """The published file, if it differs from the stored one because there are unsent tensors."""
 
     @property
     def published(self) -> PublishedFile:
@@ -87,11 +88,16 @@ class RoundRecord:
     @property
     def training_means(self) -> Mapping[str, Mean]:
         """The example-weighted means of the contributors' training metrics."""
-        reports = self.contributed.values()
-        return self.stored_means or weighted_means(
-            replace(each, metrics={**each.metrics, **each.metrics_for_means}) if each.metrics_for_means else each
-            for each in reports
-        )
+        if self.stored_means:
+            return self.stored_means
+        return weighted_means(_with_all_metrics(report) for report in self.contributed.values())
+
+
+def _with_all_metrics(report: TrainingReport) -> TrainingReport:
+    """Return the report with the metrics that may only be used in means among its other metrics."""
+    if not report.metrics_for_means:
+        return report
+    return replace(report, metrics={**report.metrics, **report.metrics_for_means})
 
 
 @dataclass(frozen=True)

@@ -29,7 +29,7 @@ SETUP_SECONDS = 3600.0
 
 
 def _last_line(text: str) -> str:
-    """The last line of a stack trace contains the error."""
+    """Return the last line of a text, because that line of a stack trace contains the error."""
     lines = text.strip().splitlines()
     return lines[-1][-_MAX_CAUSE_LENGTH:] if lines else ""
 
@@ -53,7 +53,7 @@ class Learner:
     partitions: int
     parameters: Mapping[str, str]
     evaluator: bool = False
-    """It only evaluates."""
+    """Whether it only evaluates."""
     source_partitions: Mapping[str, PartitionSpec] = field(default_factory=dict)
     """Its partitions of the sources that not all learners were given, by the parameter's name."""
     lease: str = ""
@@ -61,7 +61,7 @@ class Learner:
     framework: str = ""
     ready: bool = False
     has_been_ready: bool = False
-    """Since it was last lost. Rounds count on it."""
+    """Whether it has been ready since it was last lost, so that rounds count on it."""
     activity: str = "Idle"
     progress: float = 0.0
     evaluated_task: str = ""
@@ -121,6 +121,17 @@ class Learner:
     def delivers(self) -> None:
         self.message = self.failure = ""
 
+    def forget_session(self) -> None:
+        """Reset what the learner has reported under an earlier lease."""
+        self.ready = False
+        self.activity = "Idle"
+        self.progress = 0.0
+        self.unresponsive = False
+        self.downloaded_at = None
+        self.input_names = NO_NAMES
+        self.departure = ""
+        self.has_left = False
+
 
 @dataclass
 class Registry:
@@ -157,8 +168,8 @@ class Registry:
         return registry
 
     def amend(self, spec: FederationSpec, plan: PartitionPlan) -> None:
-        """Groups and their sizes have changed. Learners that are disconnected and no longer belong to a group are
-        removed."""
+        """Take the groups and their sizes from a changed spec. Learners that are disconnected and no longer belong to a
+        group are removed."""
         self.plan = plan
         self.sources = Sources(spec, plan, on_one_machine=self.on_one_machine)
         self.sizes = {group.name: group.size for group in spec.learner_groups}
@@ -226,7 +237,7 @@ class Registry:
 
     @property
     def desired_evaluators(self) -> int:
-        """The same for evaluators."""
+        """Number of evaluators that should be connected now."""
         return self._desired(evaluators=True)
 
     def _desired(self, evaluators: bool) -> int:
@@ -239,7 +250,7 @@ class Registry:
         return max(1, int(self.lease_seconds / 4))
 
     def join(self, group: str, ordinal: int, framework: str, now: float) -> Learner:
-        """A new lease for this learner. An earlier lease ends. Raises JoinRefusedError."""
+        """Give this learner a new lease, which ends an earlier one. Raises JoinRefusedError."""
         learner_id = self._known(group, ordinal)
         evaluator = group in self.evaluators
         try:
@@ -251,17 +262,17 @@ class Registry:
         if learner is None:
             learner = Learner(learner_id, group, ordinal, index, count, self.parameters[group])
             self.learners[learner_id] = learner
-        learner.partition, learner.partitions, learner.evaluator = index, count, evaluator
+        learner.partition = index
+        learner.partitions = count
+        learner.evaluator = evaluator
         learner.parameters = self.parameters[group]
         learner.source_partitions = self.sources.partitions(group, ordinal)
         self.refusals.pop(learner_id, None)
         self._remove_lease(learner)
         learner.lease = secrets.token_urlsafe(24)
-        learner.last_seen, learner.framework = now, framework
-        learner.ready, learner.activity, learner.progress = False, "Idle", 0.0
-        learner.unresponsive, learner.downloaded_at = False, None
-        learner.input_names, learner.departure = NO_NAMES, ""
-        learner.has_left = False
+        learner.last_seen = now
+        learner.framework = framework
+        learner.forget_session()
         self._by_lease[learner.lease] = learner
         self._present[group] += 1
         return learner
@@ -300,8 +311,11 @@ class Registry:
     def end(self, learner: Learner, message: str = "", activity: str = "Lost") -> None:
         """End the learner's lease. `activity`: Lost or Left. `message`: the reason, if it is worth showing."""
         self._remove_lease(learner)
-        learner.lease, learner.ready, learner.has_been_ready = "", False, False
-        learner.activity, learner.progress = activity, 0.0
+        learner.lease = ""
+        learner.ready = False
+        learner.has_been_ready = False
+        learner.activity = activity
+        learner.progress = 0.0
         if message:
             learner.fails(message)
         self._forget_if_gone(learner)

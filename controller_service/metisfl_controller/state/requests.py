@@ -11,7 +11,8 @@ from metisfl.host.files import write_text
 
 
 class StoredRequest(BaseModel):
-    """Written before its model is committed as `base_version`. `deadline_at`: seconds since the epoch."""
+    """An aggregator's request, which is written before its model is committed as `base_version`. `deadline_at` is in
+    seconds since the epoch."""
 
     model_config = ConfigDict(frozen=True)
 
@@ -21,12 +22,13 @@ class StoredRequest(BaseModel):
 
 
 def write_request(directory: Path, request: StoredRequest) -> None:
-    """Raises OSError."""
+    """Store the request in place of an earlier one. Raises OSError."""
     write_text(_file(directory), request.model_dump_json())
 
 
 def read_request(directory: Path, newest: int | None) -> StoredRequest | None:
-    """None if there is none, or if its model was not committed. `newest`: the newest version. Raises OSError."""
+    """Return the stored request, or None if there is none or its model was not committed. `newest` is the newest
+    version. Raises OSError."""
     try:
         found = StoredRequest.model_validate_json(_file(directory).read_bytes())
     except (FileNotFoundError, ValidationError):
@@ -36,7 +38,7 @@ def read_request(directory: Path, newest: int | None) -> StoredRequest | None:
 
 
 def forget_request(directory: Path) -> None:
-    """The group trains again if the request is repeated. Raises OSError."""
+    """Remove the stored request, so that the group trains again if it is repeated. Raises OSError."""
     _file(directory).unlink(missing_ok=True)
 
 

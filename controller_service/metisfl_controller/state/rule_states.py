@@ -31,7 +31,8 @@ _PARTIAL_MAKER = "metisfl.partialMaker"
 """Replaces `_MAKER` in a file with arrays about single learners, because earlier releases export all of a file that has
 `_MAKER`."""
 
-_LEARNER_STATE, _OWNER = "metisfl.learnerState", "metisfl.owner"
+_LEARNER_STATE = "metisfl.learnerState"
+_OWNER = "metisfl.owner"
 
 
 @dataclass(frozen=True)
@@ -48,7 +49,7 @@ class Provenance:
 
     @classmethod
     def of(cls, path: Path) -> Provenance:
-        """Raises OSError or ValueError."""
+        """Read the provenance from a state's file. Raises OSError or ValueError."""
         found = read_metadata(path)
         maker = found.get(_MAKER) or found.get(_PARTIAL_MAKER, "")
         return cls(maker, frozenset(found.get(_LEARNER_STATE, "").split()), found.get(_OWNER, ""))
@@ -99,13 +100,13 @@ class RuleStates:
         self._own = Provenance(maker, learner_state, uid)
 
     def write(self, version: int, state: Mapping[str, Buffer]) -> StoredState:
-        """Raises OSError."""
+        """Write the file with the rule's state for a version. Raises OSError."""
         provenance = self._own if self._own.transferable(state) else Provenance(maker="")
         sha256, _ = write_tensors(self._directory / rule_state_file(version), state, provenance.metadata(version))
         return StoredState(version, sha256)
 
     def insert(self, stored: StoredState) -> None:
-        """Part of the transaction that commits the version."""
+        """Insert the state's row, in the transaction that commits the version."""
         self._database.execute(
             "INSERT INTO rule_states (version, file, sha256) VALUES (?, ?, ?)",
             (stored.version, stored.file, stored.sha256),
@@ -117,7 +118,8 @@ class RuleStates:
         if row is None:
             return {}
         path = self._directory / rule_state_file(version)
-        state, provenance = read_buffers(path, row[0], allocate), Provenance.of(path)
+        state = read_buffers(path, row[0], allocate)
+        provenance = Provenance.of(path)
         return state if provenance.owner == self._own.owner else provenance.transferable(state)
 
     def adopt(self) -> None:

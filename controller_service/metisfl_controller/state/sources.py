@@ -8,14 +8,15 @@ from typing import NamedTuple
 
 
 class Source(NamedTuple):
-    """`sha256` is empty if the code is unknown, for example because it is part of an image."""
+    """An edition of the learners' code. `sha256` is empty if the code is unknown, for example because it is part of an
+    image."""
 
     first_round: int
     sha256: str
 
 
 def read_sources(database: sqlite3.Connection) -> list[Source]:
-    """Oldest first. Each applies until the next one begins."""
+    """Return the editions of the code, oldest first. Each applies until the next one begins."""
     return [Source(*row) for row in database.execute("SELECT first_round, sha256 FROM sources ORDER BY first_round")]
 
 

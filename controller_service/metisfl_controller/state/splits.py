@@ -14,7 +14,7 @@ EVERYONE = ""
 
 
 class SplitTable:
-    """All methods block."""
+    """The table `splits`. All methods block."""
 
     def __init__(self, database: sqlite3.Connection) -> None:
         self._database = database

@@ -6,6 +6,8 @@ import json
 import sqlite3
 from dataclasses import dataclass
 
+from metisfl_controller.state.database import transaction
+
 
 @dataclass(frozen=True)
 class StoredSum:
@@ -26,20 +28,19 @@ class StatisticsTables:
         self._uid = uid
 
     def statistics(self, declaration: str) -> str | None:
-        """A StatisticsDocument as JSON."""
+        """Return the stored StatisticsDocument as JSON, if there is one."""
         row = self._database.execute("SELECT document FROM statistics WHERE declaration = ?", (declaration,)).fetchone()
         return str(row[0]) if row else None
 
     def commit(self, declaration: str, document: str) -> None:
-        """The sums are overwritten, because they have small counts."""
+        """Store the statistics. The sums that led to them are overwritten, because they have small counts."""
         self._database.execute("PRAGMA secure_delete = ON")
-        self._database.execute("BEGIN IMMEDIATE")
-        with self._database:
+        with transaction(self._database):
             self._database.execute("INSERT OR REPLACE INTO statistics VALUES (1, ?, ?)", (declaration, document))
             self._database.execute("DELETE FROM sums")
 
     def sums(self, declaration: str) -> dict[str, StoredSum]:
-        """By question, oldest first."""
+        """Return the stored sums by question, oldest first."""
         rows = self._database.execute(
             "SELECT question, contributors, total FROM sums WHERE uid = ? AND declaration = ? ORDER BY rowid",
             (self._uid, declaration),

@@ -20,8 +20,8 @@ from metisfl_controller.state.records import PublishedFile, StoredVersion
 
 
 class VersionTable:
-    """Also contains the tables `unsent` and `published`, which are only used if there are unsent tensors. The file with
-    the frozen tensors belongs to all versions, and is never removed."""
+    """The table `versions`, and the tables `unsent` and `published`, which are only used if there are unsent tensors.
+    The file with the frozen tensors belongs to all versions, and is never removed."""
 
     def __init__(self, database: sqlite3.Connection, directory: Path) -> None:
         self._database = database
@@ -30,7 +30,7 @@ class VersionTable:
         self._form: PublishedForm | None = None
         self._encrypted_form: PublishedForm | None = None
         self.ties: Mapping[str, str] = {}
-        """From additional names to tensors that are sent."""
+        """The map from additional names to the tensors that are sent."""
 
     @property
     def _used(self) -> bool:
@@ -52,21 +52,30 @@ class VersionTable:
     def use(self, layout: Layout, unsent: UnsentTensors) -> None:
         """Set the tensors of all later versions."""
         self._form = PublishedForm(layout, unsent, self._directory) if unsent else None
-        self._unsent, self._encrypted_form = unsent, None
+        self._unsent = unsent
+        self._encrypted_form = None
         self.ties = unsent.tied_to(tensor.name for tensor in layout.tensors)
 
     def _form_of(self, file: Path) -> PublishedForm | None:
-        """An encrypted version is published with the frozen tensors. Its own ties are added when it is decrypted."""
-        if self._form is None or METADATA_KEY not in (metadata := read_metadata(file)):
+        """Return the form in which a version's file is published, or None if it is published as it is.
+
+        An encrypted version is published with the frozen tensors. Its own ties are added when it is decrypted.
+        """
+        if self._form is None:
+            return None
+        metadata = read_metadata(file)
+        if METADATA_KEY not in metadata:
             return self._form
         if self._encrypted_form is None and (found := encryption_in(metadata)):
             frozen_ties = {name: same_as for name, same_as in self._unsent.ties.items() if name not in self.ties}
-            layout, unsent = encrypted_layout(found.scheme, found.layout), replace(self._unsent, ties=frozen_ties)
+            layout = encrypted_layout(found.scheme, found.layout)
+            unsent = replace(self._unsent, ties=frozen_ties)
             self._encrypted_form = PublishedForm(layout, unsent, self._directory)
         return self._encrypted_form
 
     def insert_unsent(self, unsent: UnsentTensors) -> None:
-        """Part of the transaction that commits version 0. The file with the frozen tensors must already exist."""
+        """Record the unsent tensors, in the transaction that commits version 0. The file with the frozen tensors must
+        already exist."""
         if unsent:
             migrate_state(self._database, UNSENT_TENSORS)
             frozen = unsent.frozen
@@ -85,16 +94,8 @@ class VersionTable:
         form = self._form_of(file)
         return file.open("rb") if form is None else form.open(file)
 
-    def rows(self, which: str, *values: object) -> list[StoredVersion]:
-        """`which`: the rest of the query."""
-        columns, source = "version, versions.sha256, versions.bytes, created_at, stored", "versions"
-        if self._used:
-            columns += ", published.sha256, published.bytes"
-            source += " LEFT JOIN published USING (version)"
-        return [_version(*row) for row in self._database.execute(f"SELECT {columns} FROM {source} {which}", values)]
-
     def insert(self, stored: StoredVersion, *, encrypted: bool = False) -> None:
-        """Part of the transaction that commits it."""
+        """Insert a version's row, in the transaction that commits it."""
         if encrypted:
             migrate_state(self._database, ENCRYPTED_VERSIONS)
         self._database.execute(
@@ -108,6 +109,16 @@ class VersionTable:
                 "INSERT INTO published (version, sha256, bytes) VALUES (?, ?, ?)",
                 (stored.version, stored.whole.sha256, stored.whole.bytes),
             )
+
+
+def read_versions(database: sqlite3.Connection, clauses: str, *values: object) -> list[StoredVersion]:
+    """Read the versions that the SQL `clauses` select. `values` are the parameters of these clauses."""
+    columns = "version, versions.sha256, versions.bytes, created_at, stored"
+    tables = "versions"
+    if state_format(database) >= UNSENT_TENSORS:
+        columns += ", published.sha256, published.bytes"
+        tables += " LEFT JOIN published USING (version)"
+    return [_version(*row) for row in database.execute(f"SELECT {columns} FROM {tables} {clauses}", values)]
 
 
 def _version(

@@ -46,15 +46,21 @@ class WarningList:
         """Record a warning, and log it if it is new. Each `round` counts once, so repeating a call has no effect.
         `rounds`: the total, if the caller counts them."""
         if learner and (reason, learner) not in self._entries and (summary := self._overflow(reason)):
-            (reason, message), learner, round, rounds = summary, "", 0, 0
+            reason, message = summary
+            learner = ""
+            round = rounds = 0
         before = self.get(reason, learner)
-        counted, last = (before.rounds, before.last_round) if before else (0, 0)
+        last_round = before.last_round if before else 0
+        if rounds is None:
+            rounds = before.rounds if before else 0
+            if round > last_round:
+                rounds += 1
         entry = self._entries[reason, learner] = WarningDocument(
             reason=str(reason),
             learner=learner,
             message=_one_line(message),
-            rounds=counted + (round > last) if rounds is None else rounds,
-            last_round=max(round, last),
+            rounds=rounds,
+            last_round=max(round, last_round),
         )
         self._changed |= entry != before
         if before is None:
@@ -70,16 +76,17 @@ class WarningList:
 
     def unsaved(self) -> list[WarningDocument] | None:
         """All entries if any has changed since the last call, for the caller to store."""
-        changed, self._changed, self.has_new_entries = self._changed, False, False
+        changed = self._changed
+        self._changed = False
+        self.has_new_entries = False
         return list(self) if changed else None
 
     def _overflow(self, reason: str) -> tuple[str, str] | None:
         """Reason and message of the entry that replaces a new one if the list has no room for it."""
         if self._per_reason[reason] >= MAX_LEARNERS:
             return reason, "this also applies to further learners, which are not listed"
-        if len({*self._per_reason, reason} - _OWN_REASONS) > MAX_CUSTOM_REASONS and not (
-            reason in _OWN_REASONS or reason in self._per_reason
-        ):
+        is_new_custom_reason = reason not in _OWN_REASONS and reason not in self._per_reason
+        if is_new_custom_reason and len(self._per_reason.keys() - _OWN_REASONS) >= MAX_CUSTOM_REASONS:
             return WarningReason.TOO_MANY_WARNINGS, "learners have reported further warnings; see their logs"
         return None
 
@@ -99,8 +106,8 @@ def write_warnings(database: sqlite3.Connection, warnings: Iterable[WarningDocum
 
 
 def _one_line(text: str) -> str:
-    """Learners' text is shown on terminals, so it must not contain control characters. Long text keeps its end, where
-    stack traces have the error."""
+    """Return the text as one short line without control characters, because learners' text is shown on terminals. Long
+    text keeps its end, where stack traces have the error."""
     text = " ".join(text.split())
     if len(text) > MAX_WARNING_CHARACTERS:
         half = (MAX_WARNING_CHARACTERS - 1) // 2

@@ -61,7 +61,8 @@ class Weighing:
 
     @classmethod
     def of(cls, spec: FederationSpec) -> Weighing:
-        rule, protocol = spec.aggregation.rule, spec.protocol.member
+        rule = spec.aggregation.rule
+        protocol = spec.protocol.member
         is_known = not PROPERTIES[rule].robust and rule is not AggregationRule.CUSTOM
         weighing = cls(Blend.ROUND, WEIGHTINGS[spec.aggregation.weighting], is_known)
         if isinstance(protocol, AsynchronousSpec):
@@ -161,7 +162,8 @@ class ModelWeights:
             self._in_model = {}
 
     def _updates(self, record: RoundRecord) -> Iterator[_Update]:
-        weigh, usual_scale = self.weighing.weigh, self.weighing.scale
+        weigh = self.weighing.weigh
+        usual_scale = self.weighing.scale
         if usual_scale is None:
             for learner, report in record.contributed.items():
                 weight = weigh(report)
@@ -197,4 +199,6 @@ class ModelWeights:
 
 def _normalised(parts: Mapping[str, float]) -> dict[str, float]:
     total = sum(parts.values())
-    return {learner: part / total for learner, part in parts.items()} if total else {}
+    if not total:
+        return {}
+    return {learner: part / total for learner, part in parts.items()}

@@ -90,7 +90,7 @@ class Follower:
         if outcome is not None:
             self._reader = PointReader(privacy)  # for metrics that never became conclusive
             settled_below = dict.fromkeys(MetricSource, committed.latest.version + 1 if committed.latest else 0)
-        read = partial(self._reader.read, committed.store, settled_below, ended=outcome is not None)
+        read = partial(self._reader.read, committed.store.history, settled_below, ended=outcome is not None)
         while points := await committed.in_store(read):
             await write_missing(self._tracker, points, self._known)
         if outcome is not None:

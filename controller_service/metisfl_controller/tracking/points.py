@@ -6,10 +6,9 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 
 from metisfl.spec.termination import MetricSource
-from metisfl_controller.state.history import RoundHistory
+from metisfl_controller.state.history import HistoryReader
 from metisfl_controller.state.privacy import PrivacyTable
 from metisfl_controller.state.records import RoundRecord
-from metisfl_controller.state.store import Store
 from metisfl_controller.tracking.tracker import Point
 
 _ROUNDS_AT_ONCE = 100
@@ -29,12 +28,10 @@ class PointReader:
     _round: int = 0
     _next_version: dict[MetricSource, int] = field(default_factory=lambda: dict.fromkeys(MetricSource, 0))
 
-    def read(
-        self, store: Store | RoundHistory, settled_below: Mapping[MetricSource, int], *, ended: bool
-    ) -> list[Point]:
+    def read(self, history: HistoryReader, settled_below: Mapping[MetricSource, int], *, ended: bool) -> list[Point]:
         """The next points; empty if there are none now. `settled_below`: for each source, the first version whose
         metrics may still be replaced."""
-        records = store.rounds(self._round, _ROUNDS_AT_ONCE)
+        records = history.rounds(self._round, _ROUNDS_AT_ONCE)
         self._round = records[-1].number if records else self._round
         points = [point for record in records for point in _round_points(record)]
         if records and self.privacy is not None:
@@ -43,7 +40,7 @@ class PointReader:
                 Point("privacy/epsilon", each.version, spent.get(each.version, 0), each.ended_at) for each in records
             ]
         for source, prefix in _PREFIXES.items():
-            for row in store.metric_rows(source, range(self._next_version[source], settled_below[source])):
+            for row in history.metric_rows(source, range(self._next_version[source], settled_below[source])):
                 # After a restart, an evaluator can still add to the metrics of an old version.
                 if row.conclusive or ended or source is MetricSource.LEARNERS:
                     points.append(Point(prefix + row.name, row.version, row.value, row.created_at))

@@ -235,7 +235,7 @@ class Coordination:
     def _status(self) -> Status:
         conductor = self._conductor
         if conductor is None or conductor.machine.version is None:
-            kernels = conductor.compiling if conductor else None
+            kernels = conductor.compilation.progress if conductor else None
             return Status(compiling(kernels) if kernels else "creating learners")  # type: ignore[arg-type]
         machine, committed = conductor.machine, conductor.committed
         if machine.round is not None:

@@ -73,7 +73,7 @@ async def _findings(conductor: Conductor, folder: RunFolder | None) -> Findings:
     listed = {learner.id: learner for learner in islice(busiest, MAX_LISTED)}
     published = await committed.published()
     document = documents.federation_document(conductor, published, listed.values())
-    evaluations = await committed.in_store(lambda: store.learner_evaluations(evaluated_version(document), 1))
+    evaluations = await committed.in_store(lambda: store.history.learner_evaluations(evaluated_version(document), 1))
     model = best = None
     if folder is not None and document.global_model is not None:
         model = await committed.in_store(partial(_save, store, document.global_model.version, folder.model))
@@ -83,8 +83,10 @@ async def _findings(conductor: Conductor, folder: RunFolder | None) -> Findings:
         folder.best.unlink(missing_ok=True)  # of a simulation that was resumed
     return Findings(
         document=document,
-        rounds=[documents.round_document(record, committed) for record in await committed.in_store(store.rounds)],
-        models=[documents.model_document(each, committed) for each in await committed.in_store(store.stored)],
+        rounds=[
+            documents.round_document(record, committed) for record in await committed.in_store(store.history.rounds)
+        ],
+        models=[documents.model_document(each, committed) for each in await committed.in_store(store.history.stored)],
         activities=[
             documents.activity_document(each)
             for each in conductor.connections.activities.after(0)
@@ -97,7 +99,7 @@ async def _findings(conductor: Conductor, folder: RunFolder | None) -> Findings:
 
 
 def _save(store: Store, number: int, file: Path) -> Path:
-    version = store.version(number)
+    version = store.history.version(number)
     assert version is not None
     content = store.published(version)
     with content.open("rb") if isinstance(content, Path) else content as source, replacing(file) as target:

@@ -85,7 +85,7 @@ class Simulation:
         self._tally.forget_uncommitted()
         if self._version:
             (last,) = await self._conductor.committed.in_store(
-                partial(self._conductor.committed.store.rounds, self._version - 1)
+                partial(self._conductor.committed.store.history.rounds, self._version - 1)
             )
             self._clock.now = self._waiting_since = round(last.ended_at - self._clock.epoch, 6)
         self._tally.save()
@@ -141,7 +141,7 @@ class Simulation:
 
     async def _count_rounds(self) -> None:
         committed = self._conductor.committed
-        records = await committed.in_store(partial(committed.store.rounds, self._version))
+        records = await committed.in_store(partial(committed.store.history.rounds, self._version))
         for record in records:
             secret = self._scenario.federation.spec.noise.facts.secret_participants
             self._tally.committed(record.version, None if secret else record.tasks)

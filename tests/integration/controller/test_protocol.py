@@ -19,7 +19,7 @@ from metisfl.wire import frames, rpc
 from metisfl.wire.capabilities import Capability, Need
 from metisfl.wire.limits import CHUNK_BYTES, MAX_MESSAGE_BYTES
 from metisfl.wire.transport import Transport
-from metisfl_controller.conductor import conductor
+from metisfl_controller.conductor import assembly
 
 ALONE = {"learnerGroups": [{"name": "a", "replicas": 1}]}
 LARGE = {"w": np.arange(1_000_000, dtype=np.float32)}
@@ -102,7 +102,7 @@ async def test_a_learner_of_a_release_without_a_needed_capability_is_refused_wit
 ) -> None:
     made_up: Any = Capability(1000, "TimeTravel", since="3.1.4", meaning="train before it is asked")  # type: ignore[arg-type]
     need = Need(made_up, "training.travel is true", "set travel to false")
-    monkeypatch.setattr(conductor, "required_capabilities", lambda spec: (need,))
+    monkeypatch.setattr(assembly, "required_capabilities", lambda spec: (need,))
     async with served() as table:
         with pytest.raises(grpc.aio.AioRpcError) as error:
             await table.player("a-0").join()

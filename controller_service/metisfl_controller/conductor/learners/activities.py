@@ -31,7 +31,8 @@ class Activities:
         before = self._present.get(learner)
         if before is None or before.activity != activity:
             self.newest += 1
-            change = Activity(self.newest, learner, activity, at if before is None else max(at, before.started_at))
+            started_at = at if before is None else max(at, before.started_at)
+            change = Activity(self.newest, learner, activity, started_at)
             self._present[learner] = change
             self._changes.append(change)
 

@@ -25,8 +25,9 @@ _MAX_NAMES = 5
 
 @dataclass(eq=False)
 class CodeCheck:
-    """`spec`: returns the latest one. `expected`: the digest of the coordinator's own copy at the start; empty if
-    it is unknown. `folders`: where that copy is, if the controller can read it."""
+    """Checks the code of joining learners. `spec` returns the latest spec. `expected` is the digest of the
+    coordinator's own copy at the start, or empty if it is unknown. `folders` says where that copy is, if the controller
+    can read it."""
 
     spec: Callable[[], FederationSpec]
     committed: CommittedState
@@ -61,7 +62,8 @@ class CodeCheck:
         are several `partitions`. Such a site cannot notice that itself."""
         if request.only_to_leave:
             return
-        warnings, latest = self.committed.warnings, self.committed.latest
+        warnings = self.committed.warnings
+        latest = self.committed.latest
         version = 0 if latest is None else latest.version
         is_earlier_site = self._is_external(request.group) and not request.reads_source_partitions
         if is_earlier_site and partitions > 1 and self._may_divide_tables:
@@ -80,7 +82,8 @@ class CodeCheck:
 
     @property
     def _may_divide_tables(self) -> bool:
-        """Code that the controller cannot read may do so too. Studies without a model run no such code."""
+        """Whether the learners' code may divide a table. Code that the controller cannot read may do so, and studies
+        without a model run no such code."""
         spec = self.spec()
         if spec.table is None or not spec.kind.facts.has_model:
             return False
@@ -109,7 +112,8 @@ class CodeCheck:
         )
 
     def _required(self, learner: str) -> str:
-        """Until there is a model, the code may still change."""
+        """Return the digest that this learner must have, or an empty text if any will do. Until there is a model, the
+        code may still change."""
         record = self.committed.code
         if self.committed.latest is not None:
             return next((record.latest(entry.learner) for entry in record), self.expected)
@@ -127,20 +131,25 @@ class CodeCheck:
             self._compare(request.code_sha256, before)
 
     def _record(self, learner: str, request: pb.JoinRequest) -> None:
-        record, warnings, latest = self.committed.code, self.committed.warnings, self.committed.latest
+        record = self.committed.code
+        warnings = self.committed.warnings
+        latest = self.committed.latest
         first_round = 1 if latest is None else latest.version + 1
         record.add(LearnerCode(learner, first_round, request.code_sha256), replace=latest is None)
         # An edit of learner.sourceRef has one warning for all pods.
         replaced = warnings.get(WarningReason.CODE_CHANGED, "") is not None and not self._is_external(request.group)
-        if len(entries := record.of(learner)) > 1 and not replaced:
+        entries = record.of(learner)
+        if len(entries) > 1 and not replaced:
             editions = ", ".join(f"{entry.sha256[:SHOWN_DIGITS]} from round {entry.first_round}" for entry in entries)
             warnings.add(
                 WarningReason.CODE_CHANGED, f"its code has changed during the run: {editions}", learner=learner
             )
 
     def _compare(self, sha256: str, before: str) -> None:
-        """A learner has joined with the code `sha256`. `before`: its last code; empty if it has had none."""
-        record, warnings = self.committed.code, self.committed.warnings
+        """Add or withdraw the warning CodeDiffers, after a learner has joined with the code `sha256`. `before` is its
+        previous code, or empty if it has had none."""
+        record = self.committed.code
+        warnings = self.committed.warnings
         own = self._coordinators(sha256)
         digests = {*record.digests, own or sha256}
         if len(digests) == 1:

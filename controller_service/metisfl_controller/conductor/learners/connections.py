@@ -112,7 +112,7 @@ class Connections:
     """The model as an accepted learner has described it, before it was decided whether tied tensors are sent once."""
     _streams: dict[str, TaskStream] = field(default_factory=dict)
     _evaluators: set[str] = field(default_factory=set)
-    """Those with a stream."""
+    """The evaluators that have a stream."""
     _is_layout_offered: bool = False
     _is_model_chosen: bool = False
     """Whether a learner's model is becoming version 0, so that it is too late to agree on a layout."""
@@ -120,7 +120,7 @@ class Connections:
     # ---- coming
 
     def join(self, request: pb.JoinRequest) -> Learner:
-        """Raises JoinRefusedError."""
+        """Check that a learner supports what the federation needs, and give it a lease. Raises JoinRefusedError."""
         if request.only_to_leave:
             return self._lease_for(request)
         missing = self.committed.transport.unsupported_by(request)
@@ -172,8 +172,11 @@ class Connections:
         names: InputNames = NO_NAMES,
         outbox: asyncio.Queue[pb.Task | Exception] | None = None,
     ) -> TaskStream:
-        """The learner is ready for tasks. Raises StreamRefusedError if its model does not match the federation's."""
-        learner.layout, learner.unsent, learner.input_names = layout, unsent, names
+        """Open the task stream of a learner that is ready. Raises StreamRefusedError if its model does not match the
+        federation's."""
+        learner.layout = layout
+        learner.unsent = unsent
+        learner.input_names = names
         if message := self._mismatch(learner):
             learner.departure = LearnerState.REFUSED
             self._mark_lost(learner, message)
@@ -186,10 +189,13 @@ class Connections:
                 self._refuse_mismatched(other for other in self.registry.present() if other.evaluator)
             # Share one object, because thousands of equal layouts would use more memory than the connections.
             if not learner.own_names:
-                learner.layout, learner.unsent = self.committed.layout, self.committed.unsent
-        learner.train_examples, learner.test_examples = ready.train_examples, ready.test_examples
+                learner.layout = self.committed.layout
+                learner.unsent = self.committed.unsent
+        learner.train_examples = ready.train_examples
+        learner.test_examples = ready.test_examples
         learner.ready = learner.has_been_ready = True
-        learner.message, learner.unresponsive = "", False
+        learner.message = ""
+        learner.unresponsive = False
         self._end_stream(learner, LeaseEndedError("another task stream was opened with this lease"))
         stream = self._streams[learner.id] = TaskStream(learner, outbox or asyncio.Queue())
         if learner.evaluator:
@@ -211,8 +217,8 @@ class Connections:
         if not self._is_layout_offered:  # Comparing thousands of learners with each other would take long.
             return
         others = [each for each in self.registry.present() if each.ready and each is not arriving]
-        pairs = [(arriving, each) if arriving.offers_earlier_layout else (each, arriving) for each in others]
-        for later, earlier in pairs:
+        for other in others:
+            later, earlier = (arriving, other) if arriving.offers_earlier_layout else (other, arriving)
             if later.offers_earlier_layout and not earlier.offers_earlier_layout and _is_same_model(later, earlier):
                 refused = StreamRefusedError(f"{_OTHER_LAYOUT}another learner declares that of release 0.3")
                 self._end_stream(later, refused)
@@ -229,16 +235,18 @@ class Connections:
             return
         learner.activity = _ACTIVITIES.get(beat.activity, "Idle")
         learner.progress = min(1.0, max(0.0, beat.progress))
-        before, learner.unresponsive = learner.unresponsive, self._is_unresponsive(learner, beat)
+        was_unresponsive = learner.unresponsive
+        learner.unresponsive = self._is_unresponsive(learner, beat)
         if learner.unresponsive:
-            learner.activity, learner.progress = "Unresponsive", 0.0
-        if learner.unresponsive and not before:
+            learner.activity = "Unresponsive"
+            learner.progress = 0.0
+        if learner.unresponsive and not was_unresponsive:
             learner.message = (
                 "its code is still running a cancelled task, see its log; it gets no tasks until that ends"
             )
             self.log.warning("unresponsive: %s", learner.message, extra={"learner": learner.id})
             self.handle(_is_lost(learner))
-        elif before and not learner.unresponsive:
+        elif was_unresponsive and not learner.unresponsive:
             learner.message = ""
             self.log.info("responds again", extra={"learner": learner.id})
             self.handle(_is_ready(learner, beat.task_id if beat.activity in _WORK else ""))
@@ -249,13 +257,14 @@ class Connections:
             self.activities.note(learner.id, learner.activity, self.clock() - age)
 
     def _is_unresponsive(self, learner: Learner, beat: pb.Heartbeat) -> bool:
-        """Learners of release 0.1.0 do not report this. For them, it is assumed if a task does not start after its
-        download is complete."""
+        """Return whether the learner's code is stuck in an earlier task. Learners of release 0.1.0 do not report this.
+        For them, it is assumed if a task does not start after its download is complete."""
         if beat.activity != pb.ACTIVITY_DOWNLOADING or beat.progress < 1:
             learner.downloaded_at = None
             return beat.activity == pb.ACTIVITY_UNRESPONSIVE
         now = self.clock()
-        learner.downloaded_at = now if learner.downloaded_at is None else learner.downloaded_at
+        if learner.downloaded_at is None:
+            learner.downloaded_at = now
         return now - learner.downloaded_at > self.registry.lease_seconds
 
     def connected(self, *, evaluators: bool) -> int:
@@ -269,7 +278,8 @@ class Connections:
         return name in self._streams
 
     def send(self, learner: str, task: pb.Task) -> None:
-        """Nothing is sent to a learner without a stream. It receives its task when it opens one."""
+        """Send a task to a learner. Nothing is sent to one without a stream, which receives its task when it opens
+        one."""
         stream = self._streams.get(learner)
         if stream is not None:
             task.counted = self.committed.counted.get(learner, "")
@@ -282,14 +292,14 @@ class Connections:
     # ---- going
 
     def close_stream(self, stream: TaskStream) -> None:
-        """The connection was lost. The learner can return until its lease ends."""
+        """Close a stream whose connection was lost. The learner can return until its lease ends."""
         if self._streams.get(stream.learner.id) is stream:
             self._remove_stream(stream.learner)
             self.log.info("connection closed", extra={"learner": stream.learner.id})
             self.handle(m.LearnerDisconnected(stream.learner.id))
 
     def leave(self, learner: Learner, error: str, reason: int = pb.LEAVE_REASON_UNSPECIFIED) -> None:
-        """The learner leaves, because it was stopped or cannot take part."""
+        """End the lease of a learner that was stopped or cannot take part."""
         if error:
             learner.departure = LearnerState.REFUSED if error.startswith(POLICY_REFUSAL) else LearnerState.FAILED
             self.log.error("learner failed: %s", error, extra={"learner": learner.id})
@@ -307,25 +317,26 @@ class Connections:
             self._mark_lost(learner, f"no message for more than {self.registry.patience(learner):g} s")
 
     def renew_outdated(self) -> None:
-        """Learners whose parameters have changed must join again, and start over with the new ones."""
+        """End the leases of learners whose parameters have changed, so that they join again with the new ones."""
         for learner in self.registry.outdated():
             self._end_lease(learner, "its parameters have changed", "Lost")
 
     def require_capabilities(self, needs: Sequence[Need]) -> None:
-        """The capabilities that learners must have from now on. If there are new ones, all learners must join again,
-        and those without them are refused."""
+        """Set the capabilities that learners must have. If there are new ones, all learners must join again, and those
+        without them are refused."""
         more = {need.capability for need in needs} - {need.capability for need in self.needs}
         self.needs = needs
         if more:
             self.renew_all("the features that learners must support have changed")
 
     def renew_all(self, why: str) -> None:
-        """All learners must join again."""
+        """End all leases, so that all learners join again."""
         for learner in self.registry.present():
             self._end_lease(learner, why, "Lost")
 
     def drop(self, learner: Learner, lease: str) -> None:
-        """The connection of a learner that is not ready was lost. It joins again when it returns."""
+        """End the lease of a learner that has lost its connection before it was ready. It joins again when it
+        returns."""
         if learner.lease == lease:
             self._end_lease(learner, "", "Lost")
 
@@ -344,13 +355,14 @@ class Connections:
             self._mark_lost(learner, words)
 
     def take_input_names(self, learner: str) -> None:
-        """Version 0 is made from this learner's model, so its input names become the federation's."""
+        """Make the input names of this learner the federation's, because version 0 is made from its model."""
         self._is_model_chosen = True
         if learner in self.registry.learners:
             self.committed.input_names = self.registry.learners[learner].input_names
 
     def refuse_other_models(self) -> None:
-        """The federation now has a model. Learners with another layout or other input names are refused."""
+        """Refuse the learners whose layout or input names differ from those of the model that the federation now
+        has."""
         self._refuse_mismatched(
             sorted(self.registry.present(), key=lambda learner: (learner.evaluator, learner.group, learner.ordinal))
         )
@@ -366,8 +378,8 @@ class Connections:
                 self._add_input_names(learner)
 
     def _add_input_names(self, learner: Learner) -> bool:
-        """Version 0 may come from a learner or a file without names. The first accepted learner that trains and has a
-        kind of names then sets it. Returns whether this one did."""
+        """Add the kinds of input names that the federation lacks, from an accepted learner that trains, and return
+        whether there were any. Version 0 may come from a learner or a file without names."""
         before = self.committed.input_names
         if not learner.evaluator:
             self.committed.input_names = before.extended_by(learner.input_names)
@@ -389,28 +401,30 @@ class Connections:
         return self._layout_mismatch(learner)
 
     def _layout_mismatch(self, learner: Learner) -> str | None:
-        expected, unsent = self.committed.layout, self.committed.unsent
+        expected = self.committed.layout
+        unsent = self.committed.unsent
         if expected is None or learner.layout is None:
             return None
-        layout, beside = learner.unsent.agreed(learner.layout, without_ties=self.committed.without_ties)
+        layout, own_unsent = learner.unsent.agreed(learner.layout, without_ties=self.committed.without_ties)
         learner.own_names = {}
-        if layout.digest == expected.digest and not (unsent or beside):
+        if layout.digest == expected.digest and not (unsent or own_unsent):
             return None
-        names = counterparts(beside.names(layout), unsent.names(expected))
+        names = counterparts(own_unsent.names(layout), unsent.names(expected))
         # The file of frozen tensors and the encryption of a swarm depend on the names.
         if names and (unsent.frozen or self.committed.transport.scheme.facts.learners_merge):
             own, wanted = min(names.items())
             return f"this learner has tensor '{own}' for the federation's '{wanted}'; {_WRAPPERS_REMEDY}"
         if names:
             learner.own_names = {wanted: own for own, wanted in names.items()}
-            ties = {names.get(name, name): names.get(first, first) for name, first in beside.ties.items()}
-            layout, beside = renamed(layout, names), replace(beside, ties=ties)
-        differences = unsent.difference(beside) or expected.difference(layout)
+            ties = {names.get(name, name): names.get(first, first) for name, first in own_unsent.ties.items()}
+            layout = renamed(layout, names)
+            own_unsent = replace(own_unsent, ties=ties)
+        differences = unsent.difference(own_unsent) or expected.difference(layout)
         if not differences:
             return None
         if learner.framework == "flower" and _only_flags_differ(expected, layout):
             differences = [differences[0], _BUFFERS_REMEDY]
-        elif learner.framework in _USE_TORCH and _sizes(layout, beside) == _sizes(expected, unsent):
+        elif learner.framework in _USE_TORCH and _sizes(layout, own_unsent) == _sizes(expected, unsent):
             differences = [*differences, _EARLIER_REMEDY]
         return _OTHER_LAYOUT + "; ".join(differences)
 
@@ -439,7 +453,8 @@ class Connections:
 
 def _only_flags_differ(one: Layout, other: Layout) -> bool:
     """Whether the layouts have the same tensors, but not the same trainable ones."""
-    first, second = ([replace(tensor, trainable=True) for tensor in each.tensors] for each in (one, other))
+    first = [replace(tensor, trainable=True) for tensor in one.tensors]
+    second = [replace(tensor, trainable=True) for tensor in other.tensors]
     return one != other and first == second
 
 
@@ -452,7 +467,9 @@ def _is_same_model(one: Learner, other: Learner) -> bool:
 
 def _sizes(layout: Layout, unsent: UnsentTensors) -> dict[str, tuple[str, tuple[int, ...]]]:
     """The dtypes and shapes of a model's tensors, whether they are sent or frozen."""
-    tensors = (*layout.tensors, *(unsent.frozen.layout.tensors if unsent.frozen else ()))
+    tensors = list(layout.tensors)
+    if unsent.frozen:
+        tensors += unsent.frozen.layout.tensors
     return {each.name: (each.dtype, each.shape) for each in tensors if each.name not in unsent.ties}
 
 

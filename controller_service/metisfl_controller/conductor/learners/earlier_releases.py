@@ -11,7 +11,8 @@ from metisfl_controller.state.warnings import WarningList
 
 
 def warn_of_release(learner: str, capabilities: Collection[int], spec: FederationSpec, warnings: WarningList) -> None:
-    """`capabilities`: those that a training learner has announced in Join."""
+    """Warn of each setting that a training learner cannot apply. `capabilities` are those that it has announced in
+    Join."""
     if spec.aggregation.properties.control_variates and CORRECTED_WEIGHTS.number not in capabilities:
         warnings.add(
             WarningReason.CORRECTION_IN_GRADIENTS,

@@ -17,7 +17,8 @@ def key_refusal(request: pb.JoinRequest, committed: CommittedState, registry: Re
     """Why a learner cannot join with its key, or without one; None if it can."""
     if not committed.transport.scheme.facts.encrypted:
         return None
-    offered, needed = request.key_fingerprint[:64], committed.key_fingerprint
+    offered = request.key_fingerprint[:64]
+    needed = committed.key_fingerprint
     name = f"{request.group}-{request.ordinal}"
     if committed.layout is None and not registry.has_others_than(name):
         needed = ""
@@ -33,6 +34,6 @@ def key_refusal(request: pb.JoinRequest, committed: CommittedState, registry: Re
 
 
 def adopt_key(request: pb.JoinRequest, committed: CommittedState) -> None:
-    """A learner without a `key_refusal` has joined."""
+    """Make the key of a learner the federation's, after it has joined without a `key_refusal`."""
     if committed.store.encryption is not None:
         committed.store.encryption.key_fingerprint = request.key_fingerprint[:64]

@@ -26,7 +26,7 @@ class ActiveTime:
     def __post_init__(self) -> None:
         self._saved = self.machine.active_seconds
         if self.committed.outcome is None:
-            # Of an earlier end, after which the run continues.
+            # This warning belongs to an earlier end, after which the run continues.
             self.committed.warnings.withdraw(WarningReason.INACTIVE_TIME_COUNTED, "")
 
     @property
@@ -34,15 +34,16 @@ class ActiveTime:
         return self.machine.active_seconds - self._saved >= SAVE_SECONDS
 
     async def save(self) -> None:
-        """Raises StateError."""
+        """Store the active time if it has changed. Raises StateError."""
         seconds = self.machine.active_seconds
         if seconds != self._saved:
             self._saved = seconds
             await self.committed.in_store(lambda: self.committed.store.record_active_seconds(seconds))
 
     async def before_end(self, reason: str) -> None:
-        """Raises StateError."""
-        limit, active = self.machine.plan.max_duration, self.machine.active_seconds
+        """Store the active time, and warn if inactive time has used up the run's limit. Raises StateError."""
+        limit = self.machine.plan.max_duration
+        active = self.machine.active_seconds
         if reason == RunReason.MAX_DURATION_REACHED and limit and active < (1 - _NOTABLE_FRACTION) * limit:
             self.committed.warnings.add(
                 WarningReason.INACTIVE_TIME_COUNTED,

@@ -14,8 +14,10 @@ from metisfl_controller.state.committed import CommittedState
 
 
 def update_gauges(metrics: ControllerMetrics, machine: Machine, connections: Connections, *, ended: bool) -> None:
-    """If the federation has `ended`, no learners are expected and none have work."""
-    registry, newest = connections.registry, machine.version or 0
+    """Set the gauges about rounds, learners and evaluators. If the federation has `ended`, no learners are expected and
+    none have work."""
+    registry = connections.registry
+    newest = machine.version or 0
     metrics.round.set(machine.round.number if machine.round else newest)
     metrics.round_deadline.set(_first_deadline(machine))
     awaited = Counter(learner.rpartition("-")[0] for learner in machine.awaited)

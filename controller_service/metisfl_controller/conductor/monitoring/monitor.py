@@ -25,7 +25,7 @@ from metisfl_controller.rounds import messages as m
 from metisfl_controller.rounds.plan import Plan
 from metisfl_controller.rounds.policies.termination.target import Target
 from metisfl_controller.rounds.values.evaluation import EvaluationReport, noisy_counts, totals
-from metisfl_controller.rounds.values.tasks import Kind
+from metisfl_controller.rounds.values.tasks import Kind, TaskId
 from metisfl_controller.state.committed import CommittedState
 from metisfl_controller.state.members import Member
 from metisfl_controller.state.registry import Registry
@@ -71,7 +71,8 @@ class Monitor:
 
     def note_member(self, event: m.LearnerReady | m.LearnerLost) -> None:
         """Record that a learner has come or gone. Secret participants and sampled clients leave no record."""
-        learner, members = self._registry.learners.get(event.learner), self._committed.members
+        learner = self._registry.learners.get(event.learner)
+        members = self._committed.members
         if learner is None or self._hides_participants or not self.population.is_known:
             return
         if isinstance(event, m.LearnerReady):
@@ -87,18 +88,19 @@ class Monitor:
             self._warnings.withdraw(warning.reason, warning.learner)
 
     def warn_of_rule(self, reason: WarningReason, message: str) -> None:
-        """A warning about the round that is being aggregated. Rules call it on the engine's thread."""
+        """Add a warning about the round that is being aggregated. Rules call this on the engine's thread."""
         self._loop.call_soon_threadsafe(self.warn, m.Warn(reason, message, round=self._open_round))
 
     def reported(self, learner: str, warnings: Sequence[pb.LearnerWarning], training: TrainingSpec) -> None:
-        """Warnings that a learner has sent. Malformed ones are ignored."""
+        """Add or withdraw the warnings that a learner has sent. Malformed ones are ignored."""
         for warning in warnings[:MAX_WARNINGS_PER_LEARNER]:
             if not (re.fullmatch(WARNING_REASON, warning.reason) and re.fullmatch(_MEMBER, warning.member)):
                 continue
             subject = f"{learner}/{warning.member}" if warning.member else learner
             number = warning.round
             if self._hides_participants and number:
-                subject, number = "", 0
+                subject = ""
+                number = 0
             message = warning.message or _DEFAULT_MESSAGES.get(warning.reason, _NOT_SHARED)
             if warning.withdrawn:
                 self._withdraw(learner, warning, subject)
@@ -120,30 +122,31 @@ class Monitor:
             self._warnings.withdraw(warning.reason, subject)
 
     def observe(self, event: m.Event) -> None:
-        """Called with every event of the state machine."""
+        """Note lost learners, and warn of undefined metrics and failed tasks. It gets every event of the machine."""
         match event:
             case m.LearnerLost(name):
                 known = self._registry.learners.get(name)
                 if known is not None and known.activity != "Left":
                     self._lost[name] = known.message
-                return
-            case m.Evaluated(name, number, report) | m.EvaluatorReported(name, number, report):
+            case m.Evaluated(name, version, report) | m.EvaluatorReported(name, version, report):
                 undefined = [metric for metric in report.undefined if metric not in report.sums]
-                self._left_out(name, number, report, undefined, "NaN or infinite")
-                return
+                self._left_out(name, version, report, undefined, "NaN or infinite")
             case m.UpdateVerified(task, _, names) if names:
-                reason, number = WarningReason.TRAINING_METRIC_LEFT_OUT, task.base_version + 1
                 message = f"NaN or infinite in training, and not in the round's mean: {', '.join(names)}"
+                self._warn_of_task(task, WarningReason.TRAINING_METRIC_LEFT_OUT, message, task.base_version + 1)
             case m.UpdateRejected(task, message):
-                reason, number = WarningReason.UPDATE_REFUSED, task.base_version + 1
+                self._warn_of_task(task, WarningReason.UPDATE_REFUSED, message, task.base_version + 1)
             case m.TaskFailed(task, message) if task.kind is Kind.TRAIN:
-                reason, number = WarningReason.TASK_FAILED, task.base_version + 1
+                self._warn_of_task(task, WarningReason.TASK_FAILED, message, task.base_version + 1)
             case m.TaskFailed(task, message) if task.kind is Kind.INITIALISE:
-                reason, number = WarningReason.TASK_FAILED, 0
+                self._warn_of_task(task, WarningReason.TASK_FAILED, message, 0)
             case m.TaskFailed(task, message) if task.kind is Kind.EVALUATE:
-                reason, number = WarningReason.EVALUATION_FAILED, task.base_version
+                self._warn_of_task(task, WarningReason.EVALUATION_FAILED, message, task.base_version)
             case _:
-                return
+                pass
+
+    def _warn_of_task(self, task: TaskId, reason: WarningReason, message: str, number: int) -> None:
+        """Add a warning about a task of round `number`. If participants are secret, it names no learner or round."""
         if self._hides_participants and task.kind is Kind.TRAIN:
             self._warnings.add(reason, message)
         else:
@@ -160,13 +163,15 @@ class Monitor:
             return
         examples = f"its {report.examples} held-out examples"
         if report.only_for_means:
-            learner, examples = "", "the held-out examples of a site that does not share its own metrics"
+            learner = ""
+            examples = "the held-out examples of a site that does not share its own metrics"
         message = f"the federation's {', '.join(names)} does not cover {examples}: the value there is {why}"
         number = min(version, self._open_round)
         self._warnings.add(WarningReason.METRIC_LEFT_OUT, message, learner=learner, round=number)
 
     def versions_missed(self, spec: FederationSpec, missed: m.VersionsMissed) -> None:
-        """If there is one evaluator and nothing depends on its metrics, they only have a gap."""
+        """Warn that an evaluator has skipped versions, if that matters. If there is one evaluator and nothing depends
+        on its metrics, they only have a gap."""
         users = (spec.evaluation.best, spec.termination.target_metric, spec.termination.plateau)
         decide = any(each is not None and each.source is MetricSource.EVALUATORS for each in users)
         if decide or self._registry.desired_evaluators > 1:
@@ -201,7 +206,8 @@ class Monitor:
         self._unread_parameters.review(self._committed.contributions)
 
     def _check_lost(self, commit: m.CommitRound) -> None:
-        """A learner that returns in time for its round has not changed the model."""
+        """Warn of lost learners that the committed round has gone without. A learner that returns in time for its round
+        has not changed the model."""
         for name, why in list(self._lost.items()):
             learner = self._registry.learners.get(name)
             away = learner is not None and (learner.unresponsive or not learner.ready)
@@ -228,7 +234,8 @@ class Monitor:
             )
 
     def _check_coverage(self, known: m.RecordMetrics) -> None:
-        """Sites that withhold metrics, or do not share them, do not say which ones are undefined."""
+        """Warn of learners that lack some of the metrics. Sites that withhold metrics, or do not share them, do not say
+        which ones are undefined."""
         names = {name for report in known.reports.values() for name in report.metrics} - {AT_MOST}
         for learner, report in known.reports.items():
             # An aggregator whose group has no held-out examples reports one example and no metrics.
@@ -249,15 +256,21 @@ class Monitor:
             self._warnings.add(reason, message, round=known.version)
 
     def _check_noise(self, known: m.RecordMetrics) -> None:
-        """A group's histogram is only a part of its parent's."""
-        if self._is_group or (counts := noisy_counts(totals(known.reports.values()))) is None:
+        """Warn of private metrics that the noise hides. A group does not, because its histogram is only a part of its
+        parent's."""
+        if self._is_group:
             return
-        if hidden := [f"{name} (± {each.error:.2g})" for name, each in counts.estimates().items() if not each.is_shown]:
+        counts = noisy_counts(totals(known.reports.values()))
+        if counts is None:
+            return
+        hidden = [f"{name} (± {each.error:.2g})" for name, each in counts.estimates().items() if not each.is_shown]
+        if hidden:
             message = f"too few rows for {' and '.join(hidden)}; hold out more rows, or evaluate fewer versions"
             self._warnings.add(WarningReason.TOO_FEW_ROWS, message, round=known.version)
 
     async def before_end(self, plan: Plan, final: int | None) -> None:
-        """`final`: the version with which the run ends. A group's versions are judged by its parent."""
+        """Add the warnings about the whole run, which ends with version `final`. A group's versions are judged by its
+        parent."""
         self._unread_parameters.review(self._committed.contributions)
         if final and not self._is_group:
             await FinalReview(plan, self._committed).warn(final, self.account(plan))
@@ -292,5 +305,5 @@ class Monitor:
             if warning := self._warnings.get(reason, name):
                 return warning.message
         learner = self._registry.learners.get(name)
-        known = learner.failure or learner.message if learner else self._registry.refusals.get(name)
+        known = (learner.failure or learner.message) if learner else self._registry.refusals.get(name)
         return known or "none arrived in time"

@@ -25,7 +25,8 @@ def replaces_written_value(training: TrainingSpec, replaced: Collection[str]) ->
     In a cluster, this is known only of `epochs`: Kubernetes fills in the others, and the operator leaves them out.
     """
     written = training.model_dump(include=set(_APP_DEFAULTS), exclude_unset=True, exclude_none=True)
-    return any(float(written[name]) == _APP_DEFAULTS[name] for name in written.keys() & (replaced or written))
+    names = written.keys() & replaced if replaced else written.keys()
+    return any(float(written[name]) == _APP_DEFAULTS[name] for name in names)
 
 
 @dataclass(frozen=True)
@@ -48,7 +49,7 @@ class UnreadParameters:
             self._reports[learner] = _Report(frozenset(names or known.parameters), warning)
 
     def forget(self, learner: str) -> None:
-        """The learner has now read all of its parameters."""
+        """Forget the warning of a learner that has now read all of its parameters."""
         self._reports.pop(learner, None)
 
     def review(self, trained: Container[str]) -> None:
@@ -72,7 +73,8 @@ class UnreadParameters:
             self._warnings.add(warning.reason, warning.message, learner=warning.learner, round=warning.round)
 
     def _read_parameters(self, trained: Container[str]) -> set[tuple[str, str | None]]:
-        """Their names and values. An evaluator counts as reading all of its parameters until it reports otherwise."""
+        """Return the names and values of the parameters that were read. An evaluator counts as reading all of its
+        parameters until it reports otherwise."""
         read: set[tuple[str, str | None]] = set()
         for learner in self._registry.learners.values():
             if report := self._reports.get(learner.id):

@@ -31,7 +31,7 @@ class SharedSteps:
         self._committed = committed
         self._background = background
         self._steps: dict[tuple[int, int], SharedStep] = {}
-        """Of the current round, by the base version and the attempt of their tasks."""
+        """The steps of the current round, by the base version and the attempt of their tasks."""
         self.planned_examples = 0
         """The number of examples for which the latest step was planned."""
         self._cost = committed.store.shared_cost
@@ -42,16 +42,19 @@ class SharedSteps:
 
     @property
     def epsilon_without_masks(self) -> float:
-        """An upper bound: it counts every sum that was begun, and a learner sends at most one share for each."""
+        """An upper bound of ε if the masks fail. It counts every sum that was begun, and a learner sends at most one
+        share for each."""
         return epsilon_of(self._cost.without_masks, self._delta)
 
     def of(self, task: TaskId, spec: FederationSpec, spent: Spent, examples: Callable[[], int]) -> SharedStep:
-        """`spec`: the current one. `examples`: counts those that the step samples."""
+        """Return the step of a task, and plan it if the task is the first of its sum. `spec` is the one in effect.
+        `examples` counts the examples that the step samples."""
         key = task.base_version, task.attempt
         if key not in self._steps:
             self.planned_examples = examples()
             step = shared_step(spec, self.planned_examples, task.base_version + 1, spent.divergences, spent.order)
-            self._steps = {each: known for each, known in self._steps.items() if each[0] == key[0]} | {key: step}
+            self._steps = {each: known for each, known in self._steps.items() if each[0] == task.base_version}
+            self._steps[key] = step
             self._count(step, 1)
         return self._steps[key]
 
@@ -61,9 +64,12 @@ class SharedSteps:
         if not self._steps:
             return
         *_, step = self._steps.values()
-        known, one = self._cost.with_masks[0], divergences(step.sampling_rate, step.noise_multiplier, 1)[0]
-        if one > 0 and (unknown := (spent.divergences[0] - known) / one) > _ROUNDING:
-            self._count(step, unknown)
+        known_cost = self._cost.with_masks[0]
+        step_cost = divergences(step.sampling_rate, step.noise_multiplier, 1)[0]
+        if step_cost > 0:
+            unknown_steps = (spent.divergences[0] - known_cost) / step_cost
+            if unknown_steps > _ROUNDING:
+                self._count(step, unknown_steps)
 
     def _count(self, step: SharedStep, times: float) -> None:
         self._cost = cost = SharedCost(
@@ -75,7 +81,7 @@ class SharedSteps:
 
 
 def shared_sum(reports: Collection[TrainingReport], planned_examples: int) -> SharedSum:
-    """For the sum of these contributors. Raises SecureAggregationError if they have taken different steps."""
+    """Describe the sum of these contributors. Raises SecureAggregationError if they have taken different steps."""
     step_size, *others = {report.step_size for report in reports}
     if others:
         raise SecureAggregationError("its contributors report different steps with shared noise")

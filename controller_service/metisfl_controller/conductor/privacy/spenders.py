@@ -34,7 +34,7 @@ class Spenders:
         """Whether a learner may have spent anything on a task."""
 
     async def start(self) -> None:
-        """Raises StateError."""
+        """Load what earlier controllers have recorded. Raises StateError."""
         committed = self._committed
         # Earlier releases stored only who has contributed.
         self._known = dict.fromkeys(committed.contributions, Spender())
@@ -48,7 +48,7 @@ class Spenders:
         return self._known.get(learner, Spender())
 
     def joined(self, learner: str, spec: FederationSpec) -> bool:
-        """Whether it is new and late."""
+        """Record that a learner has joined, and return whether it is new and late."""
         if self._unreported.pop(learner, 0) > 0:
             self._interrupted.add(learner)
         if learner in self._known:
@@ -92,7 +92,7 @@ class Spenders:
         self._background.start(self._committed.in_store(self._save))
 
     def _save(self) -> None:
-        """In the store's thread. One transaction has all changes so far."""
+        """Store all changes so far in one transaction. This runs in the store's thread."""
         changed = dict(self._unsaved.popitem() for _ in range(len(self._unsaved)))
         if changed:
             self._committed.store.spenders.write(changed)

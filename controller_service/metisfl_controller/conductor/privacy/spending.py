@@ -37,8 +37,8 @@ class PlannedRound:
 
 
 class PrivacyAccount:
-    """Does nothing without differential privacy. With unit Example or Person, learners enforce their own budgets and
-    report what they spent. With unit Learner, the budget is enforced here."""
+    """Records the privacy that has been spent, if the federation has differential privacy. With unit Example or Person,
+    learners enforce their own budgets and report what they spent. With unit Learner, the budget is enforced here."""
 
     def __init__(
         self,
@@ -78,12 +78,15 @@ class PrivacyAccount:
 
     @property
     def _epsilon(self) -> float:
-        """A row is either trained on or held out, so the account that has spent more counts."""
+        """The ε that has been spent. A row is either trained on or held out, so the account that has spent more
+        counts."""
         assert self._spec is not None
-        held_out, delta = 0.0, float(self._spec.delta)
+        held_out = 0.0
+        delta = float(self._spec.delta)
         if versions := self._spec.private_evaluations:
             with suppress(BudgetSpentError):
-                share = min(len(self._evaluated) / (1 if self._holds_models else versions), 1)
+                planned = 1 if self._holds_models else versions
+                share = min(len(self._evaluated) / planned, 1)
                 held_out = epsilon_of(metrics_cost(float(self._spec.epsilon), delta, share), delta)
         return max(self.spent.epsilon, held_out)
 
@@ -104,8 +107,8 @@ class PrivacyAccount:
         """Record how the data is divided, and warn if that moves rows that learners have trained on. Raises
         StateError."""
         committed = self._committed
-        plan = await committed.in_store(committed.store.partition_plan)
-        division = await committed.in_store(committed.store.division)
+        plan = await committed.in_store(committed.store.partitions.plan)
+        division = await committed.in_store(committed.store.partitions.division)
         has_changed = plan != sources.plan or division != sources.division
         if plan is not None and has_changed:
             have_moved = sources.moves(committed.learners, plan, division)
@@ -119,29 +122,33 @@ class PrivacyAccount:
                 self.cannot_know("rows have moved to learners whose budgets do not include what these rows have cost")
         await committed.save_warnings()
         if has_changed:
-            await committed.in_store(lambda: committed.store.record_partitions(sources.plan, sources.division))
+            await committed.in_store(lambda: committed.store.partitions.record(sources.plan, sources.division))
 
     def cannot_know(self, why: str) -> None:
-        """More may have been spent than is reported. The list of warnings stores all reasons."""
-        if self._spec is not None and why not in (known := self._committed.unknown_privacy):
-            self._committed.warnings.add(WarningReason.EARLIER_PRIVACY_UNKNOWN, "; ".join(filter(None, [known, why])))
+        """Record why more may have been spent than is reported. The list of warnings stores all reasons."""
+        if self._spec is None:
+            return
+        known = self._committed.unknown_privacy
+        if why not in known:
+            reasons = f"{known}; {why}" if known else why
+            self._committed.warnings.add(WarningReason.EARLIER_PRIVACY_UNKNOWN, reasons)
             self._show()
 
     async def charge_statistics(self) -> None:
-        """Learners are about to pay for private statistics, which they only report with their first update. Raises
-        BudgetSpentError and StateError."""
+        """Record the cost of private statistics before learners pay it, because they only report it with their first
+        update. Raises BudgetSpentError and StateError."""
         assert self._spec is not None
         cost = statistics_cost(float(self._spec.epsilon), float(self._spec.delta))
         self._set(self.spent.at_least(Spent(epsilon_of(cost, float(self._spec.delta)), cost)))
         await self._committed.in_store(self._save)
 
     def joined(self, learner: str, spec: FederationSpec) -> None:
-        """A learner that trains has joined. `spec`: the current one."""
+        """Note that a learner that trains has joined. `spec` is the one in effect."""
         if self.noise.facts.at_learners and self._spenders.joined(learner, spec):
             self._evaluated_before[learner] = max(self._evaluated, default=-1)
 
     def evaluates(self, version: int, learner: str) -> None:
-        """A learner is asked for the metrics of this version."""
+        """Count the cost of asking a learner for the metrics of this version."""
         if self._spec is None or not (most := self._spec.private_evaluations):
             return
         if version not in self._evaluated:
@@ -153,7 +160,7 @@ class PrivacyAccount:
             self.cannot_know("if a learner that joined late had another name before, its held-out rows have paid twice")
 
     def warned(self, reasons: Collection[str]) -> None:
-        """A learner has sent warnings."""
+        """Note those of a learner's warnings that make the record of the spent privacy incomplete."""
         if self._spec is not None and self._spec.private_evaluations and WarningReason.SPLIT_CHANGED in reasons:
             self.cannot_know("rows have moved between training and evaluation, and may have paid for both")
         if WarningReason.BUDGET_RECORD_LOST in reasons:
@@ -179,11 +186,12 @@ class PrivacyAccount:
             task.privacy.divergences.extend(known)
 
     def _known_of(self, learner: str) -> Divergences:
-        """The most that its rows can have cost, in case it has no record of its own."""
+        """Return the most that a learner's rows can have cost, in case it has no record of its own."""
         assert self._spec is not None
         if self._spenders.may_have_spent(learner):
             return self.spent.divergences
-        store, known = self._committed.store, as_divergences()
+        store = self._committed.store
+        known = as_divergences()
         if store.earlier_uids:
             # It may have taken part in the earlier federation under another name.
             known = store.spent_before.divergences
@@ -193,8 +201,8 @@ class PrivacyAccount:
         return known
 
     def reported(self, learner: str, report: pb.TrainingReport) -> None:
-        """A whole update has arrived, whether or not it counts. The store writes in order, so the loss is on disk
-        before a version or a masked sum that contains the update."""
+        """Record what a learner reports to have spent with an update, whether or not the update counts. The store
+        writes in order, so the loss is on disk before a version or a masked sum that contains the update."""
         if not self.noise.facts.at_learners:
             return
         self._spenders.reported(learner, report.privacy.epsilon)
@@ -211,7 +219,8 @@ class PrivacyAccount:
         """Whether the budget allows a round from this version. With unit Learner, this decides on its noise."""
         if self._spec is None or plan.sampling_rate is None:
             return True
-        rate, population = plan.sampling_rate, sum((plan.group_sizes or {}).values())
+        rate = plan.sampling_rate
+        population = sum((plan.group_sizes or {}).values())
         budget = Budget(float(self._spec.epsilon), float(self._spec.delta), self.spent.divergences, self.spent.order)
         try:
             fixed = float(self._spec.noise_multiplier or 0)
@@ -223,7 +232,8 @@ class PrivacyAccount:
 
     async def charge_round(self) -> PlannedRound:
         """Returns the round that was planned last, when its cost is on disk. Raises StateError."""
-        planned, self._planned = self._planned, None
+        planned = self._planned
+        self._planned = None
         assert planned is not None
         self._set(Spent(planned.after.spent_epsilon, planned.after.spent, planned.after.order))
         await self._committed.in_store(self._save)

@@ -36,7 +36,7 @@ class RequestedRound:
     asked: RoundRequest
     deadline_at: float
     model: Buffer | None = None
-    """Set until it is committed."""
+    """The model to train from, until it is committed."""
 
     base_version: int | None = None
     """The version number of the model in this controller."""
@@ -77,26 +77,31 @@ class RequestedRound:
     async def take_model(self, base_version: int, committed: CommittedState) -> Buffer:
         """The model, which will be committed as this version. Raises StateError."""
         assert self.model is not None
-        model, self.model, self.base_version = self.model, None, base_version
+        model = self.model
+        self.model = None
+        self.base_version = base_version
         stored = StoredRequest(request=self.asked, deadline_at=self.deadline_at, base_version=base_version)
         await committed.in_store(lambda: write_request(committed.store.directory, stored))
         return model
 
     async def end(self, ended: m.RequestEnded, committed: CommittedState) -> None:
-        """Raises StateError."""
+        """Record the result or the failure of the request. Raises StateError."""
         base = ended.request.base_version
         if self.asked.train and not ended.failure and base is not None:
-            self.record = (await committed.in_store(lambda: committed.store.rounds(base, 1)))[0]
+            records = await committed.in_store(lambda: committed.store.history.rounds(base, 1))
+            self.record = records[0]
             if self.asked.planned_rounds is not None:
                 self.spent = await committed.in_store(committed.store.privacy.newest)
         # The parent shows the message, and each of its rounds is two versions here.
-        self.failure, self.ended = re.sub(r"^round [0-9]+:", f"round {self.asked.round}:", ended.failure), True
+        self.failure = re.sub(r"^round [0-9]+:", f"round {self.asked.round}:", ended.failure)
+        self.ended = True
 
     def document(self, committed: CommittedState, status: RoundStatus | None) -> RequestedRoundDocument:
-        """`status`: that of the current round."""
+        """Describe the request's progress for the aggregator. `status` is that of the current round."""
         metrics = {} if self.base_version is None else committed.version_metrics.get(self.base_version, {})
         version, totals = committed.totals.get(MetricSource.LEARNERS, (None, {}))
-        totals = totals if version == self.base_version else {}
+        if version != self.base_version:
+            totals = {}
         return RequestedRoundDocument(
             id=self.asked.id,
             ended=self.ended,
@@ -124,7 +129,8 @@ def _evaluation(metrics: Mapping[str, Mean], totals: Mapping[str, Total]) -> Eva
 
 def _result(record: RoundRecord, spent: Spent | None) -> TrainingSummary:
     reports = record.contributed.values()
-    means, examples = record.training_means, sum(report.examples for report in reports)
+    means = record.training_means
+    examples = sum(report.examples for report in reports)
     used = [report.used_examples for report in reports]
     return TrainingSummary(
         version=record.version,

@@ -20,7 +20,8 @@ from metisfl_controller.rounds.values.tasks import Kind
 
 @dataclass(eq=False)
 class RoundRequests:
-    """`handle`: passes an event to `machine`, and executes the resulting commands."""
+    """Passes an aggregator's requests to the state machine. `handle` passes an event to `machine`, and executes the
+    resulting commands."""
 
     current: RequestedRound | None
     """The last request. Always None in a federation without a parent."""
@@ -32,7 +33,8 @@ class RoundRequests:
     log: ContextLogger
 
     def request_round(self, asked: RoundRequest, model: Buffer) -> None:
-        """Abandons the previous request, if it has not ended. There must be a version 0."""
+        """Request a round from this model, and abandon the previous request if it has not ended. There must be a
+        version 0."""
         deadline = asked.deadline_seconds or self.machine.plan.round_deadline
         self.current = RequestedRound(asked, self.clock() + deadline, model)
         self.log.info("a round is requested", extra={"id": asked.id, "train": asked.train})
@@ -42,7 +44,7 @@ class RoundRequests:
         self.handle(m.EndRequested(asked.complete, asked.message))
 
     def budget_spent(self) -> None:
-        """A learner cannot pay for the requested round."""
+        """Note that a learner cannot pay for the requested round."""
         if self.current is not None:
             self.current.budget_spent = True
 

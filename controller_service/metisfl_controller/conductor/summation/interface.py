@@ -22,7 +22,7 @@ class Summation(Protocol):
         """Load the uncommitted sum of an earlier controller (`Resumed.summation`). Raises StateError."""
 
     async def begin(self) -> None:
-        """A round begins, or begins again."""
+        """Prepare for a round that begins, or begins again."""
 
     async def flaw(self, task_id: str, content: Buffer) -> str | None:
         """Why the encrypted result of a task cannot be used, as far as that shows without the key."""

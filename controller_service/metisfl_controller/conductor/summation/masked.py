@@ -70,7 +70,7 @@ class MaskedSummation(ClearSummation):
         self._packs = self._committed.transport.packs and not spec.aggregation.deterministic
         self._room = float(ROOM)
         self._roster: Roster | None = None
-        """That of the latest session."""
+        """The roster of the latest session."""
 
     def rule_of(self, context: RuleContext) -> Rule:
         self._rule = masked_rule_of(context, self._clipping_range, self._engine.threads)
@@ -103,7 +103,8 @@ class MaskedSummation(ClearSummation):
 
     def _expect(self, roster: Roster, shifts: Shifts) -> asyncio.Task[None]:
         """Take uploads in the format of this session from now on. Those of earlier sessions no longer count."""
-        committed, self._roster = self._committed, roster
+        committed = self._committed
+        self._roster = roster
         assert committed.layout is not None
         packing = packing_of(committed.layout, shifts, roster.session)
         if (sections := masked_sections(committed.layout, packing)) != committed.uploads:
@@ -137,7 +138,7 @@ class MaskedSummation(ClearSummation):
         self._connections.handle(masks.SumStored(masked))
 
     async def _remove_masks(self, command: masks.RemoveMasks) -> None:
-        """Raises SecureAggregationError."""
+        """Remove the masks from the round's sum. Raises SecureAggregationError."""
         masked = command.masked
         remaining = await asyncio.to_thread(command.unmasking.masks)
         for position in sorted(command.unmasking.wrong):

@@ -24,8 +24,8 @@ class StepEncoder:
 
     _roster: Roster | None = None
     _members: pb.Roster | None = None
-    """The same for all learners, except for their position. With a thousand learners, creating it takes a
-    millisecond."""
+    """The roster's message, which is the same for all learners except for their position. It is kept, because creating
+    it for a thousand learners takes a millisecond."""
 
     def encode(self, command: masks.LearnerStep) -> pb.Task:
         match command:

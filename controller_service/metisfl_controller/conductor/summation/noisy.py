@@ -19,7 +19,7 @@ class NoisySummation(ClearSummation):
         return self._rule
 
     async def before_finish(self, commit: m.CommitRound) -> None:
-        """The charge is on disk before the noisy model exists."""
+        """Charge the round to the budget, so that the charge is on disk before the noisy model exists."""
         assert self._rule is not None
         paid = await self._privacy.charge_round()
         self._rule.charged(paid.noise_multiplier, paid.expected_participants)

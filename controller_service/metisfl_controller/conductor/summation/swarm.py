@@ -29,7 +29,8 @@ class _Merged(Rule):
         self.version = None
 
     def finish(self, base: Buffer | None, last: Sequence[Staged]) -> Buffer:
-        version, self.version = self.version, None
+        version = self.version
+        self.version = None
         assert version is not None
         return version
 
@@ -74,8 +75,10 @@ class SwarmSummation(ClearSummation):
                 raise TypeError(f"{type(command).__name__} is not a command for a swarm")
 
     def _ask(self, command: swarm.AskToMerge) -> None:
-        task, number = command.task, command.task.base_version + 1
-        self._merger, self._updates = task.learner, {str(update): update for update in command.weights}
+        task = command.task
+        number = task.base_version + 1
+        self._merger = task.learner
+        self._updates = {str(update): update for update in command.weights}
         message = pb.Task(
             task_id=str(task),
             kind=pb.TASK_KIND_MERGE,
@@ -112,7 +115,8 @@ class SwarmSummation(ClearSummation):
                 upload.slot.set_use(Use.PARKED)
 
     async def before_finish(self, commit: m.CommitRound) -> None:
-        """The updates are freed with the next phase, when they are no longer accepted results."""
+        """Take the merger's upload as the new version. The updates are freed with the next phase, when they are no
+        longer accepted results."""
         assert isinstance(commit.before_finish, swarm.TakeMerged)
         self._merger = ""
         upload = self._uploads.of(commit.before_finish.task)

@@ -55,7 +55,8 @@ class Analyses(SumsHost[Asked]):
         self.rounds.looks_ahead = True
         self.document = AnalysesDocument({})
         """The results so far. It is replaced when there is another one."""
-        self._entries, self._table = {entry.name: entry for entry in spec.analyses}, table
+        self._entries = {entry.name: entry for entry in spec.analyses}
+        self._table = table
         self._census = CensusOf(spec.analyses, table)
         self._masked = spec.privacy is not None and spec.privacy.secure_aggregation is not None
         self._declaration = table_of(spec) + analyses_json(spec.analyses)
@@ -101,7 +102,8 @@ class Analyses(SumsHost[Asked]):
             return await self._total(question)
 
     async def _run(self) -> None:
-        """An analysis that fails does not keep the later ones from running, unless a contributor is missing."""
+        """Run the analyses that have no result yet, and end the federation. An analysis that fails does not keep the
+        later ones from running, unless a contributor is missing."""
         failures = []
         for position, entry in enumerate(self._entries.values()):
             try:
@@ -118,20 +120,35 @@ class Analyses(SumsHost[Asked]):
             message = "; ".join(shortened(failures, 3, " without a result"))
             self._connections.handle(m.Concluded(False, RunReason.ANALYSIS_FAILED, message))
         else:
-            count, learners = len(self._entries), plural(len(self.rounds.sums[_CENSUS].contributors), "learner")
-            message = f"{count} {'analysis' if count == 1 else 'analyses'} of the tables of {learners}"
+            count = len(self._entries)
+            noun = "analysis" if count == 1 else "analyses"
+            learners = plural(len(self.rounds.sums[_CENSUS].contributors), "learner")
+            message = f"{count} {noun} of the tables of {learners}"
             if empty := self.document.without_estimates():
                 message += f"; no estimates for {listed(empty)}"
             self._connections.handle(m.Concluded(True, RunReason.ANALYSES_COMPLETE, message))
 
     async def _analyse(self, position: int, entry: AnalysisSpec) -> None:
-        write = partial(self._stored.write, position, entry.name)
+        """Compute the result of one analysis, and store it."""
         knows_rules = CensusOf.knows_rules(await self._take_census(), len(self.rounds.sums[_CENSUS].contributors))
-        began, min_sites = monotonic(), (self._plan().min_contributors or 1) if knows_rules else None
+        began = monotonic()
+        min_sites = (self._plan().min_contributors or 1) if knows_rules else None
         study = list(self._entries.values())
         course = await asyncio.to_thread(
             Course, entry, self._table, masked=self._masked, min_sites=min_sites, study=study
         )
+        result, steps = await self._take_steps(position, entry, course)
+        result = self._with_sites(entry, result, await self._take_census())
+        result = self._with_shared_problems(result)
+        text = self._stored_result(entry, result)
+        await self._committed.in_store(partial(self._stored.write, position, entry.name, result=text))
+        self.document = AnalysesDocument({**self.document.root, entry.name: result})
+        seconds = monotonic() - began
+        self._log.info("analysis %s has its result after %s in %.2f s", entry.name, plural(steps, "step"), seconds)
+
+    async def _take_steps(self, position: int, entry: AnalysisSpec, course: Course) -> tuple[AnalysisResult, int]:
+        """Ask the questions of an analysis, from the stored one on. Returns the result and the number of steps."""
+        write = partial(self._stored.write, position, entry.name)
         stored = await self._committed.in_store(lambda: self._stored.question(entry.name))
         step = Step.model_validate_json(stored) if stored else await self._first_step(course)
         while True:
@@ -145,16 +162,14 @@ class Analyses(SumsHost[Asked]):
             finally:
                 await storing
             if not isinstance(found, Step):
-                break
+                return found, step.step
             step = found
-        found = self._with_sites(entry, found, await self._take_census())
+
+    def _with_shared_problems(self, result: AnalysisResult) -> AnalysisResult:
+        """Return the result with the federation's warnings that concern all results."""
         warnings = {each.reason: each.message for each in self._committed.warnings if each.reason in _OF_ALL_RESULTS}
         shared = [Problem(reason=ProblemReason(reason), message=message) for reason, message in warnings.items()]
-        found = found.model_copy(update={"problems": [*shared, *found.problems]})
-        await self._committed.in_store(partial(write, result=self._stored_result(entry, found)))
-        self.document = AnalysesDocument({**self.document.root, entry.name: found})
-        steps, seconds = plural(step.step, "step"), monotonic() - began
-        self._log.info("analysis %s has its result after %s in %.2f s", entry.name, steps, seconds)
+        return result.model_copy(update={"problems": [*shared, *result.problems]})
 
     async def _first_step(self, course: Course) -> Step:
         # A restarted controller knows the capabilities of a learner only after it has joined again.
@@ -163,7 +178,8 @@ class Analyses(SumsHost[Asked]):
         return await asyncio.to_thread(course.first, self.document.root, pools_curves=pools_curves)
 
     def _stored_result(self, entry: AnalysisSpec, result: AnalysisResult) -> str:
-        """After a restart, later analyses also need what a result hides: coefficients for weights, or a curve."""
+        """Return a result as JSON, with what it hides and later analyses need after a restart: coefficients for
+        weights, or a curve."""
         text = result.model_dump_json(by_alias=True)
         gives_weights = any(each.weights and each.weights.from_ == entry.name for each in self._entries.values())
         if gives_weights and isinstance(result, RegressionResult) and result.predictor:
@@ -183,7 +199,7 @@ class Analyses(SumsHost[Asked]):
         return self._census.coverage(census, entry, len(contributors)).added_to(result, left_out)
 
     async def _take_census(self) -> Summands:
-        """Only the first call asks the learners. Raises SumError."""
+        """Return the total of the census. Only the first call asks the learners. Raises SumError."""
         return await self.rounds.total(_CENSUS, self._census.shape, on_answer=self._own_census.__setitem__)
 
     async def _total(self, step: Step) -> Summands:
@@ -191,7 +207,8 @@ class Analyses(SumsHost[Asked]):
         them would reveal that one's sums. Raises SumError."""
         if step.analysis not in self._entries:
             raise SumError(f"spec.analyses has no '{step.analysis}'")
-        census, self._step = await self._take_census(), step
+        census = await self._take_census()
+        self._step = step
         contributors = self.rounds.sums[_CENSUS].contributors
         if (minimum := self._plan().min_contributors) is not None:
             entry = self._entries[step.analysis]
@@ -235,11 +252,11 @@ class Analyses(SumsHost[Asked]):
             )
 
     def _warn_of_problems(self) -> None:
-        named = [
-            f"{name}: {', '.join(dict.fromkeys(reasons))}"
-            for name, result in self.document.root.items()
-            if (reasons := [each.reason for each in result.problems if each.reason not in _OF_ALL_RESULTS])
-        ]
+        named = []
+        for name, result in self.document.root.items():
+            reasons = [problem.reason for problem in result.problems if problem.reason not in _OF_ALL_RESULTS]
+            if reasons:
+                named.append(f"{name}: {', '.join(dict.fromkeys(reasons))}")
         if named:
             message = f"results must be read with care, and `metisfl results` says why: {'; '.join(named)}"
             self._committed.warnings.add(WarningReason.ANALYSIS_PROBLEM, message)

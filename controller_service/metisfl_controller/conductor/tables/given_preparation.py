@@ -19,7 +19,8 @@ from metisfl_controller.state.committed import CommittedState
 
 
 class GivenPreparation:
-    """Takes the place of `Statistics`. Evaluators need it to read their tables, so a Join waits until it is known."""
+    """Reads the table's preparation from the model, in place of `Statistics`. Evaluators need it to read their tables,
+    so a Join waits until it is known."""
 
     def __init__(self, table: TableSpec, committed: CommittedState, handle: Callable[[m.Event], None]) -> None:
         self._table = table
@@ -36,13 +37,15 @@ class GivenPreparation:
         await self._settled.wait()
 
     async def read(self, given: Awaitable[BinaryIO | None] | None) -> None:
-        """From the given model while there is no version 0, and from that version after a restart."""
-        committed, latest = self._committed, self._committed.latest
+        """Read the preparation from the given model while there is no version 0, and from that after a restart."""
+        committed = self._committed
+        latest = committed.latest
         try:
             if latest is not None:
                 stored = await committed.in_store(lambda: read_preparation(committed.store.path(latest)))
             elif given is not None and (file := await given) is not None:
-                stored = preparation_in((await asyncio.to_thread(read_header, file)).metadata or {})
+                header = await asyncio.to_thread(read_header, file)
+                stored = preparation_in(header.metadata or {})
             else:
                 return
             committed.store.preparation = Preparation.for_model(self._table, stored).to_json()

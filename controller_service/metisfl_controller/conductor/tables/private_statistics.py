@@ -25,8 +25,11 @@ class PrivateStatistics:
     committed: CommittedState
 
     async def collect(self, total: Callable[[Question], Awaitable[Summands]]) -> StatisticsDocument:
-        """`total`: adds up the answers to a question. Raises SumError and StateError."""
-        table, privacy, plan = self.spec.derived_table, self.spec.differential_privacy, self._plan()
+        """Ask both questions, and return the statistics. `total` adds up the answers to a question. Raises SumError and
+        StateError."""
+        table = self.spec.derived_table
+        privacy = self.spec.differential_privacy
+        plan = self._plan()
         assert table is not None
         assert privacy is not None
         try:
@@ -36,7 +39,8 @@ class PrivateStatistics:
         await self.account.charge_statistics()
         means = NoisyMeans.of(table, await total(PrivateMeans(plan=plan)), noise)
         document = means.document(await total(means.deviations(plan)), privacy.unit)
-        if names := [f"'{column.name}'" for column in document.columns if column.too_few_rows]:
+        names = [f"'{column.name}'" for column in document.columns if column.too_few_rows]
+        if names:
             self.committed.warnings.add(
                 WarningReason.STATISTICS_TOO_NOISY,
                 "the noise is larger than the spread of these columns, so their scale is only an upper bound: "
@@ -45,7 +49,8 @@ class PrivateStatistics:
         return document
 
     def _plan(self) -> TrainingPlan:
-        training, store = self.spec.training, self.committed.store
+        training = self.spec.training
+        store = self.committed.store
         return TrainingPlan(
             rounds=self.spec.termination.max_rounds,
             batch_size=training.batch_size,

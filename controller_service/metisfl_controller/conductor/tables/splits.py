@@ -15,7 +15,7 @@ _CONSEQUENCE = (
 
 
 class Splits:
-    """Of one federation with `spec.table`."""
+    """Knows which learners of a federation with `spec.table` hold out their rows by position."""
 
     def __init__(self, committed: CommittedState, background: Background) -> None:
         self._committed = committed
@@ -23,7 +23,8 @@ class Splits:
         self._by_position: set[str] = set()
 
     async def start(self, person: str | None) -> None:
-        """`person`: that of the table, which takes precedence. Raises StateError."""
+        """Load the stored splits, and warn if an earlier release began the run. `person` is the table's column of
+        persons, which takes precedence. Raises StateError."""
         self._by_position = await self._committed.in_store(self._committed.store.splits.begin)
         if EVERYONE not in self._by_position or self._committed.outcome is not None:
             return
@@ -35,7 +36,7 @@ class Splits:
             self._committed.warnings.add(WarningReason.SPLIT_BY_POSITION, message)
 
     def joined(self, learner: Learner) -> None:
-        """A learner of an earlier release keeps its split when it is upgraded."""
+        """Record the split of a learner of an earlier release, which keeps it when it is upgraded."""
         if learner.stable_split or {EVERYONE, learner.id} & self._by_position:
             return
         self._by_position.add(learner.id)

@@ -34,7 +34,7 @@ _CONTENTS = {"Moments": "statistics", "Histograms": "histograms and quantiles", 
 """The questions that every learner answers, if the federation lets it join."""
 
 _UPGRADED = "Presence among upgraded learners"
-"""The name under which that sum is stored."""
+"""The name under which the sum of `Presence` among the upgraded learners is stored."""
 
 
 class Statistics(SumsHost[Question]):
@@ -82,7 +82,7 @@ class Statistics(SumsHost[Question]):
         return pb.SumTask(end=pb.SumsEnd()) if self.for_join or not self.table.has_statistics else None
 
     async def start(self) -> None:
-        """Load those of an earlier controller, or begin to collect them. Raises StateError."""
+        """Load the statistics of an earlier controller, or begin to collect them. Raises StateError."""
         await self.splits.start(self.table.person)
         stored = await self._committed.in_store(lambda: self._stored.statistics(self._declaration))
         self.rounds.sums = await self._committed.in_store(lambda: self._stored.sums(self._declaration))
@@ -143,18 +143,17 @@ class Statistics(SumsHost[Question]):
 
     async def _values_of_few_sites(self) -> dict[str, list[bool]]:
         """With masks: the values that must be merged, and the numbers that must be rounded. Raises SumError."""
-        minimum, question, presence = self._plan().min_contributors, ValuePresence(), Presence()
+        minimum = self._plan().min_contributors
         if not minimum:
             return {}
-        stored = self.rounds.sums.get(presence.to_json())
-        total = stored and stored.total and Summands.from_bytes(stored.total, presence.shape(self.table))
-        if not stored or not isinstance(total, Summands) or total.wide[0] != len(stored.contributors):
+        if not self._all_have_reported_presence():
             self._committed.warnings.add(
                 WarningReason.DISCLOSURE_NOT_CHECKED,
                 "a learner has release 0.3.0 or earlier, so the statistics may show the sums of values that fewer "
                 f"than minContributors ({minimum}) sites have; review them, or upgrade all sites",
             )
             return {}
+        question = ValuePresence()
         if few := question.of_few_sites(self.table, await self._total(question), minimum):
             self._committed.warnings.add(
                 WarningReason.VALUES_MERGED,
@@ -165,8 +164,18 @@ class Statistics(SumsHost[Question]):
             )
         return few
 
+    def _all_have_reported_presence(self) -> bool:
+        """Return whether the total of `Presence` is stored, and counts each of its contributors."""
+        presence = Presence()
+        stored = self.rounds.sums.get(presence.to_json())
+        if stored is None or not stored.total:
+            return False
+        total = Summands.from_bytes(stored.total, presence.shape(self.table))
+        return bool(total.wide[0] == len(stored.contributors))
+
     async def _total(self, question: Question) -> Summands:
-        """With masks, columns that too few learners have are left out. Raises SumError."""
+        """Return the sum of the learners' answers. With masks, columns that too few learners have are left out. Raises
+        SumError."""
         async with self._summing:
             quorum = NO_QUORUM
             # With noise, every learner adds to every column, and whether it has values would be an exact answer.
@@ -190,7 +199,8 @@ class Statistics(SumsHost[Question]):
 
     async def _presence(self, minimum: int) -> tuple[dict[str, int], Set[str]] | None:
         """How many learners have each column, and which learners were counted; None if that is not known."""
-        question, text = Presence(), Presence().to_json()
+        question = Presence()
+        text = question.to_json()
         with suppress(UnknownQuestionError):
             if not self.rounds.sums or text in self.rounds.sums:
                 return question.totals(self.table, await self._sum(question)), self.rounds.sums[text].contributors
@@ -203,7 +213,9 @@ class Statistics(SumsHost[Question]):
             return None
         found = question.totals(self.table, Summands.from_bytes(stored.total, question.shape(self.table)))
         # If only the upgraded learners left a column out, the sum would reveal the values of the others.
-        return None if any(0 < count < minimum for count in found.values()) else (found, stored.contributors)
+        if any(0 < count < minimum for count in found.values()):
+            return None
+        return found, stored.contributors
 
     def _plan_of_upgraded(self) -> Plan:
         plan = self._plan()
@@ -230,7 +242,7 @@ class Statistics(SumsHost[Question]):
         self._connections.handle(m.Concluded(False, RunReason.STATISTICS_FAILED, f"no statistics: {error}"))
 
     async def commit(self, document: StatisticsDocument) -> None:
-        """Raises StateError."""
+        """Store the statistics, and use them from now on. Raises StateError."""
         if document == self.document:
             return
         if self.table.statistics is not StatisticsMode.ONLY:
@@ -240,20 +252,23 @@ class Statistics(SumsHost[Question]):
                 self._fail(error)
                 return
         while self._requested:
-            self._requested.popitem()[1].cancel()
+            _, requested = self._requested.popitem()
+            requested.cancel()
         self._warn_of_left_out(document)
         await self._committed.save_warnings()
         await self._committed.in_store(lambda: self._stored.commit(self._declaration, document.to_json()))
         replaces = self.document is not None
         self._use(document)
-        self.rounds.sums, self._upgraded.sums = {}, {}
+        self.rounds.sums = {}
+        self._upgraded.sums = {}
         self._log.info("statistics are known", extra={"learners": document.learners, "rows": document.rows})
         if replaces:
             self._connections.renew_all("the statistics have changed")
         self._conclude()
 
     def _use(self, document: StatisticsDocument | None) -> None:
-        self.document, self._json = document, "" if document is None else document.to_json()
+        self.document = document
+        self._json = "" if document is None else document.to_json()
         if not self.pending and self.table.statistics is not StatisticsMode.ONLY:
             self._committed.store.preparation = Preparation.of(self.table, document).to_json()
 

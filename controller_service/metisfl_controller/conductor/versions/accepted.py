@@ -9,15 +9,15 @@ from metisfl_controller.rounds.values.training_report import TrainingReport
 
 
 class AcceptedResults(MutableMapping[TaskId, TrainingReport]):
-    """Their reports by task. They are also indexed by learner, because each of thousands of tasks lists those of its
-    own learner."""
+    """The reports of accepted results, by task. They are also indexed by learner, because each of thousands of tasks
+    lists those of its own learner."""
 
     def __init__(self) -> None:
         self._reports: dict[TaskId, TrainingReport] = {}
         self._by_learner: dict[str, list[TaskId]] = {}
 
     def tasks_of(self, learner: str) -> tuple[TaskId, ...]:
-        """In the order of their acceptance."""
+        """Return a learner's tasks, in the order of their acceptance."""
         return tuple(self._by_learner.get(learner, ()))
 
     def __getitem__(self, task: TaskId) -> TrainingReport:

@@ -38,7 +38,8 @@ class FoldOrder(ABC):
 
     def rest(self) -> list[Fold]:
         """Remove and return all remaining uploads when the round closes, in the order of the learners."""
-        ranks = {learner: rank for rank, learner in enumerate(by_number({task.learner for task in self._held}))}
+        learners = by_number({task.learner for task in self._held})
+        ranks = {learner: rank for rank, learner in enumerate(learners)}
         left = sorted(self._held.values(), key=lambda fold: ranks[fold.task.learner])
         self._held.clear()
         return left
@@ -63,53 +64,56 @@ class AtRoundEnd(FoldOrder):
 
 
 class LearnerOrder(FoldOrder):
-    """Deterministic: one upload of each learner, in the order of the learners."""
+    """Folds one upload of each learner, in the order of the learners, so that the result is deterministic."""
 
     def __init__(self, participants: Callable[[], Mapping[str, Participant]]) -> None:
-        """`participants`: those of the open round, by learner. They can be added, but not removed."""
+        """`participants` returns those of the open round, by learner. They can be added, but not removed."""
         super().__init__()
         self._participants = participants
-        self._of: dict[str, TaskId] = {}
+        self._task_of: dict[str, TaskId] = {}
         self._done: set[str] = set()
-        self._line: list[str] = []
-        self._at = 0
+        self._learners: list[str] = []
+        self._position = 0
 
     def arrived(self, fold: Fold) -> None:
         super().arrived(fold)
-        self._of[fold.task.learner] = fold.task
+        self._task_of[fold.task.learner] = fold.task
 
     def next(self) -> Fold | None:
         learner = self._awaited()
-        if learner is None or learner not in self._of:
+        if learner is None or learner not in self._task_of:
             return None
         self._done.add(learner)
-        return self._held.pop(self._of.pop(learner))
+        return self._held.pop(self._task_of.pop(learner))
 
     def rest(self) -> list[Fold]:
-        self._of.clear()
+        self._task_of.clear()
         return super().rest()
 
     def reset(self) -> list[Fold]:
         self._done.clear()
-        self._line, self._at = [], 0
+        self._learners = []
+        self._position = 0
         return super().reset()
 
     def _awaited(self) -> str | None:
+        """Return the first learner whose update may still come and has not been folded."""
         participants = self._participants()
-        if len(participants) != len(self._line):
-            self._line, self._at = by_number(participants), 0
-        while self._at < len(self._line):
-            learner = self._line[self._at]
+        if len(participants) != len(self._learners):
+            self._learners = by_number(participants)
+            self._position = 0
+        while self._position < len(self._learners):
+            learner = self._learners[self._position]
             if learner not in participants:
                 return None  # The round has begun again with other learners, and `reset` is about to follow.
             if learner not in self._done and participants[learner].standing not in _WITHOUT_UPDATE:
                 return learner
-            self._at += 1
+            self._position += 1
         return None
 
 
 def order_of(rule: Rule, participants: Callable[[], Mapping[str, Participant]], *, deterministic: bool) -> FoldOrder:
-    """`participants`: those of the open round."""
+    """Choose the order in which a rule gets the uploads. `participants` returns those of the open round."""
     if rule.gathers:
         return AtRoundEnd()
     return LearnerOrder(participants) if deterministic else ArrivalOrder()

@@ -54,11 +54,12 @@ class HeldModels:
         self._newest: Held | None = None
         self._wholes: dict[int, HeldDownload] = {}
         self._differences: list[HeldDownload] = []
-        """Without gaps, and with the newest last."""
+        """The differences between consecutive versions, without gaps and with the newest last."""
 
     async def following(self, version: int, sections: Sections, model: Buffer, *control: Buffer) -> Held:
         """The held model of a new version. `sections`: those of a whole download. Raises OSError."""
-        previous, differences = self._newest, difference_sections(sections)
+        previous = self._newest
+        differences = difference_sections(sections)
         if previous is not None:
             advanced = await asyncio.to_thread(_advance, differences.model, model, previous.model, self._allocate)
             if advanced is not None:
@@ -81,12 +82,12 @@ class HeldModels:
             self._differences.append(held.difference)
 
     def keep(self, versions: Set[int]) -> None:
-        """Only these versions stay in memory."""
+        """Free the held models of all versions except these."""
         for version in self._wholes.keys() - versions:
             self._wholes.pop(version).retire()
 
     def checksum_of(self, version: int) -> bytes:
-        """Empty if the held model of this version is not in memory."""
+        """Return the checksum of a version's held model, or empty bytes if that model is not in memory."""
         return self._wholes[version].step.after if version in self._wholes else b""
 
     def step(self, version: int, checksum: bytes) -> HeldDownload | None:
@@ -114,7 +115,9 @@ def _advance(
 ) -> tuple[Buffer, Buffer, bytes] | None:
     """The section q(model − before), the held model after it, and its checksum. None if the difference or that model is
     out of range, which is possible for finite models."""
-    content, after, checksum = allocate(encoding.nbytes), allocate(encoding.layout.nbytes), Checksum()
+    content = allocate(encoding.nbytes)
+    after = allocate(encoding.layout.nbytes)
+    checksum = Checksum()
     for encoded in encoding.segments:
         new, old, out = (encoded.segment.of(each) for each in (model, before, after))
         section = content[encoded.offset : encoded.offset + encoded.nbytes]

@@ -30,13 +30,14 @@ def travelling_models(transport: Transport, protocol: ProtocolSpec) -> int:
 
 @dataclass(eq=False)
 class ServedVersions:
-    """`read_back`: creates a version from its file; None if it has none. It may raise StateError and OSError."""
+    """The versions that can be downloaded. `read_back` creates a version from its file, or returns None if it has none.
+    It may raise StateError and OSError."""
 
     read_back: Callable[[int], Awaitable[GlobalModel | None]]
     held: HeldModels | None = None
-    """With codec Int4."""
+    """The models that learners hold, with codec Int4."""
     _in_memory: dict[int, GlobalModel] = field(default_factory=dict)
-    """By version, with the newest last."""
+    """The encoded versions by number, with the newest last."""
     _on_disk: dict[int, asyncio.Future[GlobalModel | None]] = field(default_factory=dict)
 
     @property
@@ -48,7 +49,7 @@ class ServedVersions:
         self._in_memory[model.version] = model
 
     def keep(self, versions: Set[int]) -> None:
-        """These versions are in use. The newest is always among them."""
+        """Free the versions that are not among these, which are in use. The newest is always among them."""
         in_use = [version for version in self._in_memory if version in versions]
         for version in self._in_memory.keys() - set(in_use[-IN_MEMORY:]):
             self._in_memory.pop(version).retire()
@@ -58,7 +59,7 @@ class ServedVersions:
             self.held.keep(self._in_memory.keys())
 
     async def of(self, version: int) -> GlobalModel | None:
-        """None if the version is not stored. Raises what `read_back` raises."""
+        """Return a version, or None if it is not stored. Raises what `read_back` raises."""
         if version in self._in_memory:
             return self._in_memory[version]
         if version not in self._on_disk:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Set
 from dataclasses import dataclass, field
 
 import numpy as np
@@ -63,7 +64,8 @@ class Serving:
     ) -> Encoded:
         """Encode a version while it is being committed. `control`: the control variate to send with it. `given`: it
         comes with a request. Raises CodecError if the codec cannot represent it."""
-        sections, transport = self.committed.download_of(version), self.committed.transport
+        sections = self.committed.download_of(version)
+        transport = self.committed.transport
         encoding = sections.model
         # The previous base is no longer needed, because its round has closed.
         self.base = None
@@ -91,14 +93,21 @@ class Serving:
         if self.served.held is not None and version.held is not None:
             self.served.held.add(version.held)
 
+    def keep(self, versions: Set[int]) -> None:
+        """Stop serving the versions that are not among these, which are in use."""
+        self.served.keep(versions)
+        self.unrounded.keep(versions)
+
     async def _read_back(self, version: int) -> GlobalModel | None:
         """Encode a version from its file, with the same result as before. Raises StateError."""
         with disk_errors(self.committed.store.directory, DiskFailedError):
             model = await self.committed.read_mapped(version)
             if model is None:
                 return None
-            sections, transport = self.committed.download_of(version), self.committed.transport
-            encoding, content = sections.model, model
+            sections = self.committed.download_of(version)
+            transport = self.committed.transport
+            encoding = sections.model
+            content = model
             if not encoding.codec.lossless:
                 content = await self.engine.run(
                     lambda: conversions.encode(encoding, model, self.committed.allocate_mapped(encoding.nbytes))
@@ -110,7 +119,8 @@ class Serving:
             return GlobalModel(version, sections, contents, transport.packer)
 
     async def _read_unrounded(self, version: int) -> GlobalModel | None:
-        """A mapped file is preferred to the base, which a slow download would keep in memory. Raises StateError."""
+        """Return a version in full precision. A mapped file is preferred to the base, which a slow download would keep
+        in memory. Raises StateError."""
         latest = self.committed.latest
         base = self.base if latest is not None and latest.version == version else None
         with disk_errors(self.committed.store.directory, DiskFailedError):

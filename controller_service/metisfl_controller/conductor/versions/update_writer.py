@@ -63,7 +63,8 @@ class UpdateWriter:
                 upload.slot.leave()
 
     async def _write(self, upload: Upload) -> None:
-        slot, encoding = upload.slot, upload.sections.model
+        slot = upload.slot
+        encoding = upload.sections.model
         slot.set_use(Use.IN_USE)
         await slot.settled()
         content = slot.buffer[: encoding.nbytes]

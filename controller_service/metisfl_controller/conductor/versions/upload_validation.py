@@ -25,8 +25,8 @@ from metisfl_controller.transfers.uploads import Upload, Uploads
 
 @dataclass(eq=False)
 class UploadValidator:
-    """`accepted`: results that the open round, or the initial model, uses. `handle` receives each result as an
-    event."""
+    """Validates uploads. `accepted` has the results that the open round, or the initial model, uses. `handle` receives
+    each result as an event."""
 
     engine: Engine
     uploads: Uploads
@@ -93,7 +93,7 @@ class UploadValidator:
         return pb.OUTCOME_ACCEPTED, ""
 
     async def _flaw(self, upload: Upload) -> str | None:
-        """Why one of its sections cannot be used."""
+        """Return why a section of the upload cannot be used, or None if all can."""
         if self.encrypted_flaw is not None and upload.task.kind is not Kind.INITIALISE:
             return await self.encrypted_flaw(str(upload.task), upload.slot.buffer[: upload.sections.nbytes])
         if upload.sound:
@@ -104,14 +104,14 @@ class UploadValidator:
         return None
 
     def reject(self, task: TaskId, message: str) -> None:
-        """A result must not be used. The round continues without it."""
+        """Refuse a result that must not be used. The round continues without it."""
         learner = self.registry.learners[task.learner]
         learner.fails(f"update refused: {message}")
         self.log.error("update refused: %s", message, extra={"learner": learner.id, "task": str(task)})
         self.handle(m.UpdateRejected(task, message) if task.kind is Kind.TRAIN else m.TaskFailed(task, message))
 
     def drop(self, task: TaskId, reason: str) -> None:
-        """An accepted result that has not been folded does not count after all."""
+        """Drop an accepted result that has not been folded, because it does not count after all."""
         del self.accepted[task]
         self.uploads.drop(self.uploads.of(task))
         self.log.info("update dropped: %s", reason, extra={"learner": task.learner, "task": str(task)})

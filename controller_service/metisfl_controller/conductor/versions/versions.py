@@ -31,7 +31,8 @@ from metisfl_controller.rounds.values.tasks import TaskId
 from metisfl_controller.rounds.values.training_report import TrainingReport
 from metisfl_controller.state.committed import CommittedState
 from metisfl_controller.state.given_model import read_given_model
-from metisfl_controller.state.records import RoundRecord, StateError, TaskWeight
+from metisfl_controller.state.records import RoundRecord, StateError, StoredVersion, TaskWeight
+from metisfl_controller.state.rule_states import StoredState
 from metisfl_controller.transfers.admission import Use
 from metisfl_controller.transfers.downloads import GlobalModel
 from metisfl_controller.transfers.uploads import Upload, Uploads
@@ -39,7 +40,8 @@ from metisfl_controller.transfers.uploads import Upload, Uploads
 
 @dataclass(eq=False)
 class Versions:
-    """`accepted`: reports of accepted updates that are not in a committed version yet."""
+    """Creates and commits versions. `accepted` has the reports of accepted updates that are not in a committed version
+    yet."""
 
     engine: Engine
     uploads: Uploads
@@ -61,14 +63,15 @@ class Versions:
     _order: FoldOrder | None = None
     _round: int = 0
     _task_weights: dict[str, TaskWeight] = field(default_factory=dict)
-    """Those of the round's updates, if they do not follow from the learners' reports."""
+    """The weights of the round's updates, if they do not follow from the learners' reports."""
     _federation_started_at: float = 0.0
     _bytes_at_begin: tuple[int, int] = (0, 0)
 
     async def adopt(self, task: TaskId) -> m.Committed | m.AggregationFailed:
         """Commit an upload as version 0. Its layout becomes that of the federation."""
         upload = self.uploads.of(task)
-        layout, model = upload.sections.model.layout, self.uploads.keep(upload)
+        layout = upload.sections.model.layout
+        model = self.uploads.keep(upload)
         try:
             self.committed.take_layout(layout, upload.unsent)
             await self._commit_initial(layout, model, upload.unsent, task.learner)
@@ -84,9 +87,8 @@ class Versions:
         committed = self.committed
         try:
             committed.take_layout(layout, unsent)
-            frozen, allocate = committed.store.frozen, committed.allocate
             model, unsent, skipped, names = await committed.in_store(
-                lambda: read_given_model(file, layout, unsent, ties, allocate, frozen)
+                lambda: read_given_model(file, layout, unsent, ties, committed.allocate, committed.store.frozen)
             )
             if differences := names.difference(committed.input_names):
                 raise ValueError(f"the learners have other input names than the file: {'; '.join(differences)}")
@@ -103,7 +105,7 @@ class Versions:
         return m.Committed(0)
 
     async def _commit_initial(self, layout: Layout, model: Buffer, unsent: UnsentTensors, learner: str) -> None:
-        """Raises CodecError and LayoutError."""
+        """Compile the kernels, commit version 0, and serve it. Raises CodecError and LayoutError."""
         await self.compile_for(layout)
         rule = await self._make_rule()
         version = await self.serving.encode(0, model, rule.control())
@@ -113,10 +115,13 @@ class Versions:
 
     async def take(self, number: int, model: Buffer, keep: Set[int]) -> m.Committed | m.AggregationFailed:
         """Commit a given model as the next version, in a round without learners. `keep`: as in `commit`."""
-        committed, rule, started_at = self.committed, self._rule, self.clock()
+        committed = self.committed
+        rule = self._rule
+        started_at = self.clock()
         assert committed.layout is not None
         assert rule is not None
-        layout, store = committed.layout, committed.store
+        layout = committed.layout
+        store = committed.store
         # Updates that an abandoned round had accepted are not in any version.
         self.accepted.clear()
         try:
@@ -147,7 +152,8 @@ class Versions:
         stored = self.committed.latest
         if stored is None or self.committed.outcome is not None:
             return
-        rule, state = await self._make_rule(), await self.committed.read_rule_state()
+        rule = await self._make_rule()
+        state = await self.committed.read_rule_state()
         try:
             if state:
                 await self.engine.run(lambda: rule.restore(state))
@@ -167,10 +173,11 @@ class Versions:
         return rule
 
     async def begin(self, number: int, started_at: float) -> None:
-        """`started_at`: when the first round of the federation began."""
+        """Begin a round with empty sums. `started_at` is when the first round of the federation began."""
         assert self._rule is not None
         self.abandon()
-        self._round, self._federation_started_at = number, started_at
+        self._round = number
+        self._federation_started_at = started_at
         self._task_weights = {}
         self._bytes_at_begin = (self.metrics.bytes_sent, self.metrics.bytes_received)
         self.log.info("round begins", extra={"round": number})
@@ -201,7 +208,7 @@ class Versions:
         return folded
 
     def _used(self, upload: Upload) -> None:
-        """The upload has been added to the sums."""
+        """Free the slot of an upload that has been added to the sums, or pass it on to be stored."""
         if self.update_writer is None:
             self.uploads.drop(upload)
         elif self.uploads.hand_over(upload):
@@ -225,7 +232,7 @@ class Versions:
         )
 
     def abandon(self) -> None:
-        """The current round will not be committed. Free the slots of uploads that were waiting for it."""
+        """Free the slots of the uploads that were waiting for the current round, which will not be committed."""
         if self._order is not None:
             for fold in self._order.reset():
                 self.uploads.drop(self.uploads.of(fold.task))
@@ -264,7 +271,8 @@ class Versions:
         needed. `closed_at`: when the round stopped waiting for learners."""
         assert self.committed.layout is not None
         assert self._rule is not None
-        layout, rule = self.committed.layout, self._rule
+        layout = self.committed.layout
+        rule = self._rule
         try:
             model = await self._finish()
         except ValueError as error:
@@ -272,14 +280,13 @@ class Versions:
         aggregated_at = self.clock()
         may_hide_change = await self.serving.may_hide_change(model)
         store = self.committed.store
-        writing = asyncio.ensure_future(
-            self.committed.in_store(
-                lambda: (
-                    store.write_model(command.number, layout, model, self.committed.input_names),
-                    store.write_rule_state(command.number, rule.state()),
-                )
-            )
-        )
+
+        def write_files() -> tuple[StoredVersion, StoredState | None]:
+            stored = store.write_model(command.number, layout, model, self.committed.input_names)
+            return stored, store.write_rule_state(command.number, rule.state())
+
+        # The files are written while the version is encoded for the learners.
+        writing = asyncio.ensure_future(self.committed.in_store(write_files))
         try:
             version = await self.serving.encode(command.number, model, rule.control())
         except CodecError as error:
@@ -288,6 +295,20 @@ class Versions:
         if not may_hide_change:
             await self._warn_if_unchanged(version.travelling)
         stored, state = await writing
+
+        record = self._record_of(command, closed_at, aggregated_at)
+        if self.metrics.secret_rounds:
+            stored = replace(stored, created_at=self._federation_started_at)
+        await self.committed.commit_round(stored, record, state, keep)
+        for task in command.tasks:
+            self.metrics.update_staleness.observe(command.number - 1 - task.base_version)
+            del self.accepted[task]
+        self.serving.begin(stored, version, keep_base=rule.needs_base)
+        self._log_round(record)
+        return m.Committed(command.number)
+
+    def _record_of(self, command: m.CommitRound, closed_at: float, aggregated_at: float) -> RoundRecord:
+        """Return the record of a round that ends now, without what would reveal secret participants."""
         ended_at = self.clock()
         sent, received = self._bytes_at_begin
         record = RoundRecord(
@@ -314,14 +335,7 @@ class Versions:
             start = self._federation_started_at
             record = replace(record, started_at=start, ended_at=start)
             record = replace(record, train_seconds=0.0, aggregate_seconds=0.0, commit_seconds=0.0)
-            stored = replace(stored, created_at=start)
-        await self.committed.commit_round(stored, record, state, keep)
-        for task in command.tasks:
-            self.metrics.update_staleness.observe(command.number - 1 - task.base_version)
-            del self.accepted[task]
-        self.serving.begin(stored, version, keep_base=rule.needs_base)
-        self._log_round(record)
-        return m.Committed(command.number)
+        return record
 
     async def _warn_if_unchanged(self, new: GlobalModel) -> None:
         previous = self.serving.served.newest
@@ -336,8 +350,9 @@ class Versions:
         """The training report of each learner, for one task or several."""
         done: dict[str, TrainingReport] = {}
         for task in tasks:
-            before, this = done.get(task.learner), self.accepted[task]
-            done[task.learner] = this if before is None else before.combined_with(this)
+            before = done.get(task.learner)
+            report = self.accepted[task]
+            done[task.learner] = report if before is None else before.combined_with(report)
         return done
 
     def _log_round(self, record: RoundRecord) -> None:

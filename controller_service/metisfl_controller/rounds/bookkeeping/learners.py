@@ -74,16 +74,17 @@ class Learners:
         return (task.federation, task.kind, task.base_version) == (self._federation, Kind.TRAIN, version)
 
     def take_reported(self, learner: str) -> m.LearnerReady:
-        """What a learner reported when it became ready. It can only be retrieved once."""
-        brought, self.ready[learner] = self.ready[learner], m.LearnerReady(learner)
+        """Return what a learner reported when it became ready. It can only be retrieved once."""
+        reported = self.ready[learner]
+        self.ready[learner] = m.LearnerReady(learner)
         self._not_dismissed.add(learner)
-        return brought
+        return reported
 
-    def discard_others(self, kept: str | None, brought: m.LearnerReady) -> None:
-        """Tell a learner to discard its earlier tasks and results, except one task."""
-        for text in brought.tasks:
-            if text != kept:
-                self.emit(m.Discard(brought.learner, text, "its round is over"))
+    def discard_others(self, kept: str | None, reported: m.LearnerReady) -> None:
+        """Tell a learner to discard its earlier tasks and results, except the task with the id `kept`."""
+        for task_id in reported.tasks:
+            if task_id != kept:
+                self.emit(m.Discard(reported.learner, task_id, "its round is over"))
 
     def discard(self, task: TaskId, reason: str) -> None:
         """Tell the task's learner, if it is connected, that the result is not needed any more."""

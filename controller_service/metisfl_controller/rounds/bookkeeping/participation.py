@@ -14,7 +14,8 @@ from metisfl_controller.rounds.values.tasks import TaskId
 
 
 class Standing(IntEnum):
-    """Integers, because these are looked up after every event, and other enums are slow to hash."""
+    """The state of a participant. The members are integers, because they are looked up after every event, and other
+    enums are slow to hash."""
 
     PENDING = auto()
     """Working on its task, as far as is known."""
@@ -37,7 +38,7 @@ class Standing(IntEnum):
 
 
 _UNCOUNTED = frozenset({Standing.FAILED, Standing.EXCLUDED, Standing.RELEASED})
-"""The round does not wait for their updates, and the quorum refers to the others."""
+"""The standings of participants whose updates the round does not wait for. The quorum refers to the others."""
 
 
 @dataclass
@@ -115,7 +116,8 @@ class OpenRound:
         self._set(task.learner, standing)
 
     def next_attempt(self, deadline_at: float, replacements: int) -> None:
-        """`replacements`: number of new participants that the caller is about to assign."""
+        """Begin another attempt. `replacements` is the number of new participants that the caller is about to
+        assign."""
         self.attempt += 1
         self.deadline_at = deadline_at
         self._replacements += replacements
@@ -130,7 +132,7 @@ class OpenRound:
         )
 
     def delivered(self, learner: str) -> None:
-        """A participant's update counts."""
+        """Record that a participant's update counts."""
         self._set(learner, Standing.DONE)
 
     def stands(self, learner: str, standing: Standing, why: str = "") -> None:
@@ -193,7 +195,8 @@ class OpenRound:
     def failures(self) -> str:
         """Errors of participants without a usable update, as text; empty if there are none."""
         names = self.having(Standing.FAILED, Standing.EXCLUDED)
-        return failures_in_words({name: why for name in names if (why := self._participants[name].why)})
+        reasons = {name: self._participants[name].why for name in names}
+        return failures_in_words({name: why for name, why in reasons.items() if why})
 
     @property
     def all_evaluated(self) -> bool:
@@ -209,7 +212,10 @@ class OpenRound:
         participant = self._participants[learner]
         self._by_standing[participant.standing].discard(learner)
         self._by_standing[standing].add(learner)
-        self._uncounted += (standing in _UNCOUNTED) - (participant.standing in _UNCOUNTED)
+        if participant.standing in _UNCOUNTED:
+            self._uncounted -= 1
+        if standing in _UNCOUNTED:
+            self._uncounted += 1
         participant.standing = standing
         if standing is Standing.DONE or standing in _UNCOUNTED:
             self._unreported.discard(learner)

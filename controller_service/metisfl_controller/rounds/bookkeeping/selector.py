@@ -81,7 +81,7 @@ class Selector:
                 pass
 
     def took_part(self, learner: str, round: int) -> None:
-        """Counts each round once, however often it is called."""
+        """Record that a learner has taken part in a round. Each round counts once, however often this is called."""
         known = self._candidate(learner)
         if known.last_round != round:
             self._known[learner] = replace(known, last_round=round, rounds=known.rounds + 1)
@@ -94,7 +94,7 @@ class Selector:
         return self._known.get(learner) or Candidate(learner)
 
     def _candidates(self, learners: Collection[str]) -> list[Candidate]:
-        """In natural order."""
+        """Return these learners as candidates, in natural order."""
         if 2 * len(learners) < len(self._known):
             # Most learners that were ever known have left, as in a simulation of a large population.
             return [self._candidate(learner) for learner in by_number(learners)]

@@ -56,7 +56,7 @@ async def test_a_version_whose_file_is_gone_is_not_published(tmp_path: Path) -> 
         store.commit_initial(LAYOUT, model())
         for number in range(1, 5):
             commit(store, number)
-        kept = [version.version for version in store.versions() if version.stored]
+        kept = [version.version for version in store.history.versions() if version.stored]
         assert kept == [2, 3, 4]
         for wanted in (2, 4):
             assert await committed.publishable(wanted, "reached") == (wanted, "reached")

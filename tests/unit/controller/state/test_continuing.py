@@ -45,7 +45,7 @@ def test_the_lineage_names_the_code_of_each_round(tmp_path: Path) -> None:
         store.record_outcome(Outcome("Complete", "MaxRoundsReached", "", 500.0, 3))
     with opened(tmp_path, source_sha256="after the end") as store:
         document = json.loads(
-            lineage("demo", "u-1", federation({}).spec, [], [], {}, None, [], sources=store.sources())
+            lineage("demo", "u-1", federation({}).spec, [], [], {}, None, [], sources=store.history.sources())
         )
     assert document["sources"] == [{"firstRound": 1, "sha256": "a"}, {"firstRound": 3, "sha256": "b"}]
 
@@ -53,9 +53,9 @@ def test_the_lineage_names_the_code_of_each_round(tmp_path: Path) -> None:
 def test_active_time_is_kept_for_the_same_federation_only(tmp_path: Path) -> None:
     with opened(tmp_path) as store:
         commit(store, 1)
-        assert store.active_seconds() == 15.0, "without a record, until the end of the last round"
+        assert store.history.active_seconds() == 15.0, "without a record, until the end of the last round"
         store.record_active_seconds(7.0)
     with opened(tmp_path) as store:
-        assert store.active_seconds() == 7.0
+        assert store.history.active_seconds() == 7.0
     with opened(tmp_path, "u-2", adopt=True) as store:
-        assert store.active_seconds() == 0.0
+        assert store.history.active_seconds() == 0.0

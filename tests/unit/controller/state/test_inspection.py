@@ -105,7 +105,7 @@ def test_an_older_checkpoint_that_is_lost_is_one_that_is_not_kept(state: Path) -
     truncated("models/v000003.safetensors")(state)
     with closing(Store(state, "uid-1", "digits")) as store:
         assert store.lost == [2, 3]
-        assert [version.version for version in store.stored()] == [4]
+        assert [version.version for version in store.history.stored()] == [4]
     with closing(Store(state, "uid-1", "digits")) as store:
         assert store.lost == []
 
@@ -139,4 +139,4 @@ def test_a_model_that_was_written_and_never_committed_is_no_loss(tmp_path: Path,
             commit(store, number)
         store.write_model(written, LAYOUT, model(9))
     with closing(Store(tmp_path, "uid-1", "digits")) as store:
-        assert [version.version for version in store.versions()] == list(range(written))
+        assert [version.version for version in store.history.versions()] == list(range(written))

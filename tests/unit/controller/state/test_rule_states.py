@@ -98,8 +98,8 @@ def test_how_many_versions_are_kept_may_change(tmp_path: Path) -> None:
         store.commit_initial(LAYOUT, model())
         for number in (1, 2, 3):
             commit(store, number)
-        assert [version.version for version in store.versions() if version.stored] == [2, 3]
+        assert [version.version for version in store.history.versions() if version.stored] == [2, 3]
         store.keep_versions = 4
         for number in (4, 5):
             commit(store, number)
-        assert [version.version for version in store.versions() if version.stored] == [2, 3, 4, 5]
+        assert [version.version for version in store.history.versions() if version.stored] == [2, 3, 4, 5]

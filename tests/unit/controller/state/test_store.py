@@ -38,8 +38,8 @@ def test_a_new_directory_is_empty_and_counts_its_controllers(tmp_path: Path) -> 
         snapshot = store.snapshot()
         assert snapshot.incarnation == incarnation
         assert (snapshot.layout, snapshot.latest, snapshot.started_at, snapshot.outcome) == (None,) * 4
-        assert store.versions() == []
-        assert store.rounds() == []
+        assert store.history.versions() == []
+        assert store.history.rounds() == []
         store.close()
 
 
@@ -63,19 +63,19 @@ def test_everything_comes_back_after_a_restart(tmp_path: Path) -> None:
         assert snapshot.latest.version == 2
         assert snapshot.started_at == 99.0
         assert snapshot.outcome == outcome
-        assert store.metrics() == {
+        assert store.history.metrics() == {
             0: {"accuracy": Mean(0.75, 60), "loss": Mean(2.0, 40)},
             1: {"accuracy": Mean(0.25, 10)},
         }
-        assert store.metrics(MetricSource.EVALUATORS) == {1: {"accuracy": Mean(0.5, 7)}}
+        assert store.history.metrics(MetricSource.EVALUATORS) == {1: {"accuracy": Mean(0.5, 7)}}
         # What is not conclusive is shown, and not held against the end of the federation.
-        assert store.observed(before=2) == [
+        assert store.history.observed(before=2) == [
             Observed(MetricSource.LEARNERS, 0, {"accuracy": 0.75, "loss": 2.0}),
             Observed(MetricSource.EVALUATORS, 1, {"accuracy": 0.5}),
         ]
-        assert store.observed(before=1) == [Observed(MetricSource.LEARNERS, 0, {"accuracy": 0.75, "loss": 2.0})]
-        assert store.rounds() == [record(1), record(2)]
-        for version in store.versions():
+        assert store.history.observed(before=1) == [Observed(MetricSource.LEARNERS, 0, {"accuracy": 0.75, "loss": 2.0})]
+        assert store.history.rounds() == [record(1), record(2)]
+        for version in store.history.versions():
             weights = LAYOUT.views(store.read(version, LAYOUT))["w"]
             np.testing.assert_array_equal(weights, ARRAYS["w"] + np.float32(version.version))
 
@@ -89,10 +89,10 @@ def test_a_learner_that_keeps_its_metrics_to_itself_is_in_the_mean_alone(tmp_pat
         "a-2": EvaluationReport(0, {}),
     }
     store.record_metrics(0, {"accuracy": Mean(0.6734375, 40)}, reports=reports)
-    assert store.learner_evaluations(0, 100) == [
+    assert store.history.learner_evaluations(0, 100) == [
         LearnerEvaluation(0, "a-0", 10, {"accuracy": 0.5}, {"accuracy": 0.375})
     ]
-    assert store.metrics()[0]["accuracy"].examples == 40
+    assert store.history.metrics()[0]["accuracy"].examples == 40
     for file in tmp_path.rglob("history.sqlite*"):
         assert str(private).encode() not in file.read_bytes()
 
@@ -106,17 +106,17 @@ def test_rounds_are_read_in_pages(store: Store, after: int, limit: int | None, e
     made = [record(number, tasks=(f"a-0:1:{number - 1}:1", f"a-1:1:{number - 1}:1")) for number in range(1, 5)]
     for entry in made:
         store.commit_round(store.write_model(entry.number, LAYOUT, model(entry.number)), entry)
-    assert store.rounds(after, limit) == [made[number - 1] for number in expected]
+    assert store.history.rounds(after, limit) == [made[number - 1] for number in expected]
 
 
 def test_a_version_is_found_by_its_number(store: Store) -> None:
     store.commit_initial(LAYOUT, model())
     for number in range(1, 5):
         commit(store, number)
-    assert store.version(7) is None
-    assert [store.version(number) for number in range(5)] == store.versions()
-    assert store.stored() == [version for version in store.versions() if version.stored] != []
-    assert store.snapshot().latest == store.version(4)
+    assert store.history.version(7) is None
+    assert [store.history.version(number) for number in range(5)] == store.history.versions()
+    assert store.history.stored() == [version for version in store.history.versions() if version.stored] != []
+    assert store.snapshot().latest == store.history.version(4)
 
 
 def test_without_checkpoints_a_restart_begins_anew(tmp_path: Path) -> None:
@@ -125,20 +125,20 @@ def test_without_checkpoints_a_restart_begins_anew(tmp_path: Path) -> None:
         for number in (1, 2):
             commit(store, number)
             store.record_metrics(number, {"accuracy": Mean(0.5, 40)})
-        assert [(version.version, version.stored) for version in store.versions()] == [
+        assert [(version.version, version.stored) for version in store.history.versions()] == [
             (0, True),
             (1, False),
             (2, False),
         ]
-        assert store.rounds() == [record(1), record(2)]
+        assert store.history.rounds() == [record(1), record(2)]
         assert [path.name for path in (tmp_path / "models").iterdir()] == ["v000000.safetensors"]
     with closing(Store(tmp_path, "uid-1", "digits")) as store:
         latest = store.snapshot().latest
         assert latest is not None
         assert latest.version == 0
-        assert (store.rounds(), store.metrics()) == ([], {})
+        assert (store.history.rounds(), store.history.metrics()) == ([], {})
         commit(store, 1)
-        assert store.rounds() == [record(1)]
+        assert store.history.rounds() == [record(1)]
 
 
 def test_spent_privacy_does_not_fall_after_a_return_to_an_earlier_version(tmp_path: Path) -> None:
@@ -172,7 +172,7 @@ def test_three_versions_are_kept(store: Store) -> None:
     store.commit_initial(LAYOUT, model())
     for number in range(1, 6):
         commit(store, number)
-    assert [(v.version, v.stored) for v in store.versions()] == [
+    assert [(v.version, v.stored) for v in store.history.versions()] == [
         (0, False),
         (1, False),
         (2, False),
@@ -189,7 +189,7 @@ def test_a_file_that_is_gone_already_does_not_stop_pruning(store: Store) -> None
     store.path(store.commit_initial(LAYOUT, model())).unlink()
     for number in range(1, 4):
         commit(store, number)
-    assert [v.stored for v in store.versions()] == [False, True, True, True]
+    assert [v.stored for v in store.history.versions()] == [False, True, True, True]
 
 
 def test_a_round_is_committed_whole_or_not_at_all(store: Store) -> None:
@@ -198,10 +198,10 @@ def test_a_round_is_committed_whole_or_not_at_all(store: Store) -> None:
     stored = store.write_model(1, LAYOUT, model(1))
     with pytest.raises(sqlite3.IntegrityError):
         store.commit_round(stored, record(1, lost=("a-0",)))
-    assert [version.version for version in store.versions()] == [0]
-    assert store.rounds() == []
+    assert [version.version for version in store.history.versions()] == [0]
+    assert store.history.rounds() == []
     commit(store, 1)
-    assert store.rounds() == [record(1)]
+    assert store.history.rounds() == [record(1)]
 
 
 CRASH = """
@@ -238,7 +238,7 @@ def test_a_kill_before_the_commit_point_loses_the_round_and_nothing_else(tmp_pat
         assert snapshot.incarnation == 2
         assert snapshot.latest is not None
         assert snapshot.latest.version == 0
-        assert store.rounds() == []
+        assert store.history.rounds() == []
         assert layout.views(store.read(snapshot.latest, layout))["w"].tolist() == [1] * 6
         # The round is run again and takes the place of the file that nobody committed.
         again = store.write_model(1, layout, layout.pack({"w": np.full(6, 3, np.float32)}))
@@ -264,7 +264,7 @@ def test_names_in_an_adopted_history_lead_nowhere(tmp_path: Path, name: str) -> 
         for table in ("versions", "rule_states"):
             database.execute(f"UPDATE {table} SET file = ?", (name.format(absolute=outside),))
     with closing(Store(state, "uid-2", "later", adopt=True, keep_versions=1, maker="Adam")) as store:
-        (stored,) = store.stored()
+        (stored,) = store.history.stored()
         assert store.path(stored) == state / "models" / "v000001.safetensors"
         assert store.read_rule_state(stored)["first"].size == 8
         kept = store.write_rule_state(2, {"first": np.zeros(8, np.uint8)})

@@ -43,13 +43,14 @@ class Entry:
 
     examples: int
     missing_examples: int
-    """Those that the version should reflect, and does not. They are a part of an aggregator's examples, or all."""
+    """The examples that the version should reflect, and does not. They are a part of an aggregator's examples, or
+    all."""
 
     weight_share: float | None
-    """None if the rule has no weights that are known."""
+    """The learner's share of the version's weight; None if the rule has no weights that are known."""
 
     last_version: int | None
-    """None if it has never contributed."""
+    """The last version to which the learner has contributed; None if it has never contributed."""
 
     @property
     def used_examples(self) -> int:
@@ -125,7 +126,8 @@ def account_of(
     turns = _Turns(plan, weights, shares, len(names), population)
     entries = {}
     for name in names:
-        member, contributor = members.get(name), weights.contributors.get(name)
+        member = members.get(name)
+        contributor = weights.contributors.get(name)
         used = contributor.examples if contributor else 0
         is_left_out = population.is_known and plan.is_member(name) and turns.is_left_out(name, member, contributor)
         examples = used or member.examples
@@ -143,18 +145,20 @@ def account_of(
             weight_share=shares.get(name, 0.0) if weights.weighing.is_known else None,
             last_version=contributor.last_version if contributor else None,
         )
+    all_examples = sum(entry.examples for entry in entries.values())
     return Account(
         version=weights.newest.version,
         entries=entries,
         members=_number_of_members(plan, names),
-        examples=sum(entry.examples for entry in entries.values()) if population.is_known else None,
+        examples=all_examples if population.is_known else None,
         keeps_earlier_updates=weights.weighing.blend is not Blend.ROUND,
         departed=members.departed,
     )
 
 
 def _number_of_members(plan: Plan, names: list[str]) -> int:
-    """An external group is expected to have one learner, and any other group all of its learners."""
+    """Count the known and the expected learners. An external group is expected to have one learner, and any other group
+    all of its learners."""
     known = Counter(name.rpartition("-")[0] for name in names)
     for group, size in (plan.group_sizes or {}).items():
         expected = 1 if group in plan.external_groups else size
@@ -196,7 +200,8 @@ class _Turns:
 
 
 def _underweight(weights: ModelWeights, shares: Mapping[str, float]) -> set[str]:
-    """With mixing, a share depends on who has delivered last. So the share of the whole run must be small, too."""
+    """Return the learners that have far less than their due weight. With mixing, a share depends on who has delivered
+    last. So the share of the whole run must be small, too."""
     of_run = weights.shares_of_run()
     return {
         name

@@ -19,8 +19,10 @@ GROWTH = 2
 GROWTH_ON_OTHER_EXAMPLES = 10
 """The limit if the two losses are those of different learners, whose data can differ in difficulty."""
 
-COLLAPSE, NEAR_START = 4, 0.9
-"""A model has collapsed if its loss exceeds both this multiple of the lowest loss and this fraction of the first."""
+COLLAPSE = 4
+"""A model has collapsed if its loss exceeds this multiple of the lowest loss, and is also near the first loss."""
+NEAR_START = 0.9
+"""A loss is near the first one if it exceeds this fraction of it."""
 
 COLLAPSE_WITHOUT_OVERFITTING = 1.5
 """The multiple of the lowest loss if the training loss has risen too."""
@@ -35,14 +37,15 @@ class TrainingLoss:
 
     @classmethod
     def of(cls, first: Mapping[str, Mean], last: Mapping[str, Mean]) -> TrainingLoss | None:
-        """From the training metrics of the two rounds; None unless both have a loss."""
+        """Take the loss from the training metrics of the two rounds. Returns None unless both have a loss."""
         name = loss_name({0: first})
         if name is None or name not in last:
             return None
         return cls(first[name].value, last[name].value)
 
     def has_exploded(self, first_held_out: float) -> bool:
-        """The held-out loss also sets the scale, because a few batches can have a very low loss by chance."""
+        """Return whether the loss has grown far beyond its first value. The held-out loss also sets the scale, because
+        a few batches can have a very low loss by chance."""
         return self.last > GROWTH_ON_OTHER_EXAMPLES * max(abs(self.first), abs(first_held_out))
 
 

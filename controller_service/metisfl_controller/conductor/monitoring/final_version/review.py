@@ -25,12 +25,16 @@ class FinalReview:
     committed: CommittedState
 
     async def warn(self, version: int, account: Account | None) -> None:
-        """`account`: that of this version; None if its participants are secret."""
+        """Add the warnings about the final version. `account` is that of this version, or None if its participants are
+        secret."""
         store = self.committed.store
-        rounds = await self.committed.in_store(lambda: [*store.rounds(0, 1), *store.rounds(version - 1, 1)])
+        rounds = await self.committed.in_store(
+            lambda: [*store.history.rounds(0, 1), *store.history.rounds(version - 1, 1)]
+        )
         if not rounds:
             return
-        first, final = rounds[0], rounds[-1]
+        first = rounds[0]
+        final = rounds[-1]
         if message := self._lost_loss(final.version) or self._divergence(first, final):
             self.committed.warnings.add(WarningReason.MODEL_DIVERGED, message)
         if account is not None and (message := account.examples_left_out()):

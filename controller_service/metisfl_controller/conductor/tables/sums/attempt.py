@@ -22,7 +22,7 @@ from metisfl_controller.rounds.training.masked.key_exchange import STEP_SECONDS
 
 
 class ClearAttempt:
-    """The controller can read each learner's values. `seconds`: how long learners may take to compute them."""
+    """An attempt in which the controller can read each learner's values. Learners have `seconds` to compute them."""
 
     def __init__(self, streams: SumStreams, learners: Set[str], question: str, shape: Shape, seconds: float) -> None:
         self.problems: dict[str, str] = {}
@@ -93,12 +93,14 @@ class MaskedAttempt(ClearAttempt):
         super().__init__(streams, learners, question, shape, seconds)
         if prepared is None or not prepared.is_complete_for(self._members, min_contributors):
             prepared = Exchange(self._members, min_contributors)
-        self._exchange, self._task_id = prepared, prepared.task_id
+        self._exchange = prepared
+        self._task_id = prepared.task_id
         self.following = Exchange(self._members, min_contributors) if looks_ahead else None
         self._attestations: dict[int, bytes] = {}
 
     async def collect(self) -> Set[str]:
-        exchange, following = self._exchange, self.following
+        exchange = self._exchange
+        following = self.following
         if exchange.shares:
             tasks = {
                 learner: pb.SumTask(task_id=self._task_id, question=self._question, shares=exchange.shares_for(learner))
@@ -120,12 +122,15 @@ class MaskedAttempt(ClearAttempt):
                     following.add_keys(learner, message.following)
 
         self._contributors = await self._ask(tasks, self._seconds, add)
-        shared, contributors = exchange.positions_of(exchange.shares.keys()), exchange.positions_of(self._contributors)
+        shared = exchange.positions_of(exchange.shares.keys())
+        contributors = exchange.positions_of(self._contributors)
         self._unmasking = Unmasking(exchange.roster, shared, contributors)
         return self._contributors
 
     async def open(self) -> Summands:
-        unmasking, positions, following = self._unmasking, self._exchange.positions, self.following
+        unmasking = self._unmasking
+        positions = self._exchange.positions
+        following = self.following
         confirmations = dict[int, bytes]()
 
         def with_contributors() -> dict[str, pb.SumTask]:

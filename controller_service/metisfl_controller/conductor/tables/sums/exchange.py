@@ -20,8 +20,9 @@ class Exchange:
         self.task_id = secrets.token_hex(16)
         self.keys: dict[str, Announcement] = {}
         self.shares: dict[str, Mapping[int, bytes]] = {}
-        """By sender, and by the position of the recipient."""
-        self._members, self._min_contributors = members, min_contributors
+        """The encrypted shares, by sender and by the position of the recipient."""
+        self._members = members
+        self._min_contributors = min_contributors
 
     def is_complete_for(self, members: Mapping[str, SumStream], min_contributors: int) -> bool:
         """Whether exactly these learners have shared their secrets. One with a new stream has lost its own."""
@@ -29,7 +30,7 @@ class Exchange:
         return same and self.shares.keys() == members.keys() == self.keys.keys()
 
     def add_keys(self, learner: str, reply: pb.MaskingReply) -> None:
-        """Raises ValueError."""
+        """Record a learner's keys. Raises ValueError if they are invalid."""
         self.keys[learner] = from_message(reply.keys)
 
     def add_shares(self, learner: str, reply: pb.MaskingReply) -> None:
@@ -37,20 +38,20 @@ class Exchange:
 
     @cached_property
     def positions(self) -> Mapping[str, int]:
-        """In random order, because it determines the neighbours."""
+        """The position of each learner. The order is random, because it determines the neighbours."""
         order = secrets.SystemRandom().sample(sorted(self.keys), len(self.keys))
         return {learner: position for position, learner in enumerate(order)}
 
     @cached_property
     def roster(self) -> Roster:
-        """Raises ValueError."""
+        """The learners' keys in the order of their positions. Raises ValueError."""
         return Roster(self.task_id, tuple(self.keys[learner] for learner in self.positions), self._min_contributors)
 
     def positions_of(self, learners: Set[str]) -> list[int]:
         return sorted(self.positions[learner] for learner in learners)
 
     def rosters(self) -> dict[str, pb.Roster]:
-        """For each learner that has sent keys. Raises ValueError."""
+        """Return the roster's message for each learner that has sent keys. Raises ValueError."""
         members = [to_message(member) for member in self.roster.members]
         return {
             learner: pb.Roster(

@@ -60,8 +60,8 @@ class SumsHost(ABC, Generic[Q]):
         """Store what a restarted controller needs of a sum. Raises StateError."""
 
     def end(self) -> None:
-        """The federation has ended. Waiting learners are told at once, because a local run stops its controller
-        next."""
+        """Stop asking, because the federation has ended. Waiting learners are told at once, because a local run stops
+        its controller next."""
         if self._asking is not None:
             self._asking.cancel()  # A user may have stopped the federation.
         self._end_calls()

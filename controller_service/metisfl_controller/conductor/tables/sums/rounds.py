@@ -21,7 +21,8 @@ from metisfl_controller.state.statistics import StoredSum
 
 MAX_ATTEMPTS = 6
 PATIENT_ATTEMPTS = 2
-"""These are abandoned if a learner's connection is lost, so that it can return. Nothing was opened by then."""
+"""The number of attempts that are abandoned if a learner's connection is lost, so that it can return. Nothing was
+opened by then."""
 
 _POLL_SECONDS = 0.25
 
@@ -59,7 +60,7 @@ class SumRounds:
     save: Callable[[str, StoredSum], Awaitable[None]]
     log: ContextLogger
     sums: dict[str, StoredSum] = field(default_factory=dict)
-    """By question, oldest first."""
+    """The known sums by question, oldest first."""
 
     streams: SumStreams = field(default_factory=SumStreams)
     looks_ahead: bool = False
@@ -124,9 +125,15 @@ class SumRounds:
         plan = self.plan()
         if plan.min_contributors is None:
             return ClearAttempt(self.streams, learners, question, shape, plan.round_deadline)
-        seconds, least = plan.round_deadline, plan.min_contributors
         attempt = MaskedAttempt(
-            self.streams, learners, question, shape, seconds, least, self._prepared, looks_ahead=self.looks_ahead
+            self.streams,
+            learners,
+            question,
+            shape,
+            seconds=plan.round_deadline,
+            min_contributors=plan.min_contributors,
+            prepared=self._prepared,
+            looks_ahead=self.looks_ahead,
         )
         self._prepared = attempt.following
         return attempt
@@ -151,31 +158,41 @@ class SumRounds:
         self.sums[question] = stored
 
     def _eligible(self, question: str) -> Set[str] | None:
-        """None if any learner may take part."""
+        """Return the learners that may answer a question, or None if any learner may."""
         earlier = self.sums.get(question) or next(reversed(self.sums.values()), None)
         return None if earlier is None else earlier.contributors
 
     def _needed(self, question: str, least: int) -> int:
         if question in self.sums:
             return len(self.sums[question].contributors)
-        eligible, needed = self._eligible(question), self.plan().min_learners
+        eligible = self._eligible(question)
+        needed = self.plan().min_learners
         return needed if eligible is None else max(least, min(needed, len(eligible)))
 
     async def _gather(self, question: str, least: int) -> Set[str]:
         """Wait for enough learners, and then some time for the others: a round's deadline for those that are still
         reading their data. Raises SumError if contributors that nobody can replace do not return."""
-        eligible, began = self._eligible(question), monotonic()
+        eligible = self._eligible(question)
+        began = monotonic()
         enough_at: float | None = None
         while True:
-            plan, now, joined, present = self.plan(), monotonic(), self.joined(), self.present
+            plan = self.plan()
+            now = monotonic()
+            joined = self.joined()
+            present = self.present
             if eligible is not None:
-                joined, present = joined & eligible, present & eligible
+                joined = joined & eligible
+                present = present & eligible
             self._missing = frozenset()
             if len(present) >= self._needed(question, least) and not self._unjoined:
-                enough_at = now if enough_at is None else enough_at
+                if enough_at is None:
+                    enough_at = now
                 expected = plan.expected_learners if eligible is None else len(eligible)
                 patience = plan.gather_grace if len(present) < expected else 0.0
-                if now - enough_at >= (max(patience, plan.round_deadline) if joined - present else patience):
+                still_reading = joined - present
+                if still_reading:
+                    patience = max(patience, plan.round_deadline)
+                if now - enough_at >= patience:
                     return present
             elif eligible is not None and now - began > _patience(plan, eligible - present):
                 missing = ", ".join(by_number(eligible - present))

@@ -12,7 +12,7 @@ from metisfl.proto.v1 import controller_pb2 as pb
 
 @dataclass(eq=False)
 class SumStream:
-    """Tasks in `outbox` are sent to the learner."""
+    """A learner's open Sums call. Tasks in `outbox` are sent to the learner."""
 
     learner: str
     outbox: asyncio.Queue[pb.SumTask] = field(default_factory=asyncio.Queue)
@@ -36,7 +36,7 @@ class SumStreams:
         self._changed = asyncio.Event()
 
     def add(self, learner: str) -> SumStream:
-        """It replaces an earlier stream of the learner."""
+        """Open a stream for a learner, in place of an earlier one."""
         stream = self.open[learner] = SumStream(learner)
         self._changed.set()
         return stream
@@ -50,7 +50,7 @@ class SumStreams:
         return self.open.get(stream.learner) is stream
 
     def receive(self, stream: SumStream, message: pb.SumMessage) -> None:
-        """Replies to earlier steps are ignored."""
+        """Take a learner's reply to the current step. Replies to earlier steps are ignored."""
         step = self._step
         if step is None or stream not in step.awaited or message.task_id != step.task_id:
             return

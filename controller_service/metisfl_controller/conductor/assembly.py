@@ -1,0 +1,267 @@
+"""Builds the parts of a conductor, and connects them."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Sequence
+from dataclasses import replace
+from pathlib import Path
+from typing import BinaryIO
+
+from metisfl.federation.terms import required_capabilities
+from metisfl.logs import ContextLogger
+from metisfl.spec import FederationSpec
+from metisfl.spec.aggregators import why_no_aggregators
+from metisfl.spec.protocol import ProtocolType
+from metisfl.spec.termination import MetricSource
+from metisfl.wire.codecs import Encoding
+from metisfl_controller.aggregation.engine import Engine
+from metisfl_controller.aggregation.noisy import effective_aggregation
+from metisfl_controller.aggregation.rule import Rule, RuleContext
+from metisfl_controller.clock import Clock
+from metisfl_controller.conductor.background import Background
+from metisfl_controller.conductor.compilation import Compilation
+from metisfl_controller.conductor.conductor import Conductor
+from metisfl_controller.conductor.ending import Ending
+from metisfl_controller.conductor.handover import Handover
+from metisfl_controller.conductor.initial_model import InitialModel
+from metisfl_controller.conductor.learners.code_check import CodeCheck
+from metisfl_controller.conductor.learners.connections import Connections
+from metisfl_controller.conductor.learners.dispatcher import Dispatcher
+from metisfl_controller.conductor.monitoring.active_time import ActiveTime
+from metisfl_controller.conductor.monitoring.monitor import Monitor
+from metisfl_controller.conductor.privacy.spending import PrivacyAccount
+from metisfl_controller.conductor.requests.requested_round import RequestedRound
+from metisfl_controller.conductor.requests.round_requests import RoundRequests
+from metisfl_controller.conductor.schemes import training_and_summation
+from metisfl_controller.conductor.specs import Specs
+from metisfl_controller.conductor.summation.interface import Summation
+from metisfl_controller.conductor.tables.sums.host import Services
+from metisfl_controller.conductor.tables.table_work import TableWork
+from metisfl_controller.conductor.versions.fold_order import FoldOrder, order_of
+from metisfl_controller.conductor.versions.serving import Serving
+from metisfl_controller.conductor.versions.update_writer import UpdateWriter
+from metisfl_controller.conductor.versions.upload_validation import UploadValidator
+from metisfl_controller.conductor.versions.versions import Versions
+from metisfl_controller.configuration import Configuration
+from metisfl_controller.metrics import ControllerMetrics
+from metisfl_controller.output.delivery import Delivery
+from metisfl_controller.output.urls import open_destination
+from metisfl_controller.rounds import messages as m
+from metisfl_controller.rounds.machine import Machine
+from metisfl_controller.rounds.phases import Resumed
+from metisfl_controller.rounds.plan import Plan
+from metisfl_controller.rounds.values.tasks import incarnation
+from metisfl_controller.state.committed import CommittedState
+from metisfl_controller.state.kept_updates import KeptUpdates
+from metisfl_controller.state.registry import Registry
+from metisfl_controller.tracking.trackers import Trackers
+from metisfl_controller.transfers.frozen import FrozenUploads
+from metisfl_controller.transfers.uploads import Uploads
+
+
+def assemble_conductor(
+    *,
+    configuration: Configuration,
+    uid: str,
+    registry: Registry,
+    engine: Engine,
+    committed: CommittedState,
+    resumed: Resumed,
+    uploads: Uploads,
+    metrics: ControllerMetrics,
+    clock: Clock,
+    log: ContextLogger,
+    open_given_model: Callable[[], Awaitable[BinaryIO]] | None = None,
+    requested: RequestedRound | None = None,
+    plan: Plan | None = None,
+    code_sha256: str = "",
+    code_folders: Sequence[Path] = (),
+) -> Conductor:
+    """Return a conductor that has not been started yet. Call this on the event loop.
+
+    `open_given_model` opens the initial model, if that does not come from a learner. `requested` is the round that an
+    aggregator requested from an earlier controller. `plan` replaces that of the configuration. For `code_sha256` and
+    `code_folders`, see `CodeCheck`.
+
+    Some parts call the conductor, the state machine or the summation, which are created after them. They get functions
+    that look these up when they are called.
+    """
+    spec = configuration.federation.spec
+    specs = Specs(configuration)
+    resumed = replace(resumed, request=requested.request if requested else None)
+    background = Background()
+    frozen = FrozenUploads(committed.store.frozen)
+
+    def handle(event: m.Event) -> None:
+        conductor.handle(event)
+
+    def create_rule(encoding: Encoding) -> Rule:
+        return _create_rule(specs.in_effect(), encoding, committed, summation, monitor)
+
+    def fold_order(rule: Rule) -> FoldOrder:
+        deterministic = specs.in_effect().aggregation.deterministic
+        return order_of(rule, lambda: machine.participants, deterministic=deterministic)
+
+    # The learners, and what is recorded about them.
+    monitor = Monitor(spec, registry, committed)
+    privacy = PrivacyAccount(spec, committed, metrics, background)
+    handover = Handover(specs.latest, registry, committed)
+    code_check = CodeCheck(specs.latest, committed, registry, code_sha256, code_folders)
+    connections = Connections(
+        registry=registry,
+        committed=committed,
+        handle=handle,
+        clock=clock,
+        log=log,
+        needs=required_capabilities(spec),
+        hides_activity=spec.noise.facts.secret_participants,
+        stop=handover.stop,
+        no_aggregators=why_no_aggregators(spec),
+    )
+
+    # The way from an upload to a version.
+    validator = UploadValidator(
+        engine=engine,
+        uploads=uploads,
+        registry=registry,
+        metrics=metrics,
+        background=background,
+        expects=lambda task: machine.expects(task),
+        will_expect=lambda task: machine.will_expect(task),
+        why_late=lambda task: machine.why_late(task),
+        handle=handle,
+        on_report=privacy.reported,
+        log=log,
+    )
+    compilation = Compilation(engine, specs, committed.transport, log)
+    versions = Versions(
+        engine=engine,
+        uploads=uploads,
+        accepted=validator.accepted,
+        committed=committed,
+        serving=Serving(engine, committed, on_request=spec.parent is not None),
+        metrics=metrics,
+        clock=clock,
+        log=log,
+        rule_of=create_rule,
+        order_of=fold_order,
+        update_writer=_update_writer(spec, committed, log),
+        compile_for=compilation.compile_for,
+    )
+    training, summation = training_and_summation(spec, versions, connections, background, privacy)
+    if committed.transport.scheme.facts.encrypted:
+        validator.encrypted_flaw = summation.flaw
+
+    # The copies of the results.
+    delivery = Delivery(lambda: specs.configuration.federation, uid, committed, open_destination, metrics, log)
+    trackers = Trackers(uid, committed, lambda: _settled_below(machine))
+
+    # The state machine, and the parts that execute its commands.
+    this_incarnation = incarnation(committed.incarnation, clock())
+    first_plan = plan or specs.latest_plan(committed.members)
+    machine: Machine = Machine(first_plan, uid, this_incarnation, resumed, clock(), privacy.plan_round, training)
+    active_time = ActiveTime(machine, committed)
+    requests = RoundRequests(requested, machine, versions, handle, background, clock, log)
+    tables = TableWork.of(spec, Services(lambda: machine.plan, connections, background, log), privacy, handle)
+    dispatcher = Dispatcher(
+        specs=specs,
+        machine=machine,
+        committed=committed,
+        connections=connections,
+        validator=validator,
+        privacy=privacy,
+        requests=requests,
+        clock=clock,
+    )
+    initial_model = InitialModel(
+        open_given=open_given_model,
+        specs=specs,
+        versions=versions,
+        connections=connections,
+        monitor=monitor,
+        privacy=privacy,
+        delivery=delivery,
+        background=background,
+        handle=handle,
+    )
+    ending = Ending(
+        specs=specs,
+        machine=machine,
+        committed=committed,
+        versions=versions,
+        connections=connections,
+        tables=tables,
+        monitor=monitor,
+        active_time=active_time,
+        delivery=delivery,
+        trackers=trackers,
+        handover=handover,
+        clock=clock,
+        log=log,
+        hides_participants=spec.noise.facts.secret_participants,
+    )
+
+    conductor: Conductor = Conductor(
+        machine=machine,
+        dispatcher=dispatcher,
+        validator=validator,
+        versions=versions,
+        summation=summation,
+        committed=committed,
+        initial_model=initial_model,
+        ending=ending,
+        registry=registry,
+        connections=connections,
+        code_check=code_check,
+        uploads=uploads,
+        frozen=frozen,
+        privacy=privacy,
+        tables=tables,
+        requests=requests,
+        monitor=monitor,
+        metrics=metrics,
+        active_time=active_time,
+        trackers=trackers,
+        delivery=delivery,
+        handover=handover,
+        uid=uid,
+        specs=specs,
+        compilation=compilation,
+        resumed_sum=resumed.summation,
+        background=background,
+        clock=clock,
+        log=log,
+    )
+    return conductor
+
+
+def _create_rule(
+    spec: FederationSpec, encoding: Encoding, committed: CommittedState, summation: Summation, monitor: Monitor
+) -> Rule:
+    """Create the rule that aggregates uploads with this encoding."""
+    aggregation = effective_aggregation(spec)
+    context = RuleContext(aggregation, encoding, committed.allocate, committed.store.directory, monitor.warn_of_rule)
+    rule = summation.rule_of(context)
+    # Versions of this protocol are a mixture with the previous version, so that one is needed.
+    rule.needs_base |= spec.protocol.type is ProtocolType.ASYNCHRONOUS
+    return rule
+
+
+def _update_writer(spec: FederationSpec, committed: CommittedState, log: ContextLogger) -> UpdateWriter | None:
+    """Create the writer for `aggregation.keepUpdates`, if that is set."""
+    keep = spec.aggregation.keep_updates
+    if not keep:
+        return None
+    return UpdateWriter(KeptUpdates(committed.store.directory / "updates", keep, committed.allocate), log)
+
+
+def _settled_below(machine: Machine) -> dict[MetricSource, int]:
+    """Return, for each source, the first version whose metrics may still change.
+
+    The newest version is evaluated again after a restart, and evaluators report one after the other.
+    """
+    newest = machine.version or 0
+    return {
+        MetricSource.LEARNERS: newest,
+        MetricSource.EVALUATORS: min([newest, *machine.evaluators.versions]),
+    }

@@ -1,0 +1,82 @@
+"""Ends a run: records its outcome, delivers its results, and stops the learners."""
+
+from __future__ import annotations
+
+import asyncio
+from dataclasses import dataclass, field
+
+from metisfl.api import FederationState
+from metisfl.api.reasons import RunReason
+from metisfl.logs import ContextLogger
+from metisfl_controller.clock import Clock
+from metisfl_controller.conductor.handover import Handover
+from metisfl_controller.conductor.learners.connections import Connections
+from metisfl_controller.conductor.monitoring.active_time import ActiveTime
+from metisfl_controller.conductor.monitoring.monitor import Monitor
+from metisfl_controller.conductor.specs import Specs
+from metisfl_controller.conductor.tables.table_work import TableWork
+from metisfl_controller.conductor.versions.versions import Versions
+from metisfl_controller.output.delivery import Delivery
+from metisfl_controller.rounds import messages as m
+from metisfl_controller.rounds.machine import Machine
+from metisfl_controller.state.committed import CommittedState
+from metisfl_controller.state.records import Outcome
+from metisfl_controller.tracking.trackers import Trackers
+
+
+@dataclass(eq=False, kw_only=True)
+class Ending:
+    """Executes the state machine's command End."""
+
+    specs: Specs
+    machine: Machine
+    committed: CommittedState
+    versions: Versions
+    connections: Connections
+    tables: TableWork
+    monitor: Monitor
+    active_time: ActiveTime
+    delivery: Delivery
+    trackers: Trackers
+    handover: Handover
+    clock: Clock
+    log: ContextLogger
+    hides_participants: bool
+    """Whether it is secret who takes part in a round, so that a message must not name learners."""
+    is_delivering: bool = field(default=False, init=False)
+    """The run has ended, but it only becomes Complete after its model has been copied to spec.output and its metrics
+    to spec.tracking, or if that takes too long."""
+
+    async def end(self, command: m.End) -> None:
+        """Record the outcome with its last warnings, wait until the results are delivered, and stop the learners."""
+        self.versions.abandon()
+        outcome = await self._outcome(command)
+        if command.complete:
+            await self.committed.warn_if_best_is_missing()
+        await self.monitor.before_end(self.machine.plan, outcome.published_version)
+        await self.active_time.before_end(command.reason)
+
+        self.is_delivering = True
+        await self.committed.record_outcome(outcome)
+        await asyncio.gather(
+            self.delivery.finish(), self.trackers.finish(), self.handover.finish(self.connections.send)
+        )
+        self.is_delivering = False
+
+        self.log.info("%s: %s", outcome.state, outcome.message, extra={"reason": command.reason})
+        self.connections.send_all(self.handover.stop())
+        if self.tables.sums is not None:
+            self.tables.sums.end()
+
+    async def _outcome(self, command: m.End) -> Outcome:
+        """Choose the version to publish, make the learners' weights describe it, and complete the message."""
+        published, message = await self.committed.publishable(command.published, command.message)
+        names_learners = not command.complete and not self.hides_participants
+        if names_learners and (causes := self.connections.registry.causes(message)):
+            message = f"{message}; {causes}"
+        await self.committed.weigh_up_to(published)
+        if command.reason is RunReason.MAX_ROUNDS_REACHED and self.specs.in_effect().balances_steps:
+            # A limit that was chosen for rounds allows far less training if it counts versions.
+            message += f"; the training is worth about {self.committed.weights.total_steps:,.1f} synchronous rounds"
+        state = FederationState.COMPLETE if command.complete else FederationState.FAILED
+        return Outcome(state, command.reason, message, self.clock(), published)

@@ -1,0 +1,85 @@
+"""Adopts the initial model as version 0: a learner's upload, or the file that `spec.initialModel` names."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from dataclasses import dataclass, field
+from typing import BinaryIO
+
+from metisfl_controller.conductor.background import Background
+from metisfl_controller.conductor.learners.connections import Connections
+from metisfl_controller.conductor.monitoring.monitor import Monitor
+from metisfl_controller.conductor.privacy.spending import PrivacyAccount
+from metisfl_controller.conductor.specs import Specs
+from metisfl_controller.conductor.versions.versions import Versions
+from metisfl_controller.output.delivery import Delivery
+from metisfl_controller.rounds import messages as m
+from metisfl_controller.rounds.values.tasks import TaskId
+from metisfl_controller.state.registry import Learner
+from metisfl_controller.transfers.given_model import GivenModelError, is_from_a_federation
+
+
+@dataclass(eq=False, kw_only=True)
+class InitialModel:
+    """Commits version 0, and passes the result to `handle` as an event of the state machine."""
+
+    open_given: Callable[[], Awaitable[BinaryIO]] | None
+    """Opens the file that the spec names, or raises GivenModelError. None if a learner creates the model."""
+    specs: Specs
+    versions: Versions
+    connections: Connections
+    monitor: Monitor
+    privacy: PrivacyAccount
+    delivery: Delivery
+    background: Background
+    handle: Callable[[m.Event], None]
+    given: asyncio.Task[BinaryIO | None] | None = field(default=None, init=False)
+    """The task that fetches the file. Its result is None if the file cannot be loaded."""
+
+    def start_fetching(self) -> None:
+        """Begin to fetch the file that the spec names, if it names one."""
+        if self.open_given is not None:
+            self.given = self.background.start(self._fetch(self.open_given()))
+
+    def cancel_fetching(self) -> None:
+        if self.given is not None:
+            self.given.cancel()
+
+    async def adopt_upload(self, task: TaskId) -> None:
+        """Commit the model that a learner has uploaded for this task."""
+        self.connections.take_input_names(task.learner)
+        self._report(await self.versions.adopt(task))
+
+    async def adopt_given(self, learner: Learner) -> None:
+        """Commit the file that the spec names, with the layout of this learner's model."""
+        assert learner.layout is not None
+        assert self.given is not None
+        ties = learner.unsent.ties
+        without_ties = self.connections.ties_are_known(learner.id)
+        layout, unsent = learner.unsent.agreed(learner.layout, without_ties=without_ties)
+        self.connections.take_input_names(learner.id)
+        file = await self.given
+        if file is None:
+            return
+        with file:
+            if is_from_a_federation(self.specs.in_effect().initial_model, file):
+                self.privacy.cannot_know("spec.initialModel comes from another federation, whose ε is not included")
+                await self.versions.committed.save_warnings()
+            self._report(await self.versions.adopt_given(file, layout, unsent, ties))
+
+    async def _fetch(self, opening: Awaitable[BinaryIO]) -> BinaryIO | None:
+        try:
+            return await opening
+        except GivenModelError as error:
+            self.handle(m.InitialModelUnusable(f"the initial model cannot be loaded: {error}"))
+            return None
+
+    def _report(self, result: m.Event) -> None:
+        """Tell the state machine whether version 0 was committed, after refusing the learners with another model."""
+        layout = self.versions.committed.layout
+        if layout is not None:
+            self.connections.refuse_other_models()
+            self.monitor.after_initial_model(self.specs.in_effect(), layout)
+        self.handle(result)
+        self.delivery.notify()

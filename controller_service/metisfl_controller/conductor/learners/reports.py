@@ -1,0 +1,22 @@
+"""Converts the learners' evaluations from messages of the wire protocol."""
+
+from __future__ import annotations
+
+from metisfl.metrics.pooled import sums_of
+from metisfl.proto.v1 import controller_pb2 as pb
+from metisfl_controller.rounds.values.evaluation import EvaluationReport
+
+
+def evaluation_report(evaluation: pb.Evaluation) -> EvaluationReport:
+    """Return the report for the state machine."""
+    examples_of_metrics = {metric.name: metric.examples for metric in evaluation.metrics if metric.examples}
+    examples_of_sums = {sums.name: sums.examples for sums in evaluation.sums if sums.examples}
+    return EvaluationReport(
+        examples=evaluation.examples,
+        metrics={metric.name: metric.value for metric in evaluation.metrics},
+        local_baseline={metric.name: metric.value for metric in evaluation.local_baseline},
+        only_for_means=evaluation.only_for_means,
+        metric_examples=examples_of_metrics | examples_of_sums,
+        sums={sums.name: sums_of(sums.name, sums.values) for sums in evaluation.sums},
+        undefined=tuple(evaluation.undefined_metrics),
+    )

@@ -1,0 +1,45 @@
+"""Chooses what the controller does for a federation's table."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass
+
+from metisfl.spec import FederationSpec
+from metisfl_controller.conductor.privacy.spending import PrivacyAccount
+from metisfl_controller.conductor.tables.analyses import Analyses
+from metisfl_controller.conductor.tables.given_preparation import GivenPreparation
+from metisfl_controller.conductor.tables.private_statistics import PrivateStatistics
+from metisfl_controller.conductor.tables.statistics import Statistics
+from metisfl_controller.conductor.tables.sums.host import Services
+from metisfl_controller.rounds import messages as m
+
+
+@dataclass(frozen=True)
+class TableWork:
+    """The work for a federation's table. At most one field is set, and none if the federation has no table."""
+
+    analyses: Analyses | None = None
+    statistics: Statistics | None = None
+    given_preparation: GivenPreparation | None = None
+
+    @classmethod
+    def of(
+        cls, spec: FederationSpec, services: Services, privacy: PrivacyAccount, handle: Callable[[m.Event], None]
+    ) -> TableWork:
+        """Create the work that the spec asks for."""
+        if spec.analyses is not None:
+            return cls(analyses=Analyses(spec, services))
+        table = spec.derived_table
+        if table is None:
+            return cls()
+        committed = services.connections.committed
+        if spec.evaluates_only:
+            return cls(given_preparation=GivenPreparation(table, committed, handle))
+        private = PrivateStatistics(spec, privacy, committed) if table.is_private else None
+        return cls(statistics=Statistics(table, services, private))
+
+    @property
+    def sums(self) -> Analyses | Statistics | None:
+        """The work that asks questions on the learners' Sums calls, if there is any."""
+        return self.analyses or self.statistics
