@@ -54,7 +54,8 @@ def main() -> int:
 
 
 def _has_rounds(file: Path) -> bool:
-    """Statistics and analyses need no kernels. False for an invalid file, which the service reports."""
+    """Return whether the federation has rounds, and so needs kernels. False for an invalid file, which the service
+    reports."""
     from metisfl.spec import FederationFile, SpecError
 
     try:

@@ -23,9 +23,11 @@ def folders(controller: str, root: Path = ROOT, proc: Path = PROC) -> Iterator[t
     for line in lines:
         number, controllers, path = line.split(":", 2)
         if number == "0" and not controllers:
-            version, hierarchy = 2, root
+            version = 2
+            hierarchy = root
         elif controller in controllers.split(","):
-            version, hierarchy = 1, root / controller
+            version = 1
+            hierarchy = root / controller
         else:
             continue
         folder = PurePosixPath(path.lstrip("/"))

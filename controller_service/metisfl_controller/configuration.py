@@ -34,25 +34,27 @@ class Configuration:
     digest: str
 
     def with_earlier_defaults(self) -> Configuration:
-        """For a run that keeps the defaults of the release with which it began."""
+        """Return this configuration for a run that keeps the defaults of the release with which it began."""
         return replace(self, federation=with_earlier_defaults(self.federation))
 
 
 @dataclass(frozen=True)
 class ConfigurationFiles:
-    """`plan`: None if there is no operator. The plan is then derived from the federation."""
+    """The paths of the configuration. `plan` is None if there is no operator, and the plan is then derived from the
+    federation."""
 
     federation: Path
     plan: Path | None = None
 
     def digest(self) -> str:
-        """Raises SettingsError if a file cannot be read."""
+        """Return the digest of both files. Raises SettingsError if a file cannot be read."""
         return configuration_digest(self._federation_text(), self._plan_text())
 
     def read(self) -> Configuration:
-        """Raises SettingsError if a file cannot be read or a class of the user cannot be loaded, and SpecError if the
-        Federation is invalid."""
-        federation_text, plan_text = self._federation_text(), self._plan_text()
+        """Read and validate both files. Raises SettingsError if a file cannot be read or a class of the user cannot be
+        loaded, and SpecError if the Federation is invalid."""
+        federation_text = self._federation_text()
+        plan_text = self._plan_text()
         federation = FederationFile(federation_text).federation()
         _load_custom_classes(federation)
         plan = PartitionPlan.of(federation.spec) if self.plan is None else _parsed(self.plan, plan_text)
@@ -66,7 +68,7 @@ class ConfigurationFiles:
 
 
 def _load_custom_classes(federation: Federation) -> None:
-    """So that a mistake shows before anybody trains."""
+    """Load the user's classes now, so that a mistake shows before anybody trains. Raises SettingsError."""
     if federation.spec.controller_entrypoints:
         allow_scipy()
         try:

@@ -14,7 +14,8 @@ def available_cpus(root: Path = cgroups.ROOT, proc: Path = cgroups.PROC) -> int:
     1."""
     limits = [float(usable_processors())]
     for version, folder in cgroups.folders("cpu", root, proc):
-        if (quota := _quota_v2(folder) if version == 2 else _quota_v1(folder)) is not None:
+        quota = _quota_v2(folder) if version == 2 else _quota_v1(folder)
+        if quota is not None:
             limits.append(quota)
     return max(1, math.ceil(min(limits)))
 

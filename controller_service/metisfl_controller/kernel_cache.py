@@ -83,7 +83,8 @@ def prepare(environment: MutableMapping[str, str], processor: Path = Path("/proc
 
 
 def _safe_folder(environment: Mapping[str, str]) -> Path:
-    """Numba unpickles what it finds in its cache, so a folder that another user may have made is never used."""
+    """Return the folder for this release's kernels. Numba unpickles what it finds in its cache, so a folder that
+    another user may have made is never used."""
     seed = environment.get(Variable.KERNEL_SEED)
     chosen = environment.get(Variable.KERNEL_CACHE)
     try:

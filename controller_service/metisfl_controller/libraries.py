@@ -7,11 +7,12 @@ from collections.abc import MutableMapping
 from importlib.metadata import version
 
 _OFFLOADING = ("secure_endpoint_offload_large_writes", "secure_endpoint_offload_large_reads")
-"""With these, gRPC encrypts and decrypts more than 32 KiB at a time in its own threads, instead of in the thread that
-makes the call. A connection then buffers one more write."""
+"""The gRPC experiments with which it encrypts and decrypts more than 32 KiB at a time in its own threads, instead of in
+the thread that makes the call. A connection then buffers one more write."""
 
 _OFFLOADING_SINCE = (1, 85)
-"""Earlier releases of grpcio lack them, or are not tested with them."""
+"""The first release of grpcio in which these experiments are used. Earlier ones lack them, or are not tested with
+them."""
 
 
 def configure_libraries(environment: MutableMapping[str, str]) -> None:
@@ -34,6 +35,6 @@ def configure_libraries(environment: MutableMapping[str, str]) -> None:
 
 
 def allow_scipy() -> None:
-    """For users' code, after the controller's own imports."""
+    """Let users' code import SciPy, after the controller's own imports."""
     if sys.modules.get("scipy", sys) is None:
         del sys.modules["scipy"]

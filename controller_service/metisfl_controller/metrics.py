@@ -142,7 +142,7 @@ class ControllerMetrics:
         self._learners.labels(self._federation, state).set(count)
 
     def awaited_sites(self, counts: Mapping[str, int]) -> None:
-        """`counts`: by group. Other groups lose their series."""
+        """Set the number of awaited sites by group. Other groups lose their series."""
         self._awaited_sites.clear()
         for group, count in counts.items():
             self._awaited_sites.labels(self._federation, group).set(count)
@@ -156,11 +156,13 @@ class ControllerMetrics:
         self._privacy.labels(self._federation, "budget").set(budget)
 
     def sent(self, count: int) -> None:
-        self.bytes_sent += 0 if self.secret_rounds else count
+        if not self.secret_rounds:
+            self.bytes_sent += count
         self._sent.inc(count)
 
     def received(self, count: int) -> None:
-        self.bytes_received += 0 if self.secret_rounds else count
+        if not self.secret_rounds:
+            self.bytes_received += count
         self._received.inc(count)
 
     def upload(self, outcome: str) -> None:
@@ -171,12 +173,13 @@ class ControllerMetrics:
 
     def model_metrics(self, values: Mapping[str, float], source: str) -> None:
         """The metrics of one version. Those that it lacks become NaN, so that a diverged model shows no old loss."""
-        for name, value in {**dict.fromkeys(self._model_metrics.get(source, ()), math.nan), **values}.items():
+        lacking = dict.fromkeys(self._model_metrics.get(source, ()), math.nan)
+        for name, value in {**lacking, **values}.items():
             self.model_metric(name, value, source)
 
     def model_metric(self, name: str, value: float, source: str) -> None:
-        """Learners choose the names of metrics, and Prometheus keeps a series for each name. So only the first
-        MAX_METRIC_SERIES names are exported."""
+        """Export one metric of the model. Learners choose the names of metrics, and Prometheus keeps a series for each
+        name. So only the first MAX_METRIC_SERIES names are exported."""
         shown = self._model_metrics.setdefault(source, set())
         if name not in shown and len(shown) >= MAX_METRIC_SERIES:
             if source not in self._complete:
@@ -200,7 +203,8 @@ class ControllerMetrics:
                 self._learner_metric.remove(self._federation, learner, name)
 
     def learner_metrics(self, learner: str, values: Mapping[str, float]) -> None:
-        """Only the first MAX_LEARNER_SERIES pairs of learner and metric are exported."""
+        """Export a learner's own metrics. Only the first MAX_LEARNER_SERIES pairs of learner and metric are
+        exported."""
         for name, value in values.items():
             if (learner, name) not in self._learner_series:
                 if len(self._learner_series) == MAX_LEARNER_SERIES:

@@ -18,7 +18,7 @@ FREE_SECONDS = 60.0
 
 
 def raise_limit() -> None:
-    """The default soft limit of 1024 files is much lower than the hard limit."""
+    """Raise the soft limit of open files to the hard limit, which is much higher than the default of 1024."""
     _, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     # macOS reports a hard limit that cannot be set.
     with suppress(ValueError, OSError):

@@ -200,13 +200,14 @@ async def create_conductor(
     newest = committed.latest.version if committed.latest else None
     request = read_request(settings.state_dir, newest) if spec.parent else None
     secret_rounds = federation.spec.noise.facts.secret_participants and not simulated
+    if registry is None:
+        registry = Registry.of(
+            federation.spec, configuration.plan, settings.lease_seconds, on_one_machine=settings.one_machine
+        )
     return assemble_conductor(
         configuration=configuration,
         uid=uid,
-        registry=registry
-        or Registry.of(
-            federation.spec, configuration.plan, settings.lease_seconds, on_one_machine=settings.one_machine
-        ),
+        registry=registry,
         engine=Engine(settings.threads, compiler),
         committed=committed,
         resumed=resumed,
@@ -227,7 +228,8 @@ def _given_model(
     federation: Federation, settings: Settings, folder: Path, log: ContextLogger
 ) -> Callable[[], Coroutine[Any, Any, BinaryIO]] | None:
     """A function that opens the initial model in the spec; None if a learner creates it."""
-    spec, address = federation.spec.initial_model, settings.earlier_controller
+    spec = federation.spec.initial_model
+    address = settings.earlier_controller
     if spec.from_ is InitialModelSource.FIRST_LEARNER:
         return None
     token = settings.earlier_token_file
@@ -236,8 +238,9 @@ def _given_model(
 
 
 def _tune_garbage_collector() -> None:
-    """Modules exist as long as the process, so garbage collection can ignore them. It also runs less often than by
-    default, because with thousands of learners it would block the event loop for a long time."""
+    """Make garbage collection cheaper. Modules exist as long as the process, so garbage collection can ignore them. It
+    also runs less often than by default, because with thousands of learners it would block the event loop for a long
+    time."""
     gc.freeze()
     gc.set_threshold(50_000, 20, 50)
     gc.enable()
@@ -251,7 +254,8 @@ async def _serve_until_stopped(
     stop: asyncio.Event,
     background_tasks: list[asyncio.Task[None]],
 ) -> None:
-    """`background_tasks` must not end before the controller stops. Raises the error of a task that does."""
+    """Run the servers and the conductor until `stop` is set. `background_tasks` must not end before the controller
+    stops. Raises the error of a task that does."""
     with contextlib.ExitStack() as undo:
         listener = undo.enter_context(_listen(settings.http_address))
         grpc_server, grpc_address = await _start_grpc(conductor, security, settings.grpc_address)
@@ -282,7 +286,7 @@ async def _serve_until_stopped(
 
 
 def _rest_app(conductor: Conductor, security: Security, settings: Settings, events: Events) -> ASGIApp:
-    """Raises SettingsError if a token is required, but missing."""
+    """Create the REST application with all its routes. Raises SettingsError if a token is required, but missing."""
     app = build_app(conductor, events)
     app.include_router(action_routes(conductor, settings.user_actions))
     app.include_router(security_routes(security))
@@ -295,22 +299,18 @@ def _rest_app(conductor: Conductor, security: Security, settings: Settings, even
 async def _start_grpc(conductor: Conductor, security: Security, address: Address) -> tuple[grpc.aio.Server, Address]:
     connections = (("grpc.max_allowed_incoming_connections", max_connections()),)
     server = grpc.aio.server(options=(*rpc.SERVER_OPTIONS, *connections))
-    servicer, limits = Servicer(conductor, security.authorizer, security.audit), CallLimits(security.authorizer)
-    server.add_generic_rpc_handlers(
-        (
-            rpc.generic_handler(
-                {
-                    rpc.ENROLL.name: limits.enrolment(security.enroll),
-                    rpc.JOIN.name: limits.unary(servicer.join),
-                    rpc.TASKS.name: limits.stream(servicer.tasks),
-                    rpc.DOWNLOAD.name: limits.stream(servicer.download),
-                    rpc.UPLOAD.name: limits.stream(UploadCall(conductor, security.authorizer).serve),
-                    rpc.SUMS.name: limits.stream(SumsCall(conductor, security.authorizer).serve),
-                    rpc.LEAVE.name: limits.unary(servicer.leave),
-                }
-            ),
-        )
-    )
+    servicer = Servicer(conductor, security.authorizer, security.audit)
+    limits = CallLimits(security.authorizer)
+    handlers = {
+        rpc.ENROLL.name: limits.enrolment(security.enroll),
+        rpc.JOIN.name: limits.unary(servicer.join),
+        rpc.TASKS.name: limits.stream(servicer.tasks),
+        rpc.DOWNLOAD.name: limits.stream(servicer.download),
+        rpc.UPLOAD.name: limits.stream(UploadCall(conductor, security.authorizer).serve),
+        rpc.SUMS.name: limits.stream(SumsCall(conductor, security.authorizer).serve),
+        rpc.LEAVE.name: limits.unary(servicer.leave),
+    }
+    server.add_generic_rpc_handlers((rpc.generic_handler(handlers),))
     try:
         port = security.listen(server, str(address))
     except RuntimeError as error:
@@ -346,8 +346,9 @@ def _budget(federation: Federation, log: ContextLogger) -> int:
 
 
 def _stored_uid(state_dir: Path, new: bool) -> str:
-    """Outside of Kubernetes, the federation's UID is stored in a file in the state directory. If the file is lost, the
-    UID in the state is used, unless this is a `new` federation. Raises StateError."""
+    """Return the federation's UID. Outside of Kubernetes, the federation's UID is stored in a file in the state
+    directory. If the file is lost, the UID in the state is used, unless this is a `new` federation. Raises
+    StateError."""
     path = state_dir / "uid"
     try:
         make_directory(state_dir)

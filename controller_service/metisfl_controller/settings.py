@@ -21,7 +21,7 @@ class Address:
 
     @classmethod
     def parse(cls, text: str) -> Address:
-        """Raises ValueError unless the text is host:port."""
+        """Parse host:port. Raises ValueError for any other text."""
         host, _, port = text.rpartition(":")
         if not host:
             raise ValueError(text)
@@ -40,7 +40,7 @@ MAX_FILE_BYTES = 4 << 20
 
 @dataclass(frozen=True)
 class Settings:
-    """docs/reference/settings.md describes the environment variables."""
+    """The controller's settings. docs/reference/settings.md describes the environment variables."""
 
     federation_file: Path
     state_dir: Path
@@ -70,8 +70,9 @@ class Settings:
 
     @classmethod
     def parse(cls, environment: Mapping[str, str]) -> Settings:
-        """Raises SettingsError, which lists all problems."""
-        reader, cpus = SettingsReader(environment), available_cpus()
+        """Read the settings from environment variables. Raises SettingsError, which lists all problems."""
+        reader = SettingsReader(environment)
+        cpus = available_cpus()
         settings = cls(
             federation_file=Path(reader.required(Variable.FEDERATION_FILE, "the file with the Federation")),
             state_dir=Path(reader.required(Variable.STATE_DIR, "the directory for models and history")),

@@ -59,7 +59,7 @@ class Changes(Mapping[str, Array]):
     """Decodes one tensor at each access, so that the updates of a round take no more memory than their uploads."""
 
     def __init__(self, ranges: Mapping[str, TensorRange], content: Buffer, base: Mapping[str, Array] | None) -> None:
-        """`base`: the model to subtract; None if the content is already a difference."""
+        """`base` is the model to subtract, or None if the content is already a difference."""
         self._ranges = ranges
         self._content = content
         self._base = base
@@ -79,7 +79,7 @@ class Changes(Mapping[str, Array]):
 
 
 def _decoded(tensor: TensorRange, content: Buffer) -> Array:
-    """Shape (elements,). It may be a view of `content`."""
+    """Decode one tensor to the shape (elements,). The result may be a view of `content`."""
     encoded, start, stop, _ = tensor
     values: Array
     match encoded.form:
@@ -100,7 +100,8 @@ def _decoded(tensor: TensorRange, content: Buffer) -> Array:
             narrowing.from_int4(*planes_of(encoded, content, first, stop), values)
             return values[start - first :]
         case Form.TOPK:
-            indices, values = encoded.indices(content), np.empty(stop - start, tensor.dtype)
+            indices = encoded.indices(content)
+            values = np.empty(stop - start, tensor.dtype)
             kept = slice(*np.searchsorted(indices, [start, stop]))
             narrowing.from_topk(indices[kept] - np.uint32(start), encoded.values(content)[kept], values)
             return values

@@ -16,7 +16,7 @@ _TILE = 512 * ckks.RECORD_WORDS
 
 
 class EncryptedSum(Rule):
-    """The sum is exact, so it does not depend on the order of the updates."""
+    """Adds encrypted updates. The sum is exact, so it does not depend on the order of the updates."""
 
     models_per_pass = 1
 
@@ -27,7 +27,8 @@ class EncryptedSum(Rule):
         self._count = 0
 
     def reset(self) -> None:
-        self._sum, self._count = None, 0
+        self._sum = None
+        self._count = 0
 
     def fold(self, uploads: Sequence[Staged], base: Buffer | None = None) -> None:
         if self._sum is None:
@@ -41,7 +42,8 @@ class EncryptedSum(Rule):
 
     def finish(self, base: Buffer | None, last: Sequence[Staged]) -> Buffer:
         self.fold(last)
-        version, count = self._sum, self._count
+        version = self._sum
+        count = self._count
         self.reset()
         if version is None or not 0 < count <= ckks.MAX_SUMMANDS:
             raise ValueError(f"CKKS adds 1 to {ckks.MAX_SUMMANDS} updates, and there are {count}")
@@ -50,7 +52,8 @@ class EncryptedSum(Rule):
 
 def flaw(task_id: str, content: Buffer) -> str | None:
     """Why an upload cannot be added; None if it is a sequence of ciphertexts that was made for this task."""
-    words, stated = content[: -ckks.CHECKSUM_BYTES].view(np.uint64), content[-ckks.CHECKSUM_BYTES :].tobytes()
+    words = content[: -ckks.CHECKSUM_BYTES].view(np.uint64)
+    stated = content[-ckks.CHECKSUM_BYTES :].tobytes()
     parts = (words[start:stop] for start, stop in tiles(words.size, read=[words], tile=_TILE))
     if ckks.checksum(task_id, parts) != stated:
         return "its checksum is wrong: it is damaged, or the result of another task"

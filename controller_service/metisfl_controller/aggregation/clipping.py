@@ -21,7 +21,7 @@ class NormClip:
     """The bound for uploads of one encoding."""
 
     def __init__(self, bound: float, encoding: Encoding) -> None:
-        """`bound`: above 0."""
+        """`bound` must be above 0."""
         self._bound = bound
         self._encoding = encoding
 
@@ -37,8 +37,9 @@ class NormClip:
             base = None
         elif base is None:
             raise ValueError("clipping needs the model that an update was trained from")
-        return sum(  # math.fsum raises if finite terms overflow
-            squared_norm(encoded, content, None if base is None else encoded.segment.of(base))
-            for encoded in self._encoding.segments
-            if encoded.differs
-        )
+        squares = []
+        for encoded in self._encoding.segments:
+            if encoded.differs:
+                subtracted = None if base is None else encoded.segment.of(base)
+                squares.append(squared_norm(encoded, content, subtracted))
+        return sum(squares)  # math.fsum raises if finite terms overflow

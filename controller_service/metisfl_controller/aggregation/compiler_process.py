@@ -22,7 +22,7 @@ LIMIT_SECONDS = 60.0
 
 
 class CompilerProcess:
-    """Context manager, which ends the process on exit."""
+    """A process that compiles kernels. It is a context manager, which ends the process on exit."""
 
     def __init__(self, federation: Path) -> None:
         """`federation`: the Federation file, which determines the kernels. Raises OSError."""

@@ -37,7 +37,7 @@ class Contribution:
 
 
 class Contributions:
-    """By learner. All methods block. Changes are only durable after `sync`."""
+    """The latest model of each learner. All methods block. Changes are only durable after `sync`."""
 
     def __init__(self, directory: Path, nbytes: int) -> None:
         """`nbytes`: size of each model. Raises OSError."""
@@ -62,8 +62,10 @@ class Contributions:
     def weighted_largest(self, segments: int) -> list[float]:
         """For each of the segments, Σ_k p_k · max |w_k|, which is an upper bound of any weighted sum of these
         models."""
-        kept = self._of.values()
-        return [math.fsum(each.weight * each.largest[segment] for each in kept) for segment in range(segments)]
+        bounds = []
+        for segment in range(segments):
+            bounds.append(math.fsum(kept.weight * kept.largest[segment] for kept in self._of.values()))
+        return bounds
 
     @property
     def weights(self) -> list[float]:
@@ -122,7 +124,8 @@ class Contributions:
     def check(self) -> None:
         """Read all files. Raises OSError or ValueError if one is missing or damaged."""
         for learner, kept in self._of.items():
-            model, digest = self.model(learner), xxhash.xxh3_64()
+            model = self.model(learner)
+            digest = xxhash.xxh3_64()
             for start in range(0, model.size, WRITTEN_BACK_BYTES):
                 piece = model[start : start + WRITTEN_BACK_BYTES]
                 digest.update(piece.data)

@@ -73,7 +73,7 @@ class Engine:
         self.seconds = 0.0
         """Time spent on folding and finishing since the round began."""
         self.compiling: Compiling | None = None
-        """Set while kernels are compiled, but not while they are only loaded from the cache."""
+        """The progress while kernels are compiled; None otherwise, also while they are only loaded from the cache."""
         self._thread = threading.Thread(target=self._run, name="aggregation", daemon=True)
         self._thread.start()
         self._ready = self._submit(lambda: runtime.configure(threads))
@@ -102,7 +102,9 @@ class Engine:
         """Start a round. `base`: the model that its updates refer to."""
 
         def start() -> None:
-            self._rule, self._base, self.seconds = rule, base, 0.0
+            self._rule = rule
+            self._base = base
+            self.seconds = 0.0
             rule.reset()
 
         return asyncio.wrap_future(self._submit(start, barrier=True))
@@ -171,7 +173,8 @@ class Engine:
             return None
 
     def _take_waiting(self) -> list[_Fold]:
-        taken, self._waiting = self._waiting, []
+        taken = self._waiting
+        self._waiting = []
         return [item for item in taken if item.done.set_running_or_notify_cancel()]
 
     def _fold_waiting(self) -> None:
@@ -195,7 +198,8 @@ class Engine:
     def _finish(self, last: Sequence[Staged], done: Future[Buffer]) -> None:
         if not done.set_running_or_notify_cancel():
             return
-        waiting, base = self._take_waiting(), self._base
+        waiting = self._take_waiting()
+        base = self._base
         self._base = None
 
         def end() -> Buffer:

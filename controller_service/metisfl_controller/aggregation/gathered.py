@@ -115,7 +115,8 @@ class Gathered:
         self, encoded: EncodedSegment, *, read: Sequence[Array | None], written: Sequence[Array] = ()
     ) -> Iterator[tuple[int, int]]:
         """Ranges of a segment's elements to process one after the other. They end at borders of the kernels' pieces."""
-        elements, nbytes = encoded.segment.elements, len(self) * encoded.nbytes
+        elements = encoded.segment.elements
+        nbytes = len(self) * encoded.nbytes
         pieces = max(1, TILE_BYTES * elements // max(1, nbytes) // products.PIECE)
         tile = min(TILE, pieces * products.PIECE)
         return tiles(elements, read=[*planes_in_files(encoded, self.contents), *read], written=written, tile=tile)

@@ -84,15 +84,16 @@ class MappedFile:
         while data:
             # Written through the file descriptor, because a page fault in the mapping would hold the interpreter's lock
             # while it waits for the disk.
-            piece = os.pwrite(self._descriptor, data[:WRITTEN_BACK_BYTES], offset)
-            data, offset = data[piece:], offset + piece
-            self._unsynced += piece
+            written = os.pwrite(self._descriptor, data[:WRITTEN_BACK_BYTES], offset)
+            data = data[written:]
+            offset += written
+            self._unsynced += written
             if self._unsynced >= self.max_unsynced:
                 sync_data(self._descriptor)
                 self._unsynced = 0
 
     def close(self) -> None:
-        """Can be called repeatedly."""
+        """End writing. This can be called repeatedly."""
         if self._descriptor is not None:
             os.close(self._descriptor)
             self._descriptor = None

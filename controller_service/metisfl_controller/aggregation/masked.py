@@ -41,14 +41,14 @@ class Contribution:
     """Information about one update in a sum."""
 
     weight: float
-    """f_k"""
+    """The update's relative weight f_k."""
 
     steps: int
     """Number of batches of local training."""
 
 
 class MaskedMean(Rule):
-    """`inner`: the rule of the federation, for updates without masks."""
+    """Adds masked updates, and passes their mean to `inner`, the federation's rule for updates without masks."""
 
     needs_base = True
 
@@ -81,7 +81,8 @@ class MaskedMean(Rule):
         return 4 * (masked_words(layout) + SPARE_WORDS) + layout.nbytes
 
     def reset(self) -> None:
-        self._empty, self._opened = True, False
+        self._empty = True
+        self._opened = False
         self._inner.reset()
 
     def expect(self, packing: Packing | None) -> None:
@@ -142,7 +143,8 @@ class MaskedMean(Rule):
             scale = sum(each.weight * accumulated_steps(each.steps, momentum) for each in contributions) / weights
         self._unmask(masks)
         for segment, part in masked_parts(self._encoding.layout):
-            values, means = self._sum[part], segment.of(self._mean)
+            values = self._sum[part]
+            means = segment.of(self._mean)
             if not is_quantised(segment):
                 _restore_whole(values, means, weights, len(contributions))
                 continue
@@ -151,7 +153,7 @@ class MaskedMean(Rule):
         self._opened = True
 
     def _unmask(self, masks: Sequence[Mask]) -> None:
-        """Afterwards, the sum has 32 bits for each value."""
+        """Remove the masks from the sum. Afterwards, the sum has 32 bits for each value."""
         values, check = self._parts()
         for start, stop in tiles(values.size, written=[values]):
             apply_masks(values[start:stop], masks, start=start, threads=self._threads)
@@ -160,7 +162,7 @@ class MaskedMean(Rule):
             self._packing.unpack(self._sum, lambda part: release(part, written=True))
 
     def magnitudes(self) -> list[Magnitude]:
-        """Of each trained tensor in the sum that was opened."""
+        """Return the magnitude of each trained tensor in the sum that was opened."""
         found = []
         for position in quantised_tensors(self._encoding.layout):
             values = self._sum[position].view(np.int32)

@@ -153,8 +153,9 @@ class ModelMemory:
     streams: int = MOST_STREAMS
 
     def plan(self, layout: Layout, upload_bytes: int | None = None) -> MemoryPlan:
-        """By default, encoded uploads have the size of the model."""
-        stored, kept = self.stored(layout), self.kept_bytes(layout)
+        """Return the plan for models with this layout. By default, encoded uploads have the size of the model."""
+        stored = self.stored(layout)
+        kept = self.kept_bytes(layout)
         nbytes = stored.nbytes if upload_bytes is None else upload_bytes
         plan = MemoryPlan.of(self.budget, stored, nbytes, kept, self.max_slots, self.travelling, self.stored_updates)
         return replace(plan, streams=self.streams)

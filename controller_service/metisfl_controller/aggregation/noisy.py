@@ -33,7 +33,8 @@ def effective_aggregation(spec: FederationSpec) -> AggregationSpec:
 
 
 class NoisyMean(WeightedMean):
-    """`context.spec` must have a `clip_norm`. Raises LayoutError if the model has tensors that are not clipped."""
+    """The weighted mean with clipping and noise. `context.spec` must have a `clip_norm`. Creating it raises LayoutError
+    if the model has tensors that are not clipped."""
 
     def __init__(self, context: RuleContext) -> None:
         assert context.spec.clip_norm is not None
@@ -49,7 +50,8 @@ class NoisyMean(WeightedMean):
 
     def charged(self, noise_multiplier: float, expected: float) -> None:
         """Allow one call of `finish`, which has been charged to the budget."""
-        self._noise_multiplier, self._expected = noise_multiplier, expected
+        self._noise_multiplier = noise_multiplier
+        self._expected = expected
 
     def divisor(self) -> float:
         return self._expected
@@ -62,8 +64,8 @@ class NoisyMean(WeightedMean):
                 self._add_difference(upload, base)
 
     def _add_difference(self, upload: Staged, base: Buffer | None) -> None:
-        """A sum of whole models has rounding errors that depend on the participants, and that a small noise would
-        not cover. So the base is subtracted first."""
+        """Add the clipped difference between a whole model and its base. A sum of whole models has rounding errors that
+        depend on the participants, and that a small noise would not cover. So the base is subtracted first."""
         assert self._clip is not None
         scale = upload.scale * self._clip.scale(upload.content, base)
         assert base is not None
@@ -81,7 +83,8 @@ class NoisyMean(WeightedMean):
         return 1.0
 
     def finish(self, base: Buffer | None = None, last: Sequence[Staged] = ()) -> Buffer:
-        noise_multiplier, self._noise_multiplier = self._noise_multiplier, None
+        noise_multiplier = self._noise_multiplier
+        self._noise_multiplier = None
         if noise_multiplier is None:
             raise ValueError("the round has not been charged to the privacy budget")
         self.fold(last, base)

@@ -44,22 +44,23 @@ def _declared() -> Iterator[type[ConfiguredRule]]:
 
 
 def rule_of(context: RuleContext) -> Rule:
-    """The rule in `context.spec`."""
+    """Create the rule that `context.spec` names."""
     return rule_classes()[context.spec.rule].of(context)
 
 
 def masked_rule_of(context: RuleContext, clipping_range: float, threads: int) -> MaskedMean:
-    """The same for masked updates, which learners have already clipped. `context.encoding`: their encoding before
-    masking."""
-    spec, encoding = context.spec.model_copy(update={"clip_norm": None}), context.encoding
+    """Create the rule in `context.spec` for masked updates, which learners have already clipped. `context.encoding` is
+    their encoding before masking."""
+    spec = context.spec.model_copy(update={"clip_norm": None})
     momentum = float(spec.fed_nova_or_default.local_momentum) if spec.rule is AggregationRule.FED_NOVA else None
     rule = rule_of(replace(context, spec=spec))
-    return MaskedMean(rule, encoding, context.allocate, clipping_range, momentum, threads)
+    return MaskedMean(rule, context.encoding, context.allocate, clipping_range, momentum, threads)
 
 
 def kernels_of(spec: AggregationSpec, transport: Transport, layout: Layout, learners: int) -> Iterator[Kernel]:
     """The kernels that rounds with at most `learners` learners and models with this layout need."""
-    uploads, downloads = transport.upload_sections(layout), transport.download_sections(layout)
+    uploads = transport.upload_sections(layout)
+    downloads = transport.download_sections(layout)
     for _, encoding in uploads.encodings:
         yield from flaws.kernels(encoding)
     if not transport.scheme.facts.encrypted:
@@ -77,9 +78,10 @@ def every_kernel() -> Iterator[Kernel]:
     # Large enough for the kernels to use several threads.
     arrays = {name: np.zeros(ALONE, numpy_dtype(name)) for name in kinds.DTYPES}
     options = [{}, {"clip_norm": "1", "server_optimizer": ServerOptimizerSpec(type=ServerOptimizerType.ADAM)}]
-    none, all_but_one = (), set(arrays) - {"float32"}
-    for frozen, codec, updates in product((none, all_but_one), Codec, (False, True)):
-        layout, transport = Layout.of(arrays, frozen), Transport(codec, updates=updates)
+    frozen_choices = ((), set(arrays) - {"float32"})
+    for frozen, codec, updates in product(frozen_choices, Codec, (False, True)):
+        layout = Layout.of(arrays, frozen)
+        transport = Transport(codec, updates=updates)
         for rule, more in product(AggregationRule, options):
             yield from kernels_of(AggregationSpec(rule=rule, **more), transport, layout, learners=8)
 

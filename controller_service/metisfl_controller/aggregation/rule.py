@@ -29,7 +29,7 @@ class Staged:
 
     content: Buffer
     weight: float
-    """Finite, and not negative."""
+    """The upload's weight, which is finite and not negative."""
 
     learner: str = ""
     """The learner that sent it."""
@@ -50,8 +50,8 @@ class Staged:
 
 
 class Rule(ABC):
-    """For each round, `reset` is called, then `fold` any number of times, then `finish`. All calls come from the
-    engine's thread.
+    """An aggregation rule. For each round, `reset` is called, then `fold` any number of times, then `finish`. All calls
+    come from the engine's thread.
 
     `base`: the newest version, before any codec has rounded it, as a flat buffer with the layout. None if uploads are
     whole models and the rule does not need it.
@@ -121,7 +121,7 @@ class ConfiguredRule(Rule):
     """
 
     implements: ClassVar[AggregationRule]
-    """Set by each class for a rule in the spec."""
+    """The rule in the spec that the class implements. Each such class sets it."""
 
     learner_state: ClassVar[frozenset[str]] = frozenset()
     """The names in `state` that refer to single learners. They are not exported, and another federation calls `restore`

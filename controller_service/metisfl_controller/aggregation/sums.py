@@ -34,11 +34,11 @@ class SegmentSums:
         self.encoded = encoded
         self.values = allocate(8 * encoded.segment.elements).view(np.float64)
         self.empty = True
-        """The sums are 0, whatever their memory contains."""
+        """Whether the sums are 0, whatever their memory contains."""
 
     def add(self, terms: Sequence[Term], encoded: EncodedSegment | None = None) -> None:
-        """Several terms at once cost less than one at a time. `encoded`: the segment in these terms, if they have
-        another encoding than the others."""
+        """Add terms to the sums. Several terms at once cost less than one at a time. `encoded`: the segment in these
+        terms, if they have another encoding than the others."""
         if not terms:
             return
         source, files = _source(encoded or self.encoded, terms)
@@ -67,8 +67,8 @@ class SegmentSums:
 def write_scaled(
     encoded: EncodedSegment, content: Buffer, scale: float, out: NDArray[Any], base: NDArray[Any], share: float
 ) -> None:
-    """scale · content + share · base into `out`, for a segment of floating point: what an upload stands for. Raises
-    ValueError when a result is not finite."""
+    """Write scale · content + share · base into `out`, for a floating-point segment. Raises ValueError if a result is
+    not finite."""
     nothing = np.empty(0)
     source, files = _source(encoded, [Term(content, scale)])
     bad = 0

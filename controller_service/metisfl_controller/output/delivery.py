@@ -36,14 +36,18 @@ runs."""
 LINEAGE_SECONDS = 60.0
 """Maximum delay of the lineage file."""
 
-_LEAVE_SECONDS, _CLOSE_SECONDS = 30.0, 5.0
-"""Time limits for the last lineage file: after the destination in the spec has changed, and when the controller
-closes."""
+_LEAVE_SECONDS = 30.0
+"""The time limit for the last lineage file at a destination that the spec no longer names."""
+
+_CLOSE_SECONDS = 5.0
+"""The time limit for the last lineage file when the controller closes."""
 
 BACKOFF = Backoff(first=1.0, longest=60.0)
 _READ_SECONDS = 300.0
-_WRITE_SECONDS, _SLOWEST_BYTES_PER_SECOND = 1800.0, 32 << 10
-"""Time limit for one object: a fixed number of seconds, and the time for its bytes at the slowest permitted speed."""
+_WRITE_SECONDS = 1800.0
+"""The time limit for writing one object, in addition to the time for its bytes at the slowest permitted speed."""
+
+_SLOWEST_BYTES_PER_SECOND = 32 << 10
 
 Open = Callable[[str, str], Destination]
 """Creates the destination for spec.output.url and a folder below it. Raises DestinationError."""
@@ -69,7 +73,9 @@ class _Target:
         """How long the lineage file can wait; None if it is up to date."""
         if self.lineage_written_at is None:
             return 0.0
-        return max(0.0, self.lineage_written_at + LINEAGE_SECONDS - now) if self.lineage_outdated else None
+        if not self.lineage_outdated:
+            return None
+        return max(0.0, self.lineage_written_at + LINEAGE_SECONDS - now)
 
 
 class Delivery:
@@ -104,12 +110,12 @@ class Delivery:
         self._task = asyncio.create_task(self._run(), name="delivery")
 
     def notify(self) -> None:
-        """A version was committed, the run has ended, or the spec has changed."""
+        """Wake the delivery, because a version was committed, the run has ended, or the spec has changed."""
         self._settled.clear()
         self._more.set()
 
     async def finish(self, seconds: float = FINAL_SECONDS) -> None:
-        """The run has ended: wait until its model has been copied, but not for longer than `seconds`."""
+        """Wait until the model of a run that has ended is copied, but not for longer than `seconds`."""
         self.notify()
         if self._output is None:
             return
@@ -150,7 +156,8 @@ class Delivery:
 
     @property
     def _folder(self) -> str:
-        """Unique for this federation: another one with the same name has another UID."""
+        """The federation's folder at the destination. It is unique, because another federation with the same name has
+        another UID."""
         return f"{self._federation().metadata.name}-{self._uid[:8]}"
 
     async def _run(self) -> None:
@@ -247,14 +254,16 @@ class Delivery:
                 return _Target(output, destination, set(), readable=False)
 
     async def _next(self, target: _Target) -> StoredVersion | None:
-        store, outcome, best = self._committed.store, self._committed.outcome, self._committed.best
-        missing = await self._committed.in_store(
-            lambda: [
-                version
-                for version in wanted(store.history.stored(), outcome, target.output.versions, best)
-                if version.version not in target.delivered and store.path(version).exists()
-            ]
-        )
+        """Return the next version to copy, or None if the destination has all that it should have."""
+        store = self._committed.store
+        outcome = self._committed.outcome
+        best = self._committed.best
+
+        def find_missing() -> list[StoredVersion]:
+            versions = wanted(store.history.stored(), outcome, target.output.versions, best)
+            return [each for each in versions if each.version not in target.delivered and store.path(each).exists()]
+
+        missing = await self._committed.in_store(find_missing)
         self._pending = len(missing)
         self._metrics.output_pending.set(self._pending)
         return missing[0] if missing else None
@@ -264,31 +273,34 @@ class Delivery:
             await self._write_lineage(target)
 
     async def _write_lineage(self, target: _Target) -> None:
-        committed, federation = self._committed, self._federation()
+        committed = self._committed
+        federation = self._federation()
         outcome = committed.outcome
         # In a thread, because the file is large after a long run.
         text = await asyncio.to_thread(
             lineage,
-            federation.metadata.name,
-            self._uid,
-            federation.spec,
-            await committed.in_store(committed.store.history.versions),
-            await committed.in_store(committed.store.history.rounds),
-            dict(committed.version_metrics),
-            outcome,
-            frozenset(target.delivered),
-            committed.best,
-            await committed.in_store(committed.store.privacy.epsilons),
-            await committed.in_store(committed.store.history.sources),
-            committed.unknown_privacy,
-            list(committed.code),
+            name=federation.metadata.name,
+            uid=self._uid,
+            spec=federation.spec,
+            versions=await committed.in_store(committed.store.history.versions),
+            rounds=await committed.in_store(committed.store.history.rounds),
+            metrics=dict(committed.version_metrics),
+            outcome=outcome,
+            delivered=frozenset(target.delivered),
+            best=committed.best,
+            epsilons=await committed.in_store(committed.store.privacy.epsilons),
+            sources=await committed.in_store(committed.store.history.sources),
+            unknown_privacy=committed.unknown_privacy,
+            learner_code=list(committed.code),
         )
         async with asyncio.timeout(_write_seconds(len(text))):
             if target.readable:
                 await target.destination.write(LINEAGE_FILE, text)
             else:
                 await self._create(target, text)
-        target.lineage_written_at, target.outcome_written, target.lineage_outdated = _now(), outcome is not None, False
+        target.lineage_written_at = _now()
+        target.outcome_written = outcome is not None
+        target.lineage_outdated = False
 
     async def _create(self, target: _Target, text: bytes) -> None:
         try:
@@ -321,7 +333,11 @@ def wanted(
 ) -> list[StoredVersion]:
     """The stored versions that should be at the destination, oldest first, except that the published one comes
     first."""
-    published = [v for v in stored if outcome is not None and v.version == outcome.published_version]
+    published_number = outcome.published_version if outcome is not None else None
+    published = [each for each in stored if each.version == published_number]
+    others = [each for each in stored if each.version != published_number]
+    if which is OutputVersions.ALL:
+        return published + others
     if which is OutputVersions.BEST and outcome is not None and best is not None:
-        return published + [v for v in stored if v.version == best.version and v not in published]
-    return published + [v for v in stored if which is OutputVersions.ALL and v not in published]
+        return published + [each for each in others if each.version == best.version]
+    return published

@@ -21,7 +21,7 @@ _PIECE_BYTES = 32 << 20
 
 
 class Folder:
-    """A `Destination`. Other processes must not write to it."""
+    """A folder on a volume as a `Destination`. Other processes must not write to it."""
 
     def __init__(self, url: str, folder: str) -> None:
         """Raises DestinationError if the URL has the name of another machine."""
@@ -63,7 +63,7 @@ class Folder:
 
 
 async def _in_thread(call: Callable[[], T]) -> T:
-    """The volume may be a slow network file system."""
+    """Run a call in a thread, because the volume may be a slow network file system. Raises DestinationError."""
     try:
         return await asyncio.to_thread(call)
     except PermissionError as error:

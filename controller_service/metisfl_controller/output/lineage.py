@@ -41,15 +41,20 @@ def lineage(
     """The file as JSON text. Versions at the destination have the key `file`. `published` names the published
     version, and `best` the best one. `epsilons`: with differential privacy, what had been spent at each version.
     `unknown_privacy`: why more may have been."""
-    there, privacy = set(delivered), spec.differential_privacy
-    document = {
+    at_destination = set(delivered)
+    document: dict[str, Any] = {
         "federation": name,
         "uid": uid,
         "controllerVersion": __version__,
         "specSha256": spec_digest(spec),
-        **({"codeSha256": code} if (code := load_all(spec)) else {}),
-        **({"differentialPrivacy": privacy.model_dump(mode="json", by_alias=True)} if privacy else {}),
-        **({"epsilonUnknown": unknown_privacy} if unknown_privacy else {}),
+    }
+    if code_digests := load_all(spec):
+        document["codeSha256"] = code_digests
+    if spec.differential_privacy:
+        document["differentialPrivacy"] = spec.differential_privacy.model_dump(mode="json", by_alias=True)
+    if unknown_privacy:
+        document["epsilonUnknown"] = unknown_privacy
+    document |= {
         "sources": [{"firstRound": source.first_round, "sha256": source.sha256 or None} for source in sources],
         "learnerCode": [
             {"learner": code.learner, "firstRound": code.first_round, "sha256": code.sha256} for code in learner_code
@@ -57,7 +62,7 @@ def lineage(
         "published": outcome.published_version if outcome else None,
         "best": best and best.model_dump(),
         "outcome": outcome and {"state": outcome.state, "reason": outcome.reason, "message": outcome.message},
-        "versions": [_version(version, metrics, version.version in there, epsilons) for version in versions],
+        "versions": [_version(version, metrics, version.version in at_destination, epsilons) for version in versions],
         "rounds": [_round(record) for record in rounds],
     }
     return json.dumps(document, indent=1, ensure_ascii=False).encode() + b"\n"
@@ -81,23 +86,24 @@ def spec_digest(spec: FederationSpec) -> str:
 
 
 def _version(
-    version: StoredVersion, metrics: Mapping[int, Mapping[str, Mean]], there: bool, epsilons: Mapping[int, float]
+    version: StoredVersion, metrics: Mapping[int, Mapping[str, Mean]], is_delivered: bool, epsilons: Mapping[int, float]
 ) -> dict[str, Any]:
+    entry: dict[str, Any] = {"version": version.version}
+    if is_delivered:
+        entry["file"] = version.file
+    entry["sha256"] = version.published.sha256
+    entry["bytes"] = version.published.bytes
+    entry["createdAt"] = _time(version.created_at)
+    if version.version in epsilons:
+        entry["epsilon"] = epsilons[version.version]
     means = metrics.get(version.version, {})
-    return {
-        "version": version.version,
-        **({"file": version.file} if there else {}),
-        "sha256": version.published.sha256,
-        "bytes": version.published.bytes,
-        "createdAt": _time(version.created_at),
-        **({"epsilon": epsilons[version.version]} if version.version in epsilons else {}),
-        "metrics": {name: asdict(mean) for name, mean in sorted(means.items())},
-    }
+    entry["metrics"] = {name: asdict(mean) for name, mean in sorted(means.items())}
+    return entry
 
 
 def _round(record: RoundRecord) -> dict[str, Any]:
-    """Round r creates version r from version r − 1 and the contributors' updates."""
-    return {
+    """Describe a round. Round r creates version r from version r − 1 and the contributors' updates."""
+    entry: dict[str, Any] = {
         "number": record.number,
         "version": record.version,
         "startedAt": _time(record.started_at),
@@ -105,12 +111,14 @@ def _round(record: RoundRecord) -> dict[str, Any]:
         "attempts": record.attempts,
         "contributors": {learner: _report(done) for learner, done in sorted(record.contributed.items())},
         "lost": list(record.lost),
-        **({"merger": record.merger} if record.merger else {}),
     }
+    if record.merger:
+        entry["merger"] = record.merger
+    return entry
 
 
 def _report(report: TrainingReport) -> dict[str, Any]:
-    """The attestation only serves to open the round's sum."""
+    """Describe a learner's report, without its attestation, which only serves to open the round's sum."""
     return {name: value for name, value in asdict(report).items() if name != "attestation"}
 
 

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import io
+import math
 import re
 from datetime import timedelta
 from pathlib import Path
@@ -27,21 +28,21 @@ MAX_PARTS = 10_000
 """Limit of S3: docs.aws.amazon.com/AmazonS3/latest/userguide/qfacts.html."""
 
 _BRIEF_RETRIES: RetryConfig = {"max_retries": 2, "retry_timeout": timedelta(seconds=20)}
-"""For small objects. The delivery reports errors and tries again."""
+"""The retries for small objects. The delivery reports errors and tries again."""
 
 _PATIENT_RETRIES: RetryConfig = {
     "max_retries": 1000,
     "retry_timeout": timedelta(minutes=10),
     "backoff": {"init_backoff": timedelta(milliseconds=100), "max_backoff": timedelta(seconds=15), "base": 3},
 }
-"""For models, because an upload that fails has to start again from the beginning. Requests are repeated with the same
-signature, which is not valid for much longer."""
+"""The retries for models, whose upload would have to start again from the beginning. Requests are repeated with the
+same signature, which is not valid for much longer."""
 
 _MAX_WORDS = 300
 
 
 class ObjectStore:
-    """A `Destination`. Credentials come from the environment."""
+    """A folder in an object store as a `Destination`. Credentials come from the environment."""
 
     def __init__(self, url: str, folder: str) -> None:
         """Raises DestinationError if the URL or the environment is invalid."""
@@ -53,7 +54,8 @@ class ObjectStore:
             raise DestinationError(f"obstore is not installed; {how_to_install('output')}") from error
         self._obstore = obstore
         self._errors = (exceptions.BaseError, OSError, ValueError, NotImplementedError)
-        self._forbidden, self._exists = exceptions.PermissionDeniedError, exceptions.AlreadyExistsError
+        self._forbidden = exceptions.PermissionDeniedError
+        self._exists = exceptions.AlreadyExistsError
         self._folder = folder
 
         options: ClientConfig = {
@@ -94,9 +96,11 @@ class ObjectStore:
     ) -> None:
         try:
             if isinstance(content, bytes):
-                client, size = self._small, len(content)
+                client = self._small
+                size = len(content)
             else:
-                client, size = self._large, await asyncio.to_thread(_size, content)
+                client = self._large
+                size = await asyncio.to_thread(_size, content)
             await self._obstore.put_async(
                 client,
                 f"{self._folder}/{name}",
@@ -121,7 +125,7 @@ def _size(content: Path | BinaryIO) -> int:
 
 def part_bytes(size: int) -> int:
     """Size of the parts in which an object of `size` bytes is sent: as small as the maximum number of parts allows."""
-    return max(MIN_PART_BYTES, -(-size // MAX_PARTS))
+    return max(MIN_PART_BYTES, math.ceil(size / MAX_PARTS))
 
 
 def _words(error: BaseException) -> str:

@@ -8,5 +8,5 @@ from metisfl_controller.output.object_store import ObjectStore
 
 
 def open_destination(url: str, folder: str) -> Destination:
-    """`folder`: below the URL. Raises DestinationError."""
+    """Open the `folder` below a URL. Raises DestinationError."""
     return Folder(url, folder) if url.startswith("file:") else ObjectStore(url, folder)

@@ -187,6 +187,7 @@ class Machine:
     # ---- events
 
     def _apply(self, event: m.Event) -> None:
+        """Pass an event to the part that it concerns. `_advance` then makes the transitions that follow from it."""
         match event:
             case m.LearnerReady():
                 self._learner_ready(event)
@@ -220,7 +221,8 @@ class Machine:
             case m.SummationFailed(reason, message):
                 self._fail(reason, message)
             case m.Committed(version):
-                self.version, self._early = version, {}
+                self.version = version
+                self._early = {}
                 self._training.committed(version)
                 self.phase = Phase.BETWEEN
             case m.AggregationFailed(message):
@@ -246,17 +248,20 @@ class Machine:
                 pass
 
     def _learner_ready(self, event: m.LearnerReady) -> None:
-        learner = event.learner
+        """Give a learner that has become ready its task in the current phase, or tell it to wait."""
         self._learners.appeared(event)
-        match self.phase:
-            case Phase.INITIALISING if self._initial.returned(learner):
-                pass
-            case phase if phase.has_training and self._training.appeared(learner, self._now):
-                pass
-            case Phase.EVALUATING if self._final and self._final.appeared(learner, self._now):
-                pass
-            case _:
-                self._out.append(m.Wait(learner, self._why_wait()))
+        if not self._give_task(event.learner):
+            self._out.append(m.Wait(event.learner, self._why_wait()))
+
+    def _give_task(self, learner: str) -> bool:
+        """Offer a learner to the work of the current phase. Returns whether it has a task now."""
+        if self.phase is Phase.INITIALISING:
+            return self._initial.returned(learner)
+        if self.phase.has_training:
+            return self._training.appeared(learner, self._now)
+        if self.phase is Phase.EVALUATING and self._final is not None:
+            return self._final.appeared(learner, self._now)
+        return False
 
     def _task_failed(self, task: TaskId, why: str) -> None:
         self._initial.failed(task)
@@ -297,21 +302,23 @@ class Machine:
                 step()
 
     def _adopt(self, plan: Plan) -> None:
-        """Only between rounds, so that a round is never judged by two plans."""
-        self.plan, self._next_plan = plan, None
-        self._gathering.plan, self._initial.deadline = plan, plan.round_deadline
+        """Put a changed plan into effect. This only happens between rounds, so that no round is judged by two plans."""
+        self.plan = plan
+        self._next_plan = None
+        self._gathering.plan = plan
+        self._initial.deadline = plan.round_deadline
         self._learners.selector.policy = plan.selection
         self.termination.adopt(plan)
         self._training.adopt(plan)
         self._out.append(m.PlanAdopted())
 
     def _gather(self) -> None:
+        """Ask for the initial model, once enough learners are there."""
         if self._stopped:
             self._fail(RunReason.STOPPED, "a user stopped the run before there was a model")
             return
-        if not (self._members if self.plan.validating else self._gathering.done(self._now)):
-            return
-        if self._awaited_by_work:
+        has_enough = bool(self._members) if self.plan.validating else self._gathering.done(self._now)
+        if not has_enough or self._awaited_by_work:
             return
         if self.plan.initial_model_is_given:
             self.phase = Phase.INITIALISING
@@ -359,14 +366,19 @@ class Machine:
         ending = self.termination.by_rounds(version) or self._ending or self._by_budget(version)
         if ending is not None:
             self._evaluate_last(ending)
-        elif self.paused:
             return
-        elif self._gathering.done(self._now) if self._returning else self._gathering.enough:
-            self._returning = False
-            self.started_at = self._now if self.started_at is None else self.started_at
-            self.phase = Phase.TRAINING
-            self._training.adopt(self._source.plan(self.plan, self._now))
-            self._training.begin(version, self._early, self._now)
+        if self.paused:
+            return
+        # After a restart, the other learners get some time to reconnect.
+        has_learners = self._gathering.done(self._now) if self._returning else self._gathering.enough
+        if not has_learners:
+            return
+        self._returning = False
+        if self.started_at is None:
+            self.started_at = self._now
+        self.phase = Phase.TRAINING
+        self._training.adopt(self._source.plan(self.plan, self._now))
+        self._training.begin(version, self._early, self._now)
 
     def _by_budget(self, version: int) -> Conclusion | None:
         if self._affords(self.plan, version):
@@ -375,6 +387,7 @@ class Machine:
         return Conclusion(RunReason.PRIVACY_BUDGET_SPENT, message, complete=version > 0)
 
     def _watch_round(self) -> None:
+        """Take the next step of the open round, unless the metrics of its base version or a limit end the run."""
         if self._judge(self._training.settled_evaluation(self._now, closing=False)):
             return
         ending = self._ending
@@ -447,12 +460,21 @@ class Machine:
         assert self.version is not None
         self._training.abandon(conclusion.message if conclusion else "the model is only evaluated")
         self.phase = Phase.EVALUATING
-        missing = None if self._judging.knows(self.version) else Evaluation(self.version, dict(self._early))
+        missing = None
         if self.plan.trains_on_rounded:
             missing = Evaluation(self.version)
+        elif not self._judging.knows(self.version):
+            missing = Evaluation(self.version, dict(self._early))
         plan = self._source.plan(self.plan, self._now)
         self._final = FinalEvaluation.begin(
-            conclusion, plan, missing, self._learners, self.evaluators, self.version, self._now, self._returning
+            conclusion=conclusion,
+            plan=plan,
+            evaluation=missing,
+            learners=self._learners,
+            evaluators=self.evaluators,
+            version=self.version,
+            now=self._now,
+            returning=self._returning,
         )
 
     def _watch_final_evaluation(self) -> None:
@@ -463,12 +485,13 @@ class Machine:
         if part is not None and (conclusion := self._judging.record(part.evaluation, conclusive=True)):
             self._final.conclusion = conclusion
         if self._source.ended():
-            self._final, self.phase = None, Phase.BETWEEN
+            self._final = None
+            self.phase = Phase.BETWEEN
         else:
             self._end(self._final.full_conclusion(self.termination.remark))
 
     def _fail_round(self, reason: RunReason, message: str) -> None:
-        """The round creates no version. Its source decides whether that ends the federation."""
+        """Handle a round that creates no version. Its source decides whether that ends the federation."""
         if self._source.failed(message):
             self._training.abandon(message)
             self.phase = Phase.BETWEEN
@@ -479,7 +502,7 @@ class Machine:
         self._end(Conclusion(reason, message, complete=False))
 
     def _end(self, conclusion: Conclusion, published: int | None = None) -> None:
-        """Publish the newest version, unless another one is given."""
+        """End the federation, and publish the newest version unless another one is given."""
         self._training.abandon("the federation has ended")
         self.phase = Phase.ENDED
         version = self.version if published is None else published

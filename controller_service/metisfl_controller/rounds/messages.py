@@ -250,10 +250,10 @@ class Dispatch:
     task: TaskId
     round: int
     evaluate: bool = False
-    """TRAIN: evaluate the version before training from it."""
+    """For a TRAIN task: whether to evaluate the version before training from it."""
 
     deadline: float | None = None
-    """On the clock of the machine's `now`. None: no limit."""
+    """The task's deadline, on the clock of the machine's `now`; None if there is no limit."""
 
     steps: int | None = None
     """Number of batches to train on. None: as in `spec.training`."""

@@ -53,7 +53,7 @@ class Resumed:
     """How far the protected sum of an uncommitted round had got. The training receives it as its first event."""
 
     request: Request | None = None
-    """Rounds on request: the last one, if its model was committed."""
+    """With rounds on request: the last request, if its model was committed."""
 
     counted: frozenset[TaskId] = frozenset()
     """Tasks whose results are in versions that tasks of protocol Asynchronous may still refer to."""

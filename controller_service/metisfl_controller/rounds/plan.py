@@ -21,11 +21,12 @@ from metisfl_controller.rounds.policies.selection.policy import Candidate, Selec
 from metisfl_controller.rounds.policies.termination.plateau import Plateau
 from metisfl_controller.rounds.policies.termination.target import Target
 from metisfl_controller.rounds.policies.weighting import WEIGHTINGS, Weigh, training_examples
+from metisfl_controller.rounds.values.names import group_of
 
 
 @dataclass(frozen=True)
 class Plan:
-    """Times are in seconds."""
+    """The settings that the state machine follows. Times are in seconds."""
 
     expected_learners: int
     min_learners: int
@@ -36,13 +37,13 @@ class Plan:
     """Minimum number of updates for a new version, whatever the quorum."""
 
     min_contributors: int | None = None
-    """Set for secure aggregation: the sum of fewer updates must not become known."""
+    """The fewest updates whose sum may become known; None without secure aggregation."""
 
     learners_spend_privacy: bool = False
     """Whether each training costs a part of its learner's privacy budget."""
 
     sampling_rate: float | None = None
-    """Set for selection Poisson, whose participants are secret."""
+    """The probability of selection Poisson, whose participants are secret; None for other policies."""
 
     waits_for_deadline: bool = False
     """Whether such a round stays open until its deadline, so that its duration shows nothing."""
@@ -52,13 +53,13 @@ class Plan:
     """Whether updates that miss their round count in the next."""
 
     pacing: Pacing | None = None
-    """Set for protocol SemiSynchronous."""
+    """The settings of protocol SemiSynchronous; None for other protocols."""
 
     buffering: Buffering | None = None
-    """Set for protocol Asynchronous."""
+    """The settings of protocol Asynchronous; None for other protocols."""
 
     merging: Merging = field(default=Merging(math.inf))
-    """Only used if learners merge."""
+    """How learners take turns to merge. It is only used in a swarm."""
 
     evaluate_every: int = 1
     evaluates_initial: bool = True
@@ -82,7 +83,8 @@ class Plan:
     """How long the end of the federation waits for connected evaluators."""
 
     validating: Validating | None = None
-    """Set if all groups are evaluators. There are no rounds then."""
+    """The settings of a federation whose groups are all evaluators, and which has no rounds; None for other
+    federations."""
 
     initial_model_is_given: bool = False
     """Whether version 0 does not come from a learner."""
@@ -123,30 +125,30 @@ class Plan:
         room: Callable[[str], float] = lambda _: math.inf,
         departed: frozenset[str] = frozenset(),
     ) -> Plan:
-        """`room`: maximum number of learners in a group for which there are partitions of the data. Nothing waits for
-        more."""
-        gone = Counter(learner.rpartition("-")[0] for learner in departed)
-        awaited = {
-            group.name: int(min(group.awaited, room(group.name), max(0, group.size - gone[group.name])))
-            for group in spec.training_groups
-        }
-        protocol, termination = spec.protocol, spec.termination
-        member, synchronous = protocol.member, protocol.synchronous_or_default
+        """Derive the plan from a spec. `room` returns the maximum number of learners in a group for which there are
+        partitions of the data; nothing waits for more. `departed` are the learners that have left for good."""
+        termination = spec.termination
+        member = spec.protocol.member
+        synchronous = spec.protocol.synchronous_or_default
+        pacing = Pacing.of(member, spec.training.batch_size) if isinstance(member, SemiSynchronousSpec) else None
+        buffering = None
+        if isinstance(member, AsynchronousSpec):
+            buffering = Buffering.of(member, balanced=spec.balances_steps)
+            quorum_percent = 1  # Without rounds, one learner is enough to continue.
+        else:
+            quorum_percent = member.quorum_percent
+
         selection = selection_of(spec.selection)
-        everybody = [Candidate(f"{group}-{i}") for group, count in awaited.items() for i in range(count)]
-        # Without rounds, one learner is enough to continue.
-        quorum_percent = 1 if isinstance(member, AsynchronousSpec) else member.quorum_percent
-        # A user's class is only called with real candidates.
-        custom = spec.selection.custom
-        selected = min(custom.learners, len(everybody)) if custom else len(selection.select(everybody, round=1))
+        everybody = _awaited_learners(spec, room, departed)
+        quorum = quorum_of(_participants_per_round(spec, selection, everybody), quorum_percent)
         sampling_rate = None if spec.selection.poisson is None else float(spec.selection.poisson.probability)
-        if sampling_rate is not None:
-            # A round takes whoever is drawn, so the quorum says how much of the population must be there.
-            selected = len(everybody)
-        quorum = quorum_of(selected, quorum_percent)
         secure = spec.secure_aggregation
         min_updates = max(spec.aggregation.updates_needed, secure.min_contributors if secure else 1)
-        private = spec.differential_privacy.private_evaluations if spec.differential_privacy else 0
+        private_evaluations = spec.differential_privacy.private_evaluations if spec.differential_privacy else 0
+        evaluate_every = spec.evaluation.every_rounds
+        if private_evaluations:
+            evaluate_every = max(evaluate_every, math.ceil(termination.max_rounds / private_evaluations))
+
         plan = cls(
             expected_learners=len(everybody),
             min_learners=max(spec.selection.min_learners or quorum, min_updates),
@@ -159,16 +161,12 @@ class Plan:
             waits_for_deadline=bool(spec.selection.poisson and spec.selection.poisson.wait_for_deadline),
             over_select=synchronous.over_select,
             late_updates=synchronous.late_updates is LateUpdates.NEXT_ROUND,
-            pacing=Pacing.of(member, spec.training.batch_size) if isinstance(member, SemiSynchronousSpec) else None,
-            buffering=Buffering.of(member, balanced=spec.balances_steps)
-            if isinstance(member, AsynchronousSpec)
-            else None,
+            pacing=pacing,
+            buffering=buffering,
             merging=Merging.of(spec.topology.swarm_or_default),
             max_rounds=termination.max_rounds,
-            evaluate_every=max(
-                spec.evaluation.every_rounds, math.ceil(termination.max_rounds / private) if private else 1
-            ),
-            evaluates_initial=not private,
+            evaluate_every=evaluate_every,
+            evaluates_initial=not private_evaluations,
             trains_on_rounded=spec.transport.codec is CodecName.INT4 or evaluates_unrounded(spec),
             evaluators=tuple(f"{group.name}-{i}" for group in spec.evaluator_groups for i in range(group.pods)),
             evaluator_wait=spec.evaluation.evaluator_wait_seconds,
@@ -192,15 +190,16 @@ class Plan:
         return plan if spec.parent is None else plan.on_requests()
 
     def for_evaluators(self, spec: FederationSpec) -> Plan:
-        """The same for a federation in which nobody trains."""
-        groups, enough = spec.evaluator_groups, spec.selection.min_learners
-        sizes, awaited = {each.name: each.size for each in groups}, {each.name: each.awaited for each in groups}
+        """Return this plan, adapted to a federation in which nobody trains."""
+        sizes = {group.name: group.size for group in spec.evaluator_groups}
+        awaited = {group.name: group.awaited for group in spec.evaluator_groups}
+        enough = spec.selection.min_learners
         validating = Validating(sizes, awaited, enough, self.round_deadline)
         return replace(self, validating=validating, min_learners=enough or spec.awaited_evaluators)
 
     def on_requests(self) -> Plan:
-        """The same for an aggregator's group: the parent decides when training ends, and whether a round that has
-        failed is repeated."""
+        """Return this plan, adapted to an aggregator's group: the parent decides when training ends, and whether a
+        round that has failed is repeated."""
         return replace(
             self,
             on_request=True,
@@ -233,7 +232,7 @@ class Plan:
 
     def is_site(self, learner: str) -> bool:
         """Whether a learner is a member of an external group."""
-        return learner.rpartition("-")[0] in self.external_groups and self.is_member(learner)
+        return group_of(learner) in self.external_groups and self.is_member(learner)
 
     def may_return(self, learner: str) -> bool:
         """Whether a learner that is not connected is still expected."""
@@ -241,11 +240,12 @@ class Plan:
 
     def unjoined_sites(self, joined: Iterable[str]) -> set[str]:
         """The first learner of each external group that has none among `joined`, if that learner is expected."""
-        groups = self.external_groups - {learner.rpartition("-")[0] for learner in joined}
+        groups = self.external_groups - {group_of(learner) for learner in joined}
         return set(filter(self.may_return, (f"{group}-0" for group in groups)))
 
     def attendance(self, present: int) -> str:
-        """For the status of a run that waits: how many learners are there, and how many it needs or still expects."""
+        """Say how many learners are there, and how many are needed or still expected, for the status of a run that
+        waits."""
         if present < self.min_learners:
             return f"{present} of at least {self.min_learners} learners"
         return f"{present} of {max(present, self.expected_learners)} learners"
@@ -258,6 +258,28 @@ class Plan:
 def quorum_of(participants: int, percent: int) -> int:
     """`percent` of the participants, rounded up, and at least one."""
     return max(1, math.ceil(participants * percent / 100))
+
+
+def _awaited_learners(spec: FederationSpec, room: Callable[[str], float], departed: frozenset[str]) -> list[Candidate]:
+    """Return a candidate for each training learner that the federation waits for."""
+    gone = Counter(group_of(learner) for learner in departed)
+    candidates = []
+    for group in spec.training_groups:
+        remaining = max(0, group.size - gone[group.name])
+        count = int(min(group.awaited, room(group.name), remaining))
+        candidates += [Candidate(f"{group.name}-{ordinal}") for ordinal in range(count)]
+    return candidates
+
+
+def _participants_per_round(spec: FederationSpec, selection: Selection, everybody: list[Candidate]) -> int:
+    """Return the number of learners to which the quorum refers, if all of them are there."""
+    if spec.selection.poisson is not None:
+        # A round takes whoever is drawn, so the quorum says how much of the population must be there.
+        return len(everybody)
+    if spec.selection.custom:
+        # A user's class is only called with real candidates.
+        return min(spec.selection.custom.learners, len(everybody))
+    return len(selection.select(everybody, round=1))
 
 
 def _target(spec: TargetMetricSpec | None) -> Target | None:

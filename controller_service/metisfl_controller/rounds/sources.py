@@ -32,14 +32,14 @@ class Due(Enum):
 
 
 class RoundSource(Protocol):
-    """Times are on the clock of the machine's `now`."""
+    """Decides what is due between two rounds. Times are on the clock of the machine's `now`."""
 
     @property
     def why_idle(self) -> str:
         """What the source is waiting for; empty if it has work."""
 
     def accept(self, request: Request) -> bool:
-        """A round is requested. Returns whether it replaces the current work."""
+        """Take a request for a round. Returns whether it replaces the current work."""
 
     def next(self, version: int, now: float) -> Due:
         """What is due with this version, the newest."""
@@ -116,13 +116,15 @@ class RequestedRounds:
         return self._end_request(message)
 
     def _end_request(self, failure: str = "") -> bool:
-        """Returns False if there is no request, as when the initial model cannot be committed."""
-        request, self.request = self.request, None
-        if request is not None:
-            self.emit(m.RequestEnded(request, failure))
-        return request is not None
+        """End the request in progress. Returns False if there is none, as when version 0 cannot be committed."""
+        request = self.request
+        if request is None:
+            return False
+        self.request = None
+        self.emit(m.RequestEnded(request, failure))
+        return True
 
 
 def source_of(plan: Plan, emit: Callable[[m.Command], None], resumed: Request | None) -> RoundSource:
-    """`resumed`: the last request that an earlier controller received."""
+    """Create the source of rounds for a plan. `resumed` is the last request that an earlier controller received."""
     return RequestedRounds(emit, resumed) if plan.on_request else OwnRounds()

@@ -36,7 +36,7 @@ class Action(StrEnum):
 
 @dataclass(frozen=True)
 class AuditEntry:
-    """`at`: seconds since the epoch. `peer`: address of the client."""
+    """An entry of the audit trail. `at` is in seconds since the epoch, and `peer` is the address of the client."""
 
     at: float
     action: str
@@ -46,7 +46,7 @@ class AuditEntry:
 
 
 class Audit:
-    """`write`: stores entries, or raises StateError. It blocks, and is called in a thread."""
+    """Logs entries, and stores them with `write`, which blocks, may raise StateError, and is called in a thread."""
 
     def __init__(self, write: Callable[[list[AuditEntry]], None], clock: Clock, log: ContextLogger) -> None:
         self._write = write
@@ -92,5 +92,6 @@ class Audit:
 
 
 def _line(text: str) -> str:
-    """Some of the text comes from clients, which must not be able to write log lines of their own."""
+    """Replace unprintable characters. Some of the text comes from clients, which must not be able to write log lines of
+    their own."""
     return "".join(character if character.isprintable() else "?" for character in text)

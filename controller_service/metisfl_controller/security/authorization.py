@@ -23,7 +23,7 @@ class NotAdmittedError(Exception):
 
 
 class Authorizer(Protocol):
-    """Both methods raise NotAdmittedError."""
+    """Decides who may make a call. Both methods raise NotAdmittedError."""
 
     def caller(self, context: grpc.aio.ServicerContext) -> str | None:
         """The id of the calling learner, from its certificate; None if TLS is disabled."""

@@ -34,10 +34,11 @@ class CredentialsError(ValueError):
 
 
 class TlsFolder:
-    """Raises CredentialsError on construction. If renewed files cannot be read later, the previous ones stay in use."""
+    """The controller's certificates. Creating it raises CredentialsError. If renewed files cannot be read later, the
+    previous ones stay in use."""
 
     def __init__(self, folder: Path, federation: str, log: ContextLogger) -> None:
-        """`federation`: its UID."""
+        """`federation` is the UID of the federation."""
         self._server = _Watched(
             [folder / name for name in (CA_FILE, CERTIFICATE_FILE, KEY_FILE)], _server_configuration, log
         )

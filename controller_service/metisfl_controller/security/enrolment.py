@@ -49,8 +49,8 @@ class Grant:
 
 @dataclass(frozen=True)
 class Enrolment:
-    """`issuer`: reads the client issuer, which may have been renewed. `store`: makes entries durable, or raises
-    StateError. It blocks."""
+    """Issues certificates. `issuer` reads the client issuer, which may have been renewed. `store` makes entries durable
+    or raises StateError, and it blocks."""
 
     federation: str
     """The federation's UID."""
@@ -134,7 +134,8 @@ class Enrolment:
                     raise
 
     async def _issue(self, grant: Grant, key: PublicKey, context: grpc.aio.ServicerContext) -> pb.EnrollResponse:
-        issuer, now = self.issuer(), self.clock()
+        issuer = self.issuer()
+        now = self.clock()
         identity = LearnerIdentity(self.federation, grant.group, grant.ordinal)
         made = datetime.fromtimestamp(now, UTC)
         certificate = issue_client(issuer, identity, key, self.lifetime, made)

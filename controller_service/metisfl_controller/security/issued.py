@@ -43,7 +43,7 @@ class Issued:
     """An issued certificate. Times are seconds since the epoch."""
 
     serial: str
-    """Hexadecimal."""
+    """The serial number, in hexadecimal."""
     group: str
     ordinal: int
     instance: str
@@ -66,8 +66,8 @@ class Issued:
 
 @dataclass
 class IssuedCertificates:
-    """`group_sizes`: number of learners in each group. `announced_groups`: groups whose pods the operator announces.
-    `revoked`: ids of revoked learners."""
+    """The certificates that the controller has issued. `group_sizes` is the number of learners in each group,
+    `announced_groups` are the groups whose pods the operator announces, and `revoked` the ids of revoked learners."""
 
     group_sizes: Mapping[str, int] = field(default_factory=dict)
     announced_groups: Collection[str] = frozenset()
@@ -85,12 +85,14 @@ class IssuedCertificates:
     def amend(
         self, group_sizes: Mapping[str, int], announced_groups: Collection[str], revoked: Collection[str], now: float
     ) -> list[Issued]:
-        """The federation has changed. Returns entries to store: certificates that are now revoked."""
-        self.group_sizes, self.announced_groups, self.revoked = group_sizes, announced_groups, frozenset(revoked)
+        """Take the settings of a changed federation. Returns the entries to store: the newly revoked certificates."""
+        self.group_sizes = group_sizes
+        self.announced_groups = announced_groups
+        self.revoked = frozenset(revoked)
         return self._revoke(now)
 
     def announce(self, instances: Mapping[str, str]) -> None:
-        """The existing pods: UID by learner id."""
+        """Record the UIDs of the existing pods, by learner id."""
         self._instances = dict(instances)
 
     def enrol(self, group: str, ordinal: int | None, instance: str, key: str, now: float) -> int:
@@ -136,7 +138,7 @@ class IssuedCertificates:
         return entry
 
     def add(self, issued: Issued, now: float) -> list[Issued]:
-        """A certificate has been signed. Returns the entries to store: this one, and those that it makes invalid."""
+        """Record a signed certificate. Returns the entries to store: this one, and those that it makes invalid."""
         superseded = [
             replace(entry, revoked_at=now)
             for entry in self._live(issued.learner, now)
@@ -148,7 +150,7 @@ class IssuedCertificates:
         return [*superseded, issued]
 
     def withdraw(self, issued: Issued) -> None:
-        """A certificate that was added could not be stored, so it is not issued."""
+        """Forget a certificate that was added but could not be stored, so that it is not issued."""
         self._of_learner[issued.learner].remove(issued.serial)
         del self._issued[issued.serial]
 
@@ -171,7 +173,8 @@ class IssuedCertificates:
             )
 
     def _learner_id(self, group: str, ordinal: int) -> str:
-        learner, size = f"{group}-{ordinal}", self.group_sizes.get(group, 0)
+        learner = f"{group}-{ordinal}"
+        size = self.group_sizes.get(group, 0)
         if ordinal >= size:
             raise EnrolmentRefusedError(
                 f"group '{group}' has {size} learners, numbered from 0; {learner} is not one of them"

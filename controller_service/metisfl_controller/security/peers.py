@@ -21,7 +21,7 @@ class Peer:
     identity: Identity
     certificate: x509.Certificate
     serial: str
-    """Hexadecimal."""
+    """The certificate's serial number, in hexadecimal."""
     key: str
     """Fingerprint of the public key."""
 
@@ -33,7 +33,8 @@ class Peer:
 
 
 def peer(context: grpc.aio.ServicerContext) -> Peer | None:
-    """None if the connection does not use TLS. Raises IdentityError if the certificate is not for a learner."""
+    """Return the client of a call, or None without TLS. Raises IdentityError if the certificate is not for a
+    learner."""
     pem = context.auth_context().get("x509_pem_cert")
     return _read(bytes(pem[0])) if pem else None
 

@@ -24,7 +24,7 @@ from metisfl_controller.settings import Settings
 
 @dataclass(frozen=True)
 class Security:
-    """`tls` and `enrolment` are None where TLS is disabled."""
+    """The security components of a controller. `tls` and `enrolment` are None where TLS is disabled."""
 
     authorizer: Authorizer
     audit: Audit
@@ -36,15 +36,16 @@ class Security:
 
     @classmethod
     def open(cls, settings: Settings, spec: FederationSpec, uid: str, clock: Clock, log: ContextLogger) -> Security:
-        """Call it after this process has locked the state directory. Raises SettingsError, CredentialsError or
-        StateError."""
+        """Create the components, and load the stored certificates. Call it after this process has locked the state
+        directory. Raises SettingsError, CredentialsError or StateError."""
         tls = _tls_folder(settings, spec, uid, log)
         store = SecurityStore(settings.state_dir)
         audit = Audit(store.record, clock, log)
         certificates = IssuedCertificates()
         certificates.amend(_group_sizes(spec), _announced(settings, spec), spec.security.revoked, clock())
         security = cls(OpenAuthorizer(), audit, certificates, store, clock)
-        store.keep(revoked := certificates.load(store.certificates(clock()), clock()))
+        revoked = certificates.load(store.certificates(clock()), clock())
+        store.keep(revoked)
         security._record(revoked)
         if tls is None:
             log.warning("TLS is disabled: traffic is not encrypted, and anyone who can reach this port can join")
@@ -56,7 +57,7 @@ class Security:
         )
 
     async def amend(self, settings: Settings, spec: FederationSpec) -> None:
-        """The spec has changed. Changes of groups and revocations take effect immediately, and are durable when this
+        """Apply a changed spec. Changes of groups and revocations take effect immediately, and are durable when this
         returns."""
         now = self.clock()
         revoked = self.certificates.amend(_group_sizes(spec), _announced(settings, spec), spec.security.revoked, now)
@@ -77,7 +78,8 @@ class Security:
         return await self.enrolment.enroll(request, context)
 
     def listen(self, server: grpc.aio.Server, address: str) -> int:
-        """Returns the port. Raises RuntimeError if the address is not available."""
+        """Let the server listen on an address, and return the port. Raises RuntimeError if the address is not
+        available."""
         if self.tls is None:
             port: int = server.add_insecure_port(address)
         else:

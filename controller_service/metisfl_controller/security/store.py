@@ -29,7 +29,8 @@ _INSERT = f"INSERT OR REPLACE INTO certificates ({_QUOTED}) VALUES ({', '.join(f
 
 
 class SecurityStore:
-    """Open it after this process has locked the state directory (`Store`). Raises StateError."""
+    """The tables of certificates and audit entries. Open it after this process has locked the state directory
+    (`Store`). Raises StateError."""
 
     def __init__(self, directory: Path) -> None:
         self._lock = threading.Lock()

@@ -30,7 +30,7 @@ def possible_actions(conductor: Conductor) -> list[Action]:
 
 
 def action_routes(conductor: Conductor, allowed: bool) -> APIRouter:
-    """If not `allowed`, requests are answered with 404 and the reason."""
+    """Create the routes of the actions. Unless they are `allowed`, requests are answered with 404 and the reason."""
 
     def check(request: Request) -> None:
         if not allowed:

@@ -21,7 +21,8 @@ AT_A_TIME = 16
 
 
 class Attachments:
-    """For one Tasks stream of a learner with capability Attachments. Call `end_grant` when the stream ends."""
+    """Completes the tasks on one stream of a learner with capability Attachments. Call `end_grant` when the stream
+    ends."""
 
     def __init__(self, conductor: Conductor, learner: Learner, turn: asyncio.Semaphore) -> None:
         """`turn`: the same for all streams, with the value AT_A_TIME."""
@@ -47,14 +48,17 @@ class Attachments:
         self._follow_measurement(task)
         model = self._model_for(task.model_version)
         # The memory for the attached model is that of the grant, which is not used until the model has arrived.
-        return await self._pieces_of(model) if task.granted and self._has_measured and not task.continues else []
+        if task.granted and self._has_measured and not task.continues:
+            return await self._pieces_of(model)
+        return []
 
     def end_grant(self) -> None:
         self._conductor.uploads.end_grant(self._granted)
 
     def _follow_measurement(self, task: pb.Task) -> None:
-        """The learner downloads its first model, and so measures how much of a deadline its line takes. Only an upload
-        shows that the download was not cancelled. That of a continued task may include an outage."""
+        """Note whether the learner has measured its connection. The learner downloads its first model, and so measures
+        how much of a deadline its line takes. Only an upload shows that the download was not cancelled. That of a
+        continued task may include an outage."""
         self._has_measured |= self._learner.uploaded_task == self._measuring
         if not task.continues:
             self._measuring = task.task_id
@@ -70,7 +74,8 @@ class Attachments:
         """What the learner would download first."""
         served = self._conductor.served
         if served.held is not None:
-            before, self._held = self._held, served.held.checksum_of(version)
+            before = self._held
+            self._held = served.held.checksum_of(version)
             return served.held.step(version, before)
         return served.newest if served.newest is not None and served.newest.version == version else None
 

@@ -19,14 +19,15 @@ from metisfl_controller.security.authorization import Authorizer, NotAdmittedErr
 from metisfl_controller.server.calls import Context, Received, abort, first_message
 
 MAX_CALLS = 16
-"""Maximum for a learner. It normally has three, and for some time those of broken connections."""
+"""The maximum number of concurrent calls of a learner. It normally has three, and for some time those of broken
+connections."""
 
 MAX_ENROLMENTS = 4
 """Maximum number of enrolment requests being received, for each certificate. All learners of a group have the same
 certificate, and each request only takes milliseconds."""
 
 ENROLMENT_SECONDS = 10.0
-"""Time limit for receiving such a request."""
+"""The time limit for receiving an enrolment request."""
 
 Messages = AsyncIterator[Any]
 UnaryHandler = Callable[[Any, Context], Awaitable[Any]]

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from datetime import UTC, datetime
 from typing import Any
 
@@ -34,7 +34,7 @@ from metisfl.api.reasons import RunReason
 from metisfl.api.warnings import WarningReason
 from metisfl.disclosure.counts import hidden_cells
 from metisfl.metrics import calibration, roc
-from metisfl.metrics.pooled import AUC, CALIBRATION, CONFUSION_MATRIX
+from metisfl.metrics.pooled import AUC, CALIBRATION, CONFUSION_MATRIX, Sums
 from metisfl.spec.termination import MetricSource
 from metisfl.text import listed
 from metisfl.wire.input_names import CLASSES
@@ -44,8 +44,8 @@ from metisfl_controller.conductor.monitoring.final_version.account import Accoun
 from metisfl_controller.rounds.evaluation.evaluators import Evaluator
 from metisfl_controller.rounds.phases import Phase
 from metisfl_controller.rounds.training.interface import RoundStatus
-from metisfl_controller.rounds.values.evaluation import Mean, noisy_counts
-from metisfl_controller.rounds.values.names import by_number
+from metisfl_controller.rounds.values.evaluation import Mean, Total, noisy_counts
+from metisfl_controller.rounds.values.names import by_number, group_of
 from metisfl_controller.rounds.values.tasks import TaskId
 from metisfl_controller.state.committed import CommittedState
 from metisfl_controller.state.kept_updates import KeptUpdate
@@ -64,29 +64,30 @@ _DECISIONS = (LearnerState.PAUSED, LearnerState.DECLINED)
 _MAX_NAMES = 5
 _MAX_CURVES = 8
 
+_State = tuple[FederationState, str, str]
+"""The state of a federation, its reason, and a message for users."""
+
 
 def federation_document(
     conductor: Conductor, published_version: StoredVersion | None, listed: Iterable[Learner] | None = None
 ) -> FederationDocument:
-    """`GET /v1/federation`. `published_version`: the final version, if there is one. `listed`: the learners and
-    evaluators in the document; by default, all."""
+    """Create the document of `GET /v1/federation`. `published_version` is the final version, if there is one. `listed`
+    are the learners and evaluators in the document; by default, all."""
     account = conductor.monitor.account(conductor.machine.plan)
     not_returned = _not_returned(conductor, account) if listed is None else []
-    listed = conductor.registry.learners.values() if listed is None else listed
+    if listed is None:
+        listed = conductor.registry.learners.values()
     learners = sorted(listed, key=lambda learner: (learner.group, learner.ordinal))
-    machine, committed, spec = conductor.machine, conductor.committed, conductor.federation.spec
-    outcome, latest = committed.outcome, committed.latest
+    machine = conductor.machine
+    committed = conductor.committed
+    spec = conductor.federation.spec
+    outcome = committed.outcome
     published = outcome.published_version if outcome else None
-    committed_rounds = latest.version if latest else 0
-    latest = published_version or latest
+    committed_rounds = committed.latest.version if committed.latest else 0
     state, reason, message = _state(conductor)
     compiling = conductor.compilation.progress
-    # That of the statistics is larger if persons have several rows.
-    statistics = conductor.tables.statistics and conductor.tables.statistics.document
-    min_count = max(each.min_count if each else 1 for each in (spec.table, statistics))
-    matrices, partial_matrices = _without_small_cells(
-        [_with_classes(matrix, committed) for matrix in _confusion_matrices(committed)], min_count
-    )
+    named_matrices = [_with_classes(matrix, committed) for matrix in _confusion_matrices(committed)]
+    matrices, partial_matrices = _without_small_cells(named_matrices, _min_count(conductor))
     return FederationDocument(
         name=conductor.federation.metadata.name,
         uid=conductor.uid,
@@ -111,14 +112,7 @@ def federation_document(
         partial_confusion_matrices=partial_matrices,
         roc_curves=_roc_curves(committed),
         calibration_curves=_calibration_curves(committed, spec.table.min_count if spec.table else 1),
-        global_model=GlobalModel(
-            version=latest.version,
-            sha256=latest.published.sha256,
-            location=f"models/{latest.file}",
-            bytes=latest.published.bytes,
-        )
-        if latest
-        else None,
+        global_model=_global_model(published_version or committed.latest),
         best=committed.best,
         has_personal_tensors=conductor.registry.has_personal_tensors,
         compiling=KernelProgress(ready=compiling.ready, needed=compiling.needed) if compiling else None,
@@ -135,67 +129,99 @@ def federation_document(
     )
 
 
-def _state(conductor: Conductor) -> tuple[FederationState, str, str]:
-    """State, reason and message."""
-    machine, outcome, output = conductor.machine, conductor.committed.outcome, conductor.delivery.document
-    if conductor.ending.is_delivering and (sites := conductor.handover.awaited):
-        told = f"the final model is being sent to {listed(sites, _MAX_NAMES)}"
-        return FederationState.DELIVERING, RunReason.DELIVERING_MODEL, told
-    if outcome is not None and conductor.ending.is_delivering and output is not None:
-        return (
-            FederationState.DELIVERING,
-            RunReason.DELIVERING_MODEL,
-            f"the final model is being copied to {output.url}",
-        )
-    if (
-        outcome is not None
-        and conductor.ending.is_delivering
-        and conductor.specs.configuration.federation.spec.tracking is not None
-    ):
-        return (
-            FederationState.DELIVERING,
-            RunReason.DELIVERING_MODEL,
-            "the last metrics are being sent to spec.tracking",
-        )
+def _global_model(version: StoredVersion | None) -> GlobalModel | None:
+    if version is None:
+        return None
+    file = version.published
+    return GlobalModel(version=version.version, sha256=file.sha256, location=f"models/{version.file}", bytes=file.bytes)
+
+
+def _min_count(conductor: Conductor) -> int:
+    """Return the smallest count that may be shown. That of the statistics is larger if persons have several rows."""
+    table = conductor.federation.spec.table
+    statistics = conductor.tables.statistics
+    min_count = table.min_count if table else 1
+    if statistics is not None and statistics.document is not None:
+        return max(min_count, statistics.document.min_count)
+    return min_count
+
+
+def _state(conductor: Conductor) -> _State:
+    """Return the state of the federation, its reason, and a message for users."""
+    if conductor.ending.is_delivering and (message := _what_is_delivered(conductor)):
+        return FederationState.DELIVERING, RunReason.DELIVERING_MODEL, message
+    outcome = conductor.committed.outcome
     if outcome is not None:
         return FederationState(outcome.state), outcome.reason, outcome.message
-    if (analyses := conductor.tables.analyses) is not None:
+    return _state_outside_training(conductor) or _state_of_training(conductor)
+
+
+def _what_is_delivered(conductor: Conductor) -> str:
+    """Say what a run that has ended is still delivering; empty if there is nothing to say."""
+    if sites := conductor.handover.awaited:
+        return f"the final model is being sent to {listed(sites, _MAX_NAMES)}"
+    if conductor.committed.outcome is None:
+        return ""
+    if (output := conductor.delivery.document) is not None:
+        return f"the final model is being copied to {output.url}"
+    if conductor.specs.latest().tracking is not None:
+        return "the last metrics are being sent to spec.tracking"
+    return ""
+
+
+def _state_outside_training(conductor: Conductor) -> _State | None:
+    """Return the state of a federation that runs analyses, collects statistics, or only evaluates a model."""
+    machine = conductor.machine
+    tables = conductor.tables
+    if (analyses := tables.analyses) is not None:
         if analyses.has_begun:
             return FederationState.TRAINING, RunReason.ANALYSING, analyses.progress
         return FederationState.WAITING_FOR_LEARNERS, RunReason.LEARNERS_MISSING, analyses.progress + _away(conductor)
-    if conductor.tables.statistics is not None and conductor.tables.statistics.pending:
-        return _waiting(conductor, conductor.tables.statistics.progress)
+    if tables.statistics is not None and tables.statistics.pending:
+        return _waiting(conductor, tables.statistics.progress)
     if (validating := machine.plan.validating) is not None:
         if awaited := machine.validation.awaited(validating):
             return FederationState.WAITING_FOR_LEARNERS, RunReason.LEARNERS_MISSING, f"waiting for {awaited}"
         return FederationState.EVALUATING, "", "evaluating the model"
+    return None
+
+
+def _state_of_training(conductor: Conductor) -> _State:
+    machine = conductor.machine
     if machine.why_idle:
         return FederationState.TRAINING, "", machine.why_idle
     if machine.phase is Phase.BETWEEN and machine.paused:
-        told = f"no round begins after round {machine.version} until the run is resumed"
-        return FederationState.TRAINING, RunReason.PAUSED, told
+        message = f"no round begins after round {machine.version} until the run is resumed"
+        return FederationState.TRAINING, RunReason.PAUSED, message
     if machine.phase in (Phase.GATHERING, Phase.BETWEEN):
-        told = f"{machine.plan.attendance(len(machine.ready))} are ready"
-        return _waiting(conductor, told)
-    if machine.round is not None and machine.awaited:
-        return _waiting(conductor, f"{conductor.federation.spec.protocol.type.unit} {machine.round.number} is on hold")
-    if (
-        machine.phase is Phase.CLOSING
-        and conductor.committed.transport.scheme.facts.learners_merge
-        and machine.round is not None
-    ):
-        who = f"{machine.round.merger} is merging" if machine.round.merger else "waiting for a learner that may merge"
-        return FederationState.TRAINING, "", f"round {machine.round.number}: {who}"
-    status = None if conductor.privacy.noise.facts.secret_participants else machine.round
-    if status and max(len(machine.ready), status.contributions) < status.quorum and (away := _away(conductor)):
-        return FederationState.TRAINING, "", f"round {status.number} needs {status.quorum} updates{away}"
+        return _waiting(conductor, f"{machine.plan.attendance(len(machine.ready))} are ready")
+    status = machine.round
+    if status is not None and (state := _state_of_delayed_round(conductor, status)):
+        return state
     return _STATES[machine.phase], "", machine.termination.remark
 
 
-def _waiting(conductor: Conductor, why: str) -> tuple[FederationState, str, str]:
+def _state_of_delayed_round(conductor: Conductor, status: RoundStatus) -> _State | None:
+    """Return the state if the round waits for sites or for a learner that merges, and None otherwise."""
+    machine = conductor.machine
+    if machine.awaited:
+        return _waiting(conductor, f"{conductor.federation.spec.protocol.type.unit} {status.number} is on hold")
+    if machine.phase is Phase.CLOSING and conductor.committed.transport.scheme.facts.learners_merge:
+        who = f"{status.merger} is merging" if status.merger else "waiting for a learner that may merge"
+        return FederationState.TRAINING, "", f"round {status.number}: {who}"
+    if conductor.privacy.noise.facts.secret_participants:
+        return None
+    lacks_learners = max(len(machine.ready), status.contributions) < status.quorum
+    if lacks_learners and (away := _away(conductor)):
+        return FederationState.TRAINING, "", f"round {status.number} needs {status.quorum} updates{away}"
+    return None
+
+
+def _waiting(conductor: Conductor, why: str) -> _State:
     """The state of a federation that has too few learners, with the sites that it expects back."""
     members = conductor.committed.members
-    if expected := [name for name in conductor.machine.awaited if not members.get(name).has_left]:
+    expected = [name for name in conductor.machine.awaited if not members.get(name).has_left]
+    if expected:
         why += f"; waiting for {listed(expected, _MAX_NAMES)}"
     return FederationState.WAITING_FOR_LEARNERS, RunReason.LEARNERS_MISSING, why + _away(conductor)
 
@@ -215,11 +241,12 @@ def _away(conductor: Conductor) -> str:
 
 def _not_joined(conductor: Conductor, account: Account | None) -> list[str]:
     registry = conductor.registry
-    if not (external := [group.name for group in conductor.federation.spec.learner_groups if group.external]):
+    external = [group.name for group in conductor.federation.spec.learner_groups if group.external]
+    if not external:
         return []
     # The registry starts empty after a restart, so only the account knows the sites that have joined earlier.
     earlier = account.entries if account else {}
-    seen = {name.rpartition("-")[0] for name in (*earlier, *registry.learners, *registry.refusals)}
+    seen = {group_of(name) for name in (*earlier, *registry.learners, *registry.refusals)}
     return [name for name in external if name not in seen]
 
 
@@ -253,7 +280,9 @@ def round_document(record: RoundRecord, committed: CommittedState) -> RoundDocum
 def _staleness(record: RoundRecord) -> float:
     """Mean of version − 1 − base over the tasks whose results are in the version."""
     bases = [TaskId.parse(task).base_version for task in record.tasks]
-    return sum(record.version - 1 - base for base in bases) / len(bases) if bases else 0.0
+    if not bases:
+        return 0.0
+    return sum(record.version - 1 - base for base in bases) / len(bases)
 
 
 def activity_document(activity: Activity) -> ActivityDocument:
@@ -337,19 +366,21 @@ def _not_returned(conductor: Conductor, account: Account | None) -> list[Learner
     the controller are about to return, unless the run has ended."""
     if account is None or conductor.federation.spec.parent is not None:
         return []
-    committed, registry = conductor.committed, conductor.registry
+    committed = conductor.committed
+    registry = conductor.registry
     has_ended = committed.outcome is not None
     documents = []
     for name in by_number(account.entries.keys() - registry.learners.keys() - registry.refusals.keys()):
-        group, has_left = name.rpartition("-")[0], committed.members.get(name).has_left
+        group = group_of(name)
+        has_left = has_ended or committed.members.get(name).has_left
         if has_ended or group in conductor.machine.plan.external_groups:
             documents.append(
                 LearnerDocument(
                     id=name,
                     group=group,
                     connected=False,
-                    activity="Left" if has_ended or has_left else "Lost",
-                    state=LearnerState.LEFT if has_ended or has_left else "",
+                    activity="Left" if has_left else "Lost",
+                    state=LearnerState.LEFT if has_left else "",
                     code_sha256=committed.code.latest(name),
                     train_examples=account.entries[name].examples,
                     contributions=committed.contributions.get(name, 0),
@@ -375,26 +406,30 @@ def _trained_on(account: Account) -> TrainedOn:
 
 
 def _evaluators(conductor: Conductor, listed: list[Learner]) -> list[EvaluatorDocument]:
-    done, unknown = conductor.machine.evaluators.present, Evaluator()
-    return [
-        EvaluatorDocument(
-            **_seen(conductor, learner),
-            version=(found := done.get(learner.id, unknown)).reported,
-            evaluations=found.evaluated,
-            missed=found.missed,
+    documents = []
+    for learner in listed:
+        if not learner.evaluator:
+            continue
+        record = conductor.machine.evaluators.present.get(learner.id) or Evaluator()
+        fields = _seen(conductor, learner)
+        documents.append(
+            EvaluatorDocument(**fields, version=record.reported, evaluations=record.evaluated, missed=record.missed)
         )
-        for learner in listed
-        if learner.evaluator
-    ] + [EvaluatorDocument(**refusal) for refusal in _refusals(conductor, evaluators=True)]
+    return documents + [EvaluatorDocument(**refusal) for refusal in _refusals(conductor, evaluators=True)]
 
 
 def _seen(conductor: Conductor, learner: Learner) -> dict[str, Any]:
+    """Return the fields that the documents of learners and of evaluators have in common."""
     sums = conductor.tables.sums
     connected = conductor.connections.is_connected(learner) or (
         sums is not None and bool(learner.lease) and learner.id in sums.rounds.streams.open
     )
     # Problems and the time of the last message would show that a learner has had a task.
     hidden = conductor.privacy.noise.facts.secret_participants and learner.has_been_ready and not learner.evaluator
+    message = learner.message
+    if not message and not connected:
+        # The failure of a learner that joined again, and is disconnected now, has not been solved.
+        message = learner.failure
     return {
         "id": learner.id,
         "group": learner.group,
@@ -403,8 +438,7 @@ def _seen(conductor: Conductor, learner: Learner) -> dict[str, Any]:
         "state": _state_of(conductor, learner, connected=connected, failed=bool(learner.message) and not hidden),
         "code_sha256": conductor.committed.code.latest(learner.id),
         "progress": learner.progress,
-        # The failure of a learner that joined again, and is disconnected now, has not been solved.
-        "message": "" if hidden else learner.message or ("" if connected else learner.failure),
+        "message": "" if hidden else message,
         "train_examples": learner.train_examples,
         "test_examples": learner.test_examples,
         "last_seen": None if hidden else _time(learner.last_seen),
@@ -427,19 +461,29 @@ def _state_of(conductor: Conductor, learner: Learner, *, connected: bool, failed
 def _refusals(conductor: Conductor, *, evaluators: bool) -> list[dict[str, Any]]:
     """Learners that were refused, and have never joined."""
     registry = conductor.registry
-    return [
-        {
-            "id": learner,
-            "group": group,
-            "connected": False,
-            "activity": "Lost",
-            "state": LearnerState.REFUSED,
-            "message": message,
-        }
-        for learner, message in registry.refusals.items()
-        if learner not in registry.learners
-        and ((group := learner.rpartition("-")[0]) in registry.evaluators) == evaluators
-    ]
+    refusals = []
+    for learner, message in registry.refusals.items():
+        group = group_of(learner)
+        if learner in registry.learners or (group in registry.evaluators) != evaluators:
+            continue
+        refusals.append(
+            {
+                "id": learner,
+                "group": group,
+                "connected": False,
+                "activity": "Lost",
+                "state": LearnerState.REFUSED,
+                "message": message,
+            }
+        )
+    return refusals
+
+
+def _newest_totals(committed: CommittedState, metric: str) -> Iterator[tuple[MetricSource, int, Total]]:
+    """Yield the source, the version and the total, for each source whose newest evaluation has this pooled metric."""
+    for source, (version, totals) in committed.totals.items():
+        if metric in totals:
+            yield source, version, totals[metric]
 
 
 def _confusion_matrices(committed: CommittedState) -> list[ConfusionMatrix]:
@@ -447,15 +491,16 @@ def _confusion_matrices(committed: CommittedState) -> list[ConfusionMatrix]:
     if (noisy := noisy_counts(totals)) is not None and noisy.estimates()["accuracy"].is_shown:
         counts, error = noisy.confusion_matrix()
         return [ConfusionMatrix(version=version, source=MetricSource.LEARNERS, counts=counts, error=error)]
-    return [
-        ConfusionMatrix(version=version, source=source, counts=[list(map(round, row)) for row in total.sums.tolist()])
-        for source, (version, totals) in committed.totals.items()
-        if (total := totals.get(CONFUSION_MATRIX))
-    ]
+    matrices = []
+    for source, version, total in _newest_totals(committed, CONFUSION_MATRIX):
+        rounded = [list(map(round, row)) for row in total.sums.tolist()]
+        matrices.append(ConfusionMatrix(version=version, source=source, counts=rounded))
+    return matrices
 
 
 def _with_classes(matrix: ConfusionMatrix, committed: CommittedState) -> ConfusionMatrix:
-    """A model can have other outputs than its data has classes. The names are then left out."""
+    """Add the names of the classes to a matrix. A model can have other outputs than its data has classes. The names are
+    then left out."""
     names = committed.input_names.names(CLASSES)
     return matrix.model_copy(update={"classes": list(names)}) if len(names) == len(matrix.counts) else matrix
 
@@ -463,8 +508,10 @@ def _with_classes(matrix: ConfusionMatrix, committed: CommittedState) -> Confusi
 def _without_small_cells(
     matrices: list[ConfusionMatrix], min_count: int
 ) -> tuple[list[ConfusionMatrix], list[PartialConfusionMatrix]]:
-    """They have separate fields, because clients of earlier releases require a number in each cell."""
-    whole, partial = [], []
+    """Divide the matrices into whole ones and those with hidden cells. The document has separate fields for them,
+    because clients of earlier releases require a number in each cell."""
+    whole = []
+    partial = []
     for matrix in matrices:
         if matrix.error is None and (hidden := hidden_cells(np.array(matrix.counts), min_count)).any():
             counts = np.where(hidden, np.array(None), matrix.counts).tolist()
@@ -479,33 +526,44 @@ def _without_small_cells(
 
 
 def _roc_curves(committed: CommittedState) -> list[RocCurve]:
-    return [
-        RocCurve(version=version, source=source, auc=roc.area(total.sums), true_positive_rates=rates.round(4).tolist())
-        for source, (version, totals) in committed.totals.items()
-        if (total := totals.get(AUC)) and (rates := roc.curve(total.sums)) is not None
-    ]
+    curves = []
+    for source, version, total in _newest_totals(committed, AUC):
+        rates = roc.curve(total.sums)
+        if rates is not None:
+            auc = roc.area(total.sums)
+            curves.append(
+                RocCurve(version=version, source=source, auc=auc, true_positive_rates=rates.round(4).tolist())
+            )
+    return curves
 
 
 def _calibration_curves(committed: CommittedState, min_count: int) -> list[CalibrationCurve]:
     # Learners of release 0.3.0 merge bins without a warning, and a site's policy may have its own minCount.
     merged = min_count > 1 or any(each.reason == WarningReason.CALIBRATION_MERGED for each in committed.warnings)
+    curves = []
+    for source, version, total in _newest_totals(committed, CALIBRATION):
+        has_several_labels = total.sums.shape[1] > 1
+        for label, sums in enumerate(total.sums.T[:_MAX_CURVES]):
+            if not sums[: calibration.BINS].any():
+                continue
+            curve = CalibrationCurve(
+                version=version,
+                source=source,
+                label=label if has_several_labels else None,
+                error=calibration.error(sums),
+                merged=merged,
+                bins=_calibration_bins(sums),
+            )
+            curves.append(curve)
+    return curves
+
+
+def _calibration_bins(sums: Sums) -> list[CalibrationBin]:
+    """Return the bins of one label that have examples."""
     return [
-        CalibrationCurve(
-            version=version,
-            source=source,
-            label=label if total.sums.shape[1] > 1 else None,
-            error=calibration.error(sums),
-            merged=merged,
-            bins=[
-                CalibrationBin(examples=round(examples), events=round(events), risk=risks / examples)
-                for examples, risks, events in sums.reshape(3, -1).T
-                if examples >= 1
-            ],
-        )
-        for source, (version, totals) in committed.totals.items()
-        if (total := totals.get(CALIBRATION))
-        for label, sums in enumerate(total.sums.T[:_MAX_CURVES])
-        if sums[: calibration.BINS].any()
+        CalibrationBin(examples=round(examples), events=round(events), risk=risks / examples)
+        for examples, risks, events in sums.reshape(3, -1).T
+        if examples >= 1
     ]
 
 

@@ -40,7 +40,7 @@ _MAX_SHARE = 0.05
 """Maximum share of the event loop's time for each viewer."""
 
 _MAX_ACTIVITIES = 5_000
-"""Maximum number in one event."""
+"""The maximum number of activities in one event."""
 
 
 @dataclass(frozen=True)
@@ -176,7 +176,8 @@ class Events:
         for name, documents in lists.items():
             # Otherwise, each heartbeat would count as a change.
             timeless = [each.model_copy(update={"last_seen": None}) for each in documents]
-            if changed := [each for each in timeless if known.learners.get(each.id) != each]:
+            changed = [each for each in timeless if known.learners.get(each.id) != each]
+            if changed:
                 found[name] = changed
             present |= {each.id: each for each in timeless}
         if gone := sorted(known.learners.keys() - present.keys()):
@@ -184,26 +185,26 @@ class Events:
         known.learners = present
 
     async def _add_rounds(self, known: _Known, document: FederationDocument, found: dict[str, object]) -> None:
-        """One page of rounds at a time, and the latest rounds whose metrics have arrived since."""
-        committed, before = self._conductor.committed, known.federation
-        if (
-            before is not None
-            and _as_of(before) == _as_of(document)
-            and known.position.round >= document.committed_rounds
-        ):
+        """Add one page of rounds, and the latest rounds whose metrics have arrived since."""
+        committed = self._conductor.committed
+        is_unchanged = known.federation is not None and _as_of(known.federation) == _as_of(document)
+        if is_unchanged and known.position.round >= document.committed_rounds:
             return
-        after, store = max(0, known.position.round - RECENT), committed.store
-        records = await committed.in_store(lambda: store.history.rounds(after, PAGE))
+        history = committed.store.history
+        after = max(0, known.position.round - RECENT)
+        records = await committed.in_store(lambda: history.rounds(after, PAGE))
         rounds = [round_document(record, committed) for record in records]
-        if changed := [entry for entry in rounds if known.rounds.get(entry.number) != entry]:
+        changed = [entry for entry in rounds if known.rounds.get(entry.number) != entry]
+        if changed:
             found["rounds"] = summaries(changed)
             known.rounds = {entry.number: entry for entry in rounds[-RECENT:]}
         reached = rounds[-1].number if len(rounds) == PAGE else document.committed_rounds
         known.position = replace(known.position, round=reached)
-        found["models"] = [model_document(each, committed) for each in await committed.in_store(store.history.stored)]
+        found["models"] = [model_document(each, committed) for each in await committed.in_store(history.stored)]
         version = evaluated_version(document)
-        reports = await committed.in_store(lambda: store.history.learner_evaluations(version, 1))
-        if (evaluations := [evaluation_document(report) for report in reports]) != known.evaluations:
+        reports = await committed.in_store(lambda: history.learner_evaluations(version, 1))
+        evaluations = [evaluation_document(report) for report in reports]
+        if evaluations != known.evaluations:
             found["evaluations"] = known.evaluations = evaluations
 
 

@@ -10,8 +10,8 @@ from metisfl_controller.clock import Clock
 
 
 class Outbox(asyncio.Queue[pb.Task | Exception]):
-    """A task can wait for seconds behind those of other learners, and its learner counts the deadline from its
-    arrival."""
+    """A queue that measures how long each task waits. A task can wait for seconds behind those of other learners, and
+    its learner counts the deadline from its arrival."""
 
     def __init__(self, clock: Clock) -> None:
         super().__init__()

@@ -13,11 +13,13 @@ from metisfl.wire.capabilities import PROXIMAL_TERM, Need
 from metisfl.wire.layout import Buffer
 from metisfl.wire.tensor_files import MAX_HEADER_BYTES
 from metisfl_controller.conductor.conductor import Conductor
+from metisfl_controller.state.committed import CommittedState
 from metisfl_controller.state.given_model import read_travelling
 
 
 def request_routes(conductor: Conductor) -> APIRouter:
-    routes, committed = APIRouter(), conductor.committed
+    routes = APIRouter()
+    committed = conductor.committed
 
     @routes.get("/v1/tensors", summary="Names of the model's tensors")
     async def tensors() -> TensorsDocument:
@@ -25,13 +27,15 @@ def request_routes(conductor: Conductor) -> APIRouter:
             raise HTTPException(404, "no model version has been committed yet")
         frozen = committed.unsent.frozen
         declared, unsent = conductor.connections.declared or (None, committed.unsent)
+        frozen_tensors = frozen.layout.tensors if frozen else ()
+        declared_tensors = declared.tensors if declared else ()
         return TensorsDocument(
             sent=[tensor.name for tensor in committed.layout.tensors],
             not_trainable=[tensor.name for tensor in committed.layout.tensors if not tensor.trainable],
             frameworks=sorted({learner.framework for learner in conductor.registry.learners.values()} - {""}),
-            frozen=[tensor.name for tensor in frozen.layout.tensors] if frozen else [],
+            frozen=[tensor.name for tensor in frozen_tensors],
             ties=dict(committed.unsent.ties),
-            declared=[tensor.name for tensor in declared.tensors] if declared else [],
+            declared=[tensor.name for tensor in declared_tensors],
             declared_ties=dict(unsent.ties),
             input_names=committed.input_names.to_json(),
         )
@@ -57,9 +61,9 @@ def request_routes(conductor: Conductor) -> APIRouter:
     @routes.post("/v1/rounds", summary="Make a round from the model in the body, a safetensors file", status_code=202)
     async def request_round(request: Request, asked: Annotated[RoundRequest, Query()]) -> RequestedRoundDocument:
         before = conductor.requests.current
-        if before is None or before.asked.id != asked.id or (before.failure and await _may_repeat()):
-            _require_capabilities(asked)
-            conductor.requests.request_round(asked, await _model(request))
+        if before is None or before.asked.id != asked.id or (before.failure and await _may_repeat(committed)):
+            _require_capabilities(conductor, asked)
+            conductor.requests.request_round(asked, await _receive_model(request, committed))
         return await requested()
 
     @routes.post("/v1/federation/end", summary="End the federation, as its parent has", status_code=204)
@@ -67,33 +71,36 @@ def request_routes(conductor: Conductor) -> APIRouter:
         conductor.requests.end_federation(asked)
         return Response(status_code=204)
 
-    async def _may_repeat() -> bool:
-        """Not after a masked sum could not be opened. It may still become known, and a second sum of the same trainings
-        with other contributors would differ from it by single updates."""
-        return await committed.in_store(committed.store.masked_sum) is None
-
-    def _require_capabilities(asked: RoundRequest) -> None:
-        """The spec of a site's group does not follow changes of its parent's, so a request may need more."""
-        needs = conductor.connections.needs
-        if asked.proximal_mu and all(need.capability != PROXIMAL_TERM for need in needs):
-            need = Need(
-                PROXIMAL_TERM, f"the parent's training.proximalMu is {asked.proximal_mu}", "set proximalMu to 0"
-            )
-            conductor.connections.require_capabilities([*needs, need])
-
-    async def _model(request: Request) -> Buffer:
-        layout, unsent = committed.layout, committed.unsent
-        if layout is None or committed.outcome is not None:
-            why = "there is no model yet" if layout is None else "the federation has ended"
-            raise HTTPException(409, f"no round can be made: {why}")
-        with tempfile.TemporaryFile(dir=committed.store.directory) as file:
-            await _receive(request, file, layout.nbytes + MAX_HEADER_BYTES)
-            try:
-                return await asyncio.to_thread(lambda: read_travelling(file, layout, unsent, committed.allocate))
-            except ValueError as error:
-                raise HTTPException(422, f"the model cannot be used: {error}") from error
-
     return routes
+
+
+async def _may_repeat(committed: CommittedState) -> bool:
+    """Return whether a failed round may be repeated. It may not if its masked sum could not be opened: that sum may
+    still become known, and a second one with other contributors would differ from it by single updates."""
+    return await committed.in_store(committed.store.masked_sum) is None
+
+
+def _require_capabilities(conductor: Conductor, asked: RoundRequest) -> None:
+    """Require what the request needs. The spec of a site's group does not follow changes of its parent's."""
+    needs = conductor.connections.needs
+    if asked.proximal_mu and all(need.capability != PROXIMAL_TERM for need in needs):
+        need = Need(PROXIMAL_TERM, f"the parent's training.proximalMu is {asked.proximal_mu}", "set proximalMu to 0")
+        conductor.connections.require_capabilities([*needs, need])
+
+
+async def _receive_model(request: Request, committed: CommittedState) -> Buffer:
+    """Read the model in the request's body. Raises HTTPException if it cannot be used."""
+    layout = committed.layout
+    unsent = committed.unsent
+    if layout is None or committed.outcome is not None:
+        why = "there is no model yet" if layout is None else "the federation has ended"
+        raise HTTPException(409, f"no round can be made: {why}")
+    with tempfile.TemporaryFile(dir=committed.store.directory) as file:
+        await _receive(request, file, layout.nbytes + MAX_HEADER_BYTES)
+        try:
+            return await asyncio.to_thread(lambda: read_travelling(file, layout, unsent, committed.allocate))
+        except ValueError as error:
+            raise HTTPException(422, f"the model cannot be used: {error}") from error
 
 
 async def _receive(request: Request, file: BinaryIO, most: int) -> None:

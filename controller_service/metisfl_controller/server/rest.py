@@ -89,11 +89,19 @@ def build_app(conductor: Conductor, events: Events) -> FastAPI:
         redoc_url=None,
         responses={401: {"description": "The token is missing or wrong"}, 503: {"description": "The disk fails"}},
     )
-    committed, store = conductor.committed, conductor.committed.store
 
     @app.exception_handler(StateError)
     async def disk_failed(_: Request, error: StateError) -> JSONResponse:
         return JSONResponse({"detail": str(error)}, status_code=503)
+
+    _add_service_routes(app, conductor)
+    _add_status_routes(app, conductor, events)
+    _add_model_routes(app, conductor)
+    return app
+
+
+def _add_service_routes(app: FastAPI, conductor: Conductor) -> None:
+    """Add the web page, the probes and the Prometheus metrics."""
 
     @app.get("/", response_class=HTMLResponse, summary="The web page")
     async def page() -> HTMLResponse:
@@ -110,6 +118,12 @@ def build_app(conductor: Conductor, events: Events) -> FastAPI:
     @app.get("/metrics", summary="Prometheus metrics", response_class=PlainTextResponse)
     async def metrics() -> Response:
         return Response(generate_latest(conductor.metrics.registry), media_type=CONTENT_TYPE_LATEST)
+
+
+def _add_status_routes(app: FastAPI, conductor: Conductor, events: Events) -> None:
+    """Add the routes for the federation's state and its history."""
+    committed = conductor.committed
+    store = committed.store
 
     @app.get("/v1/federation", summary="State of the federation")
     async def federation() -> FederationDocument:
@@ -142,6 +156,12 @@ def build_app(conductor: Conductor, events: Events) -> FastAPI:
         stream = events.stream(Position.parse(last_event_id))
         return StreamingResponse(stream, media_type="text/event-stream", headers=EVENT_HEADERS)
 
+
+def _add_model_routes(app: FastAPI, conductor: Conductor) -> None:
+    """Add the routes that list and download models, updates and archives."""
+    committed = conductor.committed
+    store = committed.store
+
     @app.get("/v1/models", summary="Stored model versions, oldest first")
     async def models() -> list[ModelDocument]:
         return [model_document(version, committed) for version in await committed.in_store(store.history.stored)]
@@ -163,7 +183,8 @@ def build_app(conductor: Conductor, events: Events) -> FastAPI:
         stored = _find(await committed.in_store(store.history.stored), version, committed.outcome)
         if sent_only:
             stored = replace(stored, whole=None)
-        name, headers = f"{conductor.federation.metadata.name}-{stored.file}", _headers(stored)
+        name = f"{conductor.federation.metadata.name}-{stored.file}"
+        headers = _headers(stored)
         content = await asyncio.to_thread(store.published, stored)
         if isinstance(content, Path):
             return FileResponse(content, media_type=_BINARY, filename=name, headers=headers)
@@ -180,7 +201,8 @@ def build_app(conductor: Conductor, events: Events) -> FastAPI:
         responses=_content("application/x-tar", _409="There is nothing to archive"),
     )
     async def archive() -> StreamingResponse:
-        name, configuration = conductor.federation.metadata.name, conductor.specs.configuration
+        name = conductor.federation.metadata.name
+        configuration = conductor.specs.configuration
         plan = plan_of(configuration.plan, configuration.federation.spec, committed.learners)
         try:
             made = await committed.in_store(lambda: export(store, name, conductor.uid, plan))
@@ -188,8 +210,6 @@ def build_app(conductor: Conductor, events: Events) -> FastAPI:
             raise HTTPException(409, str(error)) from error
         headers = {"Content-Length": str(made.size), "Content-Disposition": f'attachment; filename="{name}.tar"'}
         return StreamingResponse(made.content(), media_type="application/x-tar", headers=headers)
-
-    return app
 
 
 def _headers(stored: StoredVersion) -> dict[str, str]:

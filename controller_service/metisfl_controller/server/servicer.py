@@ -123,15 +123,18 @@ class Servicer:
         if len(ready.held_tasks) > MAX_HELD_TASKS:
             await abort(context, grpc.StatusCode.INVALID_ARGUMENT, f"more than {MAX_HELD_TASKS} held tasks")
         try:
-            layout, unsent = self._layout_of(ready), UnsentTensors.from_proto(ready.unsent)
-            return self._calls.ready(learner, ready, (layout, unsent, InputNames.from_proto(ready.input_names)), outbox)
+            layout = self._layout_of(ready)
+            unsent = UnsentTensors.from_proto(ready.unsent)
+            input_names = InputNames.from_proto(ready.input_names)
+            return self._calls.ready(learner, ready, (layout, unsent, input_names), outbox)
         except LayoutError as error:
             await abort(context, grpc.StatusCode.INVALID_ARGUMENT, f"the learner's model: {error}")
         except StreamRefusedError as error:
             await abort(context, grpc.StatusCode.FAILED_PRECONDITION, str(error))
 
     def _layout_of(self, ready: pb.Ready) -> Layout:
-        """Thousands of learners describe the same layout, so they share one object. Raises LayoutError."""
+        """Return the layout that a learner describes. Thousands of learners describe the same one, so they share one
+        object. Raises LayoutError."""
         if self._last_layout is None or not self._last_layout.is_described_by(ready.layout):
             self._last_layout = Layout.from_proto(ready.layout)
         return self._last_layout
@@ -178,6 +181,9 @@ class Servicer:
             if step is not None:
                 await self._stream(step, learner, request, context)
                 return
+        await self._send_version(learner, request, context)
+
+    async def _send_version(self, learner: Learner, request: pb.DownloadRequest, context: Context) -> None:
         try:
             model = await self._calls.version(request.model_version, unrounded=request.unrounded)
         except DiskFailedError as error:
@@ -229,7 +235,8 @@ class Servicer:
 
     @cached_property
     def _download_turns(self) -> DownloadTurns:
-        """It is created for the first download, when the model's size is known."""
+        """The turns that all downloads share. They are created for the first download, when the model's size is
+        known."""
         committed = self._conductor.committed
         return DownloadTurns(committed.memory.downloads(committed.layout))
 

@@ -57,19 +57,23 @@ class UploadCall:
             return False
         if not (isinstance(first, WholeUpload) or (isinstance(first, pb.UploadRequest) and first.HasField("header"))):
             await abort(context, grpc.StatusCode.INVALID_ARGUMENT, "an upload must begin with its header")
-        calls, header, whole = self._calls, first.header, False
+        calls = self._calls
+        header = first.header
+        has_received_chunks = False
         attempt = Attempt(await holder(self._conductor, self._authorizer, header.lease_id, context), header.lease_id)
         task = await _task_of(header, attempt.learner, context)
         async with self._reporting_failures(context):
             upload = calls.begin_upload(attempt, task, header)
             try:
                 if await calls.wait_for_space(attempt, upload):
-                    await self._receive(upload, attempt, await _grant(upload, attempt, first, messages, context))
-                    whole = True
-                await context.write(self._receipt(*await calls.finish_upload(upload)))
+                    chunks = await _grant(upload, attempt, first, messages, context)
+                    await self._receive(upload, attempt, chunks)
+                    has_received_chunks = True
+                outcome, text = await calls.finish_upload(upload)
+                await context.write(self._receipt(outcome, text))
             finally:
                 calls.end_upload(attempt, upload)
-        return whole
+        return has_received_chunks
 
     @asynccontextmanager
     async def _reporting_failures(self, context: Context) -> AsyncIterator[None]:
@@ -142,7 +146,8 @@ async def _grant(
 def _extend(stall: asyncio.Timeout) -> None:
     """Extend the time limit after receiving data. Setting the timer costs as much as processing a chunk, so this is not
     done for each one."""
-    now, when = asyncio.get_running_loop().time(), stall.when()
+    now = asyncio.get_running_loop().time()
+    when = stall.when()
     if when is not None and when < now + STALLED_SECONDS * 59 / 60:
         stall.reschedule(now + STALLED_SECONDS)
 

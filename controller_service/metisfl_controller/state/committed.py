@@ -228,12 +228,12 @@ class CommittedState:
 
     @property
     def wrapped_name(self) -> str:
-        """See `JoinResponse.wrapped_name`."""
+        """The value of `JoinResponse.wrapped_name` for the federation's model; empty until there is one."""
         return "" if self.layout is None else wrapped_name(self.unsent.names(self.layout))
 
     @property
     def frozen_scales(self) -> bool:
-        """See `JoinResponse.frozen_scales`."""
+        """The value of `JoinResponse.frozen_scales` for the federation's model; true until there is one."""
         return self.layout is None or self.unsent.has_scales
 
     def take_layout(self, layout: Layout, unsent: UnsentTensors = ALL_SENT) -> None:

@@ -33,8 +33,9 @@ def check_file(directory: Path) -> None:
 
 
 def check_history(directory: Path, database: sqlite3.Connection) -> list[int]:
-    """Raises StateError if the format is newer than this release, or if the history or a required model is missing.
-    Returns versions whose files are missing, but not required: neither the newest nor the published one."""
+    """Check the history, and return the versions whose files are missing but not required: neither the newest nor the
+    published one. Raises StateError if the format is newer than this release, or if the history or a required model is
+    missing."""
     try:
         check_state(database)
     except NewerFormatError as error:

@@ -22,7 +22,7 @@ class CodeRecord:
     def __init__(self, stored: Iterable[LearnerCode] = ()) -> None:
         self._entries: defaultdict[str, list[LearnerCode]] = defaultdict(list)
         self._users: defaultdict[str, set[str]] = defaultdict(set)
-        """By digest: the learners whose latest entry has it."""
+        """The learners whose latest entry has a digest, by that digest."""
         for entry in stored:
             self.add(entry, replace=False)
         self.changed = False

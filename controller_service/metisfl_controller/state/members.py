@@ -16,7 +16,7 @@ class Member(NamedTuple):
     is_aggregator: bool = False
     is_away: bool = False
     has_left: bool = False
-    """Its site has ended its participation for good."""
+    """Whether its site has ended its participation for good."""
 
 
 class Members:

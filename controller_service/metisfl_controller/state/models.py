@@ -119,7 +119,8 @@ def read_buffers(path: Path, sha256: str, allocate: Allocate = aligned_zeros) ->
 
 
 def map_buffers(path: Path, sha256: str) -> dict[str, Buffer]:
-    """Like `read_buffers`, but as read-only views of the file, which take nothing of the memory budget."""
+    """Return the arrays that `read_buffers` would read as read-only views of the file, which take nothing of the memory
+    budget."""
     with _undamaged(path, sha256) as file:
         whole = mapped_file(path, os.fstat(file.fileno()).st_size)
         return {name: whole[at.start : at.start + at.nbytes] for name, at in read_header(file).locations.items()}

@@ -21,7 +21,7 @@ class Spent:
     epsilon: float = 0.0
     divergences: Divergences = field(default_factory=as_divergences)
     order: float | None = None
-    """See `Budget.order`; None if learners choose their own noise."""
+    """The Rényi order of the budget (`Budget.order`); None if learners choose their own noise."""
 
     def covers(self, other: Spent) -> bool:
         return self.epsilon >= other.epsilon and bool((self.divergences >= other.divergences).all())
@@ -33,7 +33,7 @@ class Spent:
 
 @dataclass(frozen=True)
 class SharedCost:
-    """With shared noise: the cost of all sums that were begun, and their cost if single updates are read."""
+    """The cost of all sums with shared noise that were begun, and their cost if single updates are read."""
 
     with_masks: Divergences = field(default_factory=as_divergences)
     without_masks: Divergences = field(default_factory=as_divergences)
@@ -47,7 +47,7 @@ class Spender:
     """The largest that it has reported."""
 
     is_late: bool = False
-    """It first joined after training had begun, and may be a site that had another name before."""
+    """Whether it first joined after training had begun, so that it may be a site that had another name before."""
 
 
 class SpenderTable:
@@ -92,8 +92,8 @@ class PrivacyTable:
         self._database.execute("INSERT OR REPLACE INTO privacy_without_masks VALUES (1, ?, ?)", texts)
 
     def epsilons(self, first: int = 0) -> Mapping[int, float]:
-        """For each version from `first` on, the ε that had been spent when it was committed; empty without
-        differential privacy."""
+        """Return the ε that had been spent when each version from `first` on was committed; empty without differential
+        privacy."""
         rows = self._database.execute(
             "SELECT version, (SELECT epsilon FROM privacy_spent WHERE version <= versions.version "
             "ORDER BY version DESC LIMIT 1) FROM versions WHERE version >= ?",

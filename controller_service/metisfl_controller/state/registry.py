@@ -18,6 +18,7 @@ from metisfl.text import listed, shortened
 from metisfl.wire.input_names import NO_NAMES, InputNames
 from metisfl.wire.layout import Layout
 from metisfl.wire.unsent import ALL_SENT, UnsentTensors
+from metisfl_controller.rounds.values.names import group_of
 
 MAX_CAUSES = 5
 """Maximum number of causes in the message about a failed run."""
@@ -71,7 +72,7 @@ class Learner:
     downloaded_at: float | None = None
     """Since when it has had the whole model for a task that it has not started."""
     unresponsive: bool = False
-    """It is connected, but cannot start a task, because its code has not returned from an earlier one."""
+    """Whether it is connected but cannot start a task, because its code has not returned from an earlier one."""
     message: str = ""
     failure: str = ""
     """The last error, until the learner delivers a result. `message` is cleared earlier, when it is ready for another
@@ -82,9 +83,9 @@ class Learner:
     """The tensors that are sent in every round, including additional names of tied tensors."""
     unsent: UnsentTensors = ALL_SENT
     own_names: dict[str, str] = field(default_factory=dict)
-    """From the federation's names of tensors to the learner's, if they differ by PyTorch's wrappers."""
+    """The map from the federation's names of tensors to the learner's, if they differ by PyTorch's wrappers."""
     offers_earlier_layout: bool = False
-    """It can declare its model as release 0.3 did, and the spec tolerates that."""
+    """Whether it can declare its model as release 0.3 did, and the spec tolerates that."""
     input_names: InputNames = NO_NAMES
     partial_models: bool = False
     """Whether its release supports unsent tensors."""
@@ -102,9 +103,9 @@ class Learner:
     """Whether it has asked for the published model."""
     model_sent: bool = False
     departure: str = ""
-    """Without a lease: the value of LearnerState that says why, unless it is lost."""
+    """Why the learner has no lease, as a value of LearnerState; empty if it has one or is lost."""
     has_left: bool = False
-    """Its site has said that it ends its participation for good. A learner that is only stopped may return."""
+    """Whether its site has ended its participation for good. A learner that is only stopped may return."""
 
     @property
     def is_idle(self) -> bool:
@@ -197,12 +198,12 @@ class Registry:
     def absent_from(self, contributors: Set[str]) -> set[str]:
         """The ids of the other learners that have joined, were refused or are awaited, without evaluators."""
         known = {*self.learners, *self.refusals}
-        contributed = Counter(each.rpartition("-")[0] for each in contributors)
+        contributed = Counter(group_of(each) for each in contributors)
         for group, count in self.awaited.items():
             # In an external group, any learner can be the awaited one.
             if contributed[group] < count:
                 known |= {f"{group}-{ordinal}" for ordinal in range(count)}
-        return {each for each in known - contributors if each.rpartition("-")[0] not in self.evaluators}
+        return {each for each in known - contributors if group_of(each) not in self.evaluators}
 
     def outdated(self) -> list[Learner]:
         """Learners with a lease that joined with other parameters or partitions, or in another role, than they would
@@ -327,7 +328,7 @@ class Registry:
         failures = self.refusals | {each.id: each.failure for each in self.learners.values()}
         found: dict[str, list[str]] = {}
         for name, why in sorted(failures.items()):
-            if why and name.rpartition("-")[0] not in ignored and _last_line(why) not in known:
+            if why and group_of(name) not in ignored and _last_line(why) not in known:
                 found.setdefault(_last_line(why), []).append(name)
         return "; ".join(shortened((f"{listed(names, 1)}: {why}" for why, names in found.items()), MAX_CAUSES))
 

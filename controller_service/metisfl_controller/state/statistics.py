@@ -16,7 +16,7 @@ class StoredSum:
 
     contributors: frozenset[str]
     total: bytes | None = None
-    """None while its masks are being removed."""
+    """The words of the total; None while its masks are being removed."""
 
 
 class StatisticsTables:

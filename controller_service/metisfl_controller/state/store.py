@@ -127,7 +127,7 @@ class Store:
         self.preparation = ""
         """How a table becomes the model's inputs, as JSON. Each new version's file stores it."""
         self.encryption: StoredEncryption | None = None
-        """Set if versions after the initial one are encrypted."""
+        """The encryption of the versions after the initial one; None if they are not encrypted."""
         self._checkpoints = checkpoints
         self._is_mock = federation is not None and federation.is_mock
         self._always_kept = {0} if keep_initial else set()

@@ -30,17 +30,19 @@ class Blend(Enum):
     """How a version is made from updates."""
 
     ROUND = auto()
-    """It is the mean of one round's models, so a learner's share is c_k."""
+    """A version is the mean of one round's models, so a learner's share is c_k."""
 
     LATEST = auto()
-    """It is the mean of each learner's latest model (FedRec), so a share is proportional to the latest s_k · p_k."""
+    """A version is the mean of each learner's latest model (FedRec), so a share is proportional to the latest s_k ·
+    p_k."""
 
     MIXED = auto()
-    """It is (1 − c_k) · previous version + c_k · model (FedAsync), so each version reduces all earlier shares. The
-    initial model has the rest."""
+    """A version is (1 − c_k) · previous version + c_k · model (FedAsync), so it reduces all earlier shares. The initial
+    model has the rest."""
 
     SUMMED = auto()
-    """It is the initial model plus all updates (balanced steps, FedBuff), so a share follows the sum of all c_k."""
+    """A version is the initial model plus all updates (balanced steps, FedBuff), so a share follows the sum of all
+    c_k."""
 
 
 @dataclass(frozen=True)
@@ -95,7 +97,7 @@ class Contributor(NamedTuple):
 class _Update(NamedTuple):
     learner: str
     due_weight: float
-    """Its weight by `spec.aggregation.weighting`."""
+    """The update's weight by `spec.aggregation.weighting`."""
 
     weight: float
     scale: float

@@ -22,14 +22,15 @@ PAUSE_SECONDS = 1.0
 """Points of fast rounds are collected for this long, and sent together."""
 
 _FINAL_PAUSE_SECONDS = 2.0
-"""Between attempts while the end of the run waits for them."""
+"""The pause between attempts while the end of the run waits for them."""
 
 SettledBelow = Callable[[], Mapping[MetricSource, int]]
-"""For each source, the first version whose metrics may still be replaced."""
+"""A function that returns, for each source, the first version whose metrics may still be replaced."""
 
 
 class Follower:
-    """Runs from its creation until `close`. `on_attempt` is called after each attempt, when `problem` is current."""
+    """Sends the history to one tracker. Runs from its creation until `close`. `on_attempt` is called after each
+    attempt, when `problem` is current."""
 
     def __init__(
         self,
@@ -65,10 +66,12 @@ class Follower:
         while not self.done.is_set():
             try:
                 await self._catch_up()
-                self.problem, failures = "", 0
+                self.problem = ""
+                failures = 0
             except Exception as error:  # noqa: BLE001 - whatever it is, training continues, and a warning reports it
                 self.problem = str(error) if isinstance(error, TrackingError) else f"{type(error).__name__}: {error}"
-                self._opened_with, failures = None, failures + 1
+                self._opened_with = None
+                failures += 1
             self._on_attempt()
             await self._pause(BACKOFF.delay(failures - 1) if failures else PAUSE_SECONDS)
 
@@ -80,13 +83,16 @@ class Follower:
             await asyncio.wait_for(self.hurry.wait(), seconds)
 
     async def _catch_up(self) -> None:
-        committed, spec = self._committed, self.spec
+        committed = self._committed
+        spec = self.spec
         privacy = committed.store.privacy if spec.differential_privacy else None
         if self._opened_with != spec:
             snapshot = await committed.in_store(committed.store.snapshot)
-            self._known, self._reader = await self._tracker.open(spec, snapshot.started_at), PointReader(privacy)
+            self._known = await self._tracker.open(spec, snapshot.started_at)
+            self._reader = PointReader(privacy)
             self._opened_with = spec
-        outcome, settled_below = committed.outcome, self._settled_below()
+        outcome = committed.outcome
+        settled_below = self._settled_below()
         if outcome is not None:
             self._reader = PointReader(privacy)  # for metrics that never became conclusive
             settled_below = dict.fromkeys(MetricSource, committed.latest.version + 1 if committed.latest else 0)

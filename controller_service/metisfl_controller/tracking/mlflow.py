@@ -22,9 +22,11 @@ from metisfl_controller.tracking.tracker import Point, TrackingError
 
 UID_TAG = "metisfl.uid"
 _BATCH_SIZES = {"metrics": 1000, "params": 100, "tags": 100}
-"""Limits of the server."""
-_HISTORY_PAGE, _RUNS_PAGE = 10_000, 100
-_MAX_KEY, _MAX_VALUE = 200, 500
+"""The most entries of each kind that the server takes in one request."""
+_HISTORY_PAGE = 10_000
+_RUNS_PAGE = 100
+_MAX_KEY = 200
+_MAX_VALUE = 500
 
 _HINTS: Mapping[int, str] = {
     HTTPStatus.UNAUTHORIZED: f"set {CREDENTIALS}",
@@ -37,18 +39,22 @@ class _NotFoundError(TrackingError):
 
 
 class Mlflow:
-    """`name` and `uid`: of the federation. `environment` has MLflow's variables and the proxy variables."""
+    """The MLflow run of the federation with this `name` and `uid`. `environment` has MLflow's variables and the proxy
+    variables."""
 
     def __init__(self, spec: MlflowSpec, name: str, uid: str, environment: Mapping[str, str]) -> None:
-        self._url, self._experiment = spec.url.rstrip("/"), spec.experiment or name
-        self._name, self._uid = name, uid
+        self._url = spec.url.rstrip("/")
+        self._experiment = spec.experiment or name
+        self._name = name
+        self._uid = uid
         self._run = ""
         self._environment = environment
         self._client: httpx.AsyncClient | None = None
 
     async def open(self, spec: FederationSpec, started_at: float | None) -> set[tuple[str, int]]:
         run = await self._find_or_create_run(await self._experiment_id(), started_at or time.time())
-        self._run, data = run["info"]["run_id"], run.get("data", {})
+        self._run = run["info"]["run_id"]
+        data = run.get("data", {})
         if run["info"].get("lifecycle_stage") == "deleted":
             raise TrackingError(f"the run {self._run} at {self._url} was deleted: restore it, or remove spec.tracking")
         await self._log_spec(spec, {each["key"]: each.get("value", "") for each in data.get("params", [])})
@@ -83,7 +89,8 @@ class Mlflow:
         return str(found["experiment_id"])
 
     async def _find_or_create_run(self, experiment: str, started_at: float) -> Any:
-        """The server creates a run for every request, also if its answer is lost."""
+        """Return the federation's run. It is searched first, because the server creates a run for every request, also
+        if its answer is lost."""
         search = {
             "experiment_ids": [experiment],
             "filter": f"tags.`{UID_TAG}` = '{self._uid}'",
@@ -101,12 +108,13 @@ class Mlflow:
         return (await self._post("runs/create", experiment_id=experiment, **run))["run"]
 
     async def _log_spec(self, spec: FederationSpec, logged: Mapping[str, str]) -> None:
-        """Parameters cannot be changed, so later values become tags."""
+        """Log the spec's fields as parameters. These cannot be changed, so later values become tags."""
         fields = {_key(path): shown_value(path, value)[:_MAX_VALUE] for path, value in flat_fields(spec).items()}
         await self._log("params", _pairs({key: value for key, value in fields.items() if key not in logged}))
-        changed = {f"metisfl.changed.{key}": value for key, value in fields.items() if logged.get(key, value) != value}
-        guarantee = {"metisfl.privacy": text} if (text := guarantee_text(spec)) else {}
-        await self._log("tags", _pairs(changed | guarantee))
+        tags = {f"metisfl.changed.{key}": value for key, value in fields.items() if logged.get(key, value) != value}
+        if guarantee := guarantee_text(spec):
+            tags["metisfl.privacy"] = guarantee
+        await self._log("tags", _pairs(tags))
 
     async def _steps(self, key: str) -> AsyncIterator[int]:
         query = {"run_id": self._run, "metric_key": key, "max_results": _HISTORY_PAGE}
@@ -117,7 +125,8 @@ class Mlflow:
     async def _pages(
         self, request: Callable[..., Awaitable[Any]], path: str, query: Mapping[str, Any]
     ) -> AsyncIterator[Any]:
-        page, tokens = await request(path, **query), set()
+        page = await request(path, **query)
+        tokens = set()
         yield page
         while token := page.get("next_page_token"):
             if token in tokens:
@@ -162,7 +171,7 @@ class Mlflow:
 
 
 def _key(path: str) -> str:
-    """The server only accepts names that could be file names."""
+    """Return the path of a field as a key. The server only accepts names that could be file names."""
     return re.sub(r"[^\w.-]|\.(?=\.)", "_", path)[:_MAX_KEY]
 
 

@@ -19,7 +19,8 @@ _REQUEST_SECONDS = 60.0
 
 
 def client_for(environment: Mapping[str, str]) -> httpx.AsyncClient:
-    """`environment` also has the proxy variables. Raises TrackingError for a variable that cannot be honoured."""
+    """Create a client from MLflow's variables and the proxy variables. Raises TrackingError for a variable that cannot
+    be honoured."""
     # Secrets that were created from files often end with a line break.
     values = {name: value.strip() for name, value in environment.items() if value.strip()}
     if "MLFLOW_TRACKING_AUTH" in values:
@@ -31,7 +32,8 @@ def client_for(environment: Mapping[str, str]) -> httpx.AsyncClient:
         headers["Authorization"] = f"Bearer {token}"
     if workspace := _header(values, "MLFLOW_WORKSPACE"):
         headers["X-MLFLOW-WORKSPACE"] = workspace
-    user, password = values.get("MLFLOW_TRACKING_USERNAME"), values.get("MLFLOW_TRACKING_PASSWORD")
+    user = values.get("MLFLOW_TRACKING_USERNAME")
+    password = values.get("MLFLOW_TRACKING_PASSWORD")
     return httpx.AsyncClient(
         transport=ProxyTransport(environment, _tls(values)),
         auth=(user, password) if user and password else None,
@@ -42,8 +44,9 @@ def client_for(environment: Mapping[str, str]) -> httpx.AsyncClient:
 
 
 def _tls(values: Mapping[str, str]) -> ssl.SSLContext | None:
-    """None for the defaults."""
-    authority, own = values.get(_SERVER_CERTIFICATE), values.get(_CLIENT_CERTIFICATE)
+    """Return the TLS settings that the variables ask for, or None for the defaults."""
+    authority = values.get(_SERVER_CERTIFICATE)
+    own = values.get(_CLIENT_CERTIFICATE)
     insecure = _is_true(values, _INSECURE)
     if insecure and authority:
         raise TrackingError(f"{_INSECURE} and {_SERVER_CERTIFICATE} contradict each other: unset one")

@@ -12,18 +12,18 @@ from metisfl_controller.state.records import RoundRecord
 from metisfl_controller.tracking.tracker import Point
 
 _ROUNDS_AT_ONCE = 100
-"""Commits wait while the history is read."""
+"""The number of rounds that one call reads. It is limited, because commits wait while the history is read."""
 
 _PREFIXES = {MetricSource.LEARNERS: "", MetricSource.EVALUATORS: "evaluators/"}
 
 
 @dataclass
 class PointReader:
-    """Continues where its last call ended. The steps of each key ascend, because TensorBoard treats a lower step as a
-    restart, and hides the points after it."""
+    """Reads the history as points. Continues where its last call ended. The steps of each key ascend, because
+    TensorBoard treats a lower step as a restart, and hides the points after it."""
 
     privacy: PrivacyTable | None = None
-    """Set with differential privacy."""
+    """The record of the spent privacy, if the federation has differential privacy."""
 
     _round: int = 0
     _next_version: dict[MetricSource, int] = field(default_factory=lambda: dict.fromkeys(MetricSource, 0))
@@ -32,7 +32,8 @@ class PointReader:
         """The next points; empty if there are none now. `settled_below`: for each source, the first version whose
         metrics may still be replaced."""
         records = history.rounds(self._round, _ROUNDS_AT_ONCE)
-        self._round = records[-1].number if records else self._round
+        if records:
+            self._round = records[-1].number
         points = [point for record in records for point in _round_points(record)]
         if records and self.privacy is not None:
             spent = self.privacy.epsilons(records[0].version)

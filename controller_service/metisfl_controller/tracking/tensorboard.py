@@ -23,13 +23,15 @@ from metisfl_controller.tracking.tracker import Point, TrackingError
 T = TypeVar("T")
 
 EVENT_FILE = "events.out.tfevents.metisfl"
-_HEADER_BYTES, _CHECKSUM_BYTES = 12, 4
+_HEADER_BYTES = 12
+_CHECKSUM_BYTES = 4
 _GUARANTEE = "privacy/guarantee"
 _STRING = 7
 
 
 class TensorBoard:
-    """Only appends to the file, so that a running TensorBoard can follow it through restarts of the controller."""
+    """Writes an event file. It only appends, so that a running TensorBoard can follow the file through restarts of the
+    controller."""
 
     def __init__(self, folder: Path) -> None:
         self._file = folder / EVENT_FILE
@@ -44,10 +46,10 @@ class TensorBoard:
         await self._in_thread(lambda: self._append([_event(point) for point in points]))
 
     async def end(self, outcome: Outcome, best: BestVersion | None) -> None:
-        """TensorBoard has no state of a run."""
+        """Do nothing, because TensorBoard has no state of a run."""
 
     async def close(self) -> None:
-        """The file is only open during a call."""
+        """Do nothing, because the file is only open during a call."""
 
     def _open(self) -> set[tuple[str, int]]:
         self._file.parent.mkdir(parents=True, exist_ok=True)
@@ -78,7 +80,8 @@ def _event(point: Point) -> Event:
 
 
 def _text_event(tag: str, text: str) -> Event:
-    tensor, metadata = Text(dtype=_STRING, string_val=[text]), Metadata(plugin_data=Plugin(plugin_name="text"))
+    tensor = Text(dtype=_STRING, string_val=[text])
+    metadata = Metadata(plugin_data=Plugin(plugin_name="text"))
     return Event(summary=Summary(value=[Scalar(tag=tag, tensor=tensor, metadata=metadata)]))
 
 
@@ -102,7 +105,8 @@ def _complete_records(content: bytes) -> Iterator[bytes]:
 
 def _checksum(data: bytes) -> bytes:
     """CRC-32C, rotated and offset as TFRecord requires."""
-    crc, table = 0xFFFFFFFF, _crc_table()
+    table = _crc_table()
+    crc = 0xFFFFFFFF
     for byte in data:
         crc = table[(crc ^ byte) & 0xFF] ^ (crc >> 8)
     crc ^= 0xFFFFFFFF

@@ -17,7 +17,8 @@ class TrackingError(Exception):
 
 @dataclass(frozen=True)
 class Point:
-    """`step`: the model version. `time`: when that was committed, in seconds since the epoch."""
+    """One value for a tracker. `step` is the model version, and `time` is when that was committed, in seconds since the
+    epoch."""
 
     key: str
     step: int
@@ -36,7 +37,7 @@ class Tracker(Protocol):
     async def write(self, points: Sequence[Point]) -> None: ...
 
     async def end(self, outcome: Outcome, best: BestVersion | None) -> None:
-        """All points have been written. May be called again after a restart."""
+        """Mark the run as ended, after all points have been written. This may be called again after a restart."""
         ...
 
     async def close(self) -> None: ...
@@ -44,6 +45,7 @@ class Tracker(Protocol):
 
 async def write_missing(tracker: Tracker, points: Sequence[Point], known: set[tuple[str, int]]) -> None:
     """Write the points that are not in `known`, which `open` has returned, and add them to it."""
-    if missing := [point for point in points if (point.key, point.step) not in known]:
+    missing = [point for point in points if (point.key, point.step) not in known]
+    if missing:
         await tracker.write(missing)
         known.update((point.key, point.step) for point in missing)

@@ -22,7 +22,7 @@ _CLOSE_SECONDS = 3.0
 
 
 class Trackers:
-    """Call `amend` at the start, and whenever the spec changes."""
+    """Keeps a `Follower` for each tracker in the spec. Call `amend` at the start, and whenever the spec changes."""
 
     def __init__(self, uid: str, committed: CommittedState, settled_below: SettledBelow) -> None:
         self._uid = uid
@@ -32,7 +32,7 @@ class Trackers:
         self._closing: list[asyncio.Task[None]] = []
 
     def amend(self, federation: Federation) -> None:
-        """A tracker that is added gets the whole history."""
+        """Start and stop followers as the spec says. A tracker that is added gets the whole history."""
         spec = federation.spec
         wanted = spec.tracking.trackers if spec.tracking else []
         for removed in self._followers.keys() - wanted:
@@ -45,7 +45,7 @@ class Trackers:
         self._report()
 
     async def finish(self, seconds: float | None = None) -> None:
-        """The run has ended: wait until the trackers have all of it, by default for at most FINAL_SECONDS."""
+        """Wait until the trackers have all of a run that has ended, by default for at most FINAL_SECONDS."""
         followers = list(self._followers.values())
         for follower in followers:
             follower.hurry.set()
@@ -66,14 +66,15 @@ class Trackers:
         await asyncio.gather(*self._closing, *(follower.close() for follower in self._followers.values()))
 
     def _report(self) -> None:
-        if problems := [follower.problem for follower in self._followers.values() if follower.problem]:
+        problems = [follower.problem for follower in self._followers.values() if follower.problem]
+        if problems:
             self._committed.warnings.add(WarningReason.TRACKING_FAILED, "; ".join(problems))
         else:
             self._committed.warnings.withdraw(WarningReason.TRACKING_FAILED, "")
 
 
 def tracker_of(spec: MlflowSpec | TensorBoardSpec, name: str, uid: str, state_directory: Path) -> Tracker:
-    """`name` and `uid`: of the federation."""
+    """Create the tracker that a spec describes, for the federation with this `name` and `uid`."""
     if isinstance(spec, TensorBoardSpec):
         directory = state_directory / os.path.expanduser(spec.directory)  # noqa: PTH111 - never raises
         return TensorBoard(directory / f"{name}-{uid[:8]}")

@@ -37,10 +37,10 @@ WATCH_SECONDS = 1.0
 waiting."""
 
 SLOW_SECONDS = 30.0
-"""An upload is slow if the whole model would take longer than this at its speed, …"""
+"""An upload is slow if the whole model would take longer than this at its speed."""
 
 SLOW_BYTES_PER_SECOND = 4 << 20
-"""… unless it is faster than this, because some models are large."""
+"""An upload that is faster than this never counts as slow, because some models are large."""
 
 UNMEASURED_BYTES = 384 << 20
 """Uploads of this total size are admitted without measuring whether they raise the throughput, which takes time."""
@@ -89,7 +89,7 @@ class _Held:
     watched_since: float
     received_then: int
     gone: bool = False
-    """It left while it was being moved. Its slot is freed after that."""
+    """Whether the upload left while it was being moved. Its slot is freed after the move."""
 
 
 class Admission(Generic[Key]):
@@ -256,7 +256,7 @@ class Admission(Generic[Key]):
 
     @property
     def _step(self) -> int:
-        """As many uploads as there are, or none if they arrive faster than they are folded."""
+        """How many uploads to add: as many as there are, or none if they arrive faster than they are folded."""
         return 0 if len(self._in_use) >= self._usual else max(self._usual, len(self._held) + len(self._in_files))
 
     @property
@@ -312,7 +312,8 @@ class Admission(Generic[Key]):
         return self._held.pop(key)
 
     def _watch(self, key: Key, held: _Held, now: float) -> None:
-        held.watched_since, held.received_then = now, self._received(key)
+        held.watched_since = now
+        held.received_then = self._received(key)
         self._slow.discard(key)
         self._movable.pop(key, None)
 

@@ -38,7 +38,7 @@ class Chunks(ABC):
 
     def __init__(self, section: int, nbytes: int) -> None:
         self.section = section
-        self.count = -(-nbytes // CHUNK_BYTES)
+        self.count = _chunks_in(nbytes)
 
     @abstractmethod
     def stream(self, start: int) -> AsyncIterator[Chunk]:
@@ -61,7 +61,7 @@ class KeptChunks(Chunks):
         self._made.add_done_callback(lambda _: self._more.set())
 
     async def stream(self, start: int) -> AsyncIterator[Chunk]:
-        number = -(-start // CHUNK_BYTES)
+        number = _chunks_in(start)
         while number < self.count:
             while number >= len(self._chunks):
                 await self._next()
@@ -86,7 +86,8 @@ class KeptChunks(Chunks):
 
     def _add(self, batch: list[Chunk]) -> None:
         self._chunks += batch
-        more, self._more = self._more, asyncio.Event()
+        more = self._more
+        self._more = asyncio.Event()
         more.set()
 
 
@@ -101,7 +102,7 @@ class MappedChunks(Chunks):
         """Checksums of the chunks that have already been created, by number."""
 
     async def stream(self, start: int) -> AsyncIterator[Chunk]:
-        for first in range(-(-start // CHUNK_BYTES), self.count, BATCH):
+        for first in range(_chunks_in(start), self.count, BATCH):
             for number, chunk in enumerate(await asyncio.to_thread(self._read, first), first):
                 self._checksums[number] = chunk.checksum
                 yield chunk
@@ -124,6 +125,11 @@ def chunks_of(section: int, content: Buffer, packer: Zstd | None = None) -> Chun
     """The chunks of an encoded section, compressed if there is a packer. Call it on an event loop."""
     make = MappedChunks if is_mapped(content) else KeptChunks
     return make(section, content, packer)
+
+
+def _chunks_in(nbytes: int) -> int:
+    """Return the number of chunks that hold this many bytes."""
+    return (nbytes + CHUNK_BYTES - 1) // CHUNK_BYTES
 
 
 def _make(section: int, content: Buffer, first: int, packer: Zstd | None) -> list[Chunk]:

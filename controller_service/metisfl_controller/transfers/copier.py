@@ -21,7 +21,7 @@ Job = Callable[[], None]
 
 
 class Copier:
-    """Use it from the event loop. Its thread starts and ends with this object."""
+    """Runs jobs in batches on one thread. Use it from the event loop. Its thread starts and ends with this object."""
 
     def __init__(self) -> None:
         self._executor = ThreadPoolExecutor(1, thread_name_prefix="copier")
@@ -44,7 +44,8 @@ class Copier:
     def flush(self) -> None:
         """Hand over the jobs that are waiting for a full batch."""
         if self._batch:
-            batch, self._batch = self._batch, []
+            batch = self._batch
+            self._batch = []
             self._before_last = self._last
             self._last = asyncio.get_running_loop().run_in_executor(self._executor, _run, batch)
 

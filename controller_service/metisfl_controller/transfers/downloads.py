@@ -23,7 +23,8 @@ class RetiredError(Exception):
 
 @dataclass(frozen=True)
 class Attachment:
-    """`pieces` are appended to a serialised task. `payload`: size of the chunks' payloads on the wire."""
+    """A download that is sent with a task. `pieces` are appended to the serialised task, and `payload` is the size of
+    the chunks' payloads on the wire."""
 
     pieces: list[bytes]
     payload: int

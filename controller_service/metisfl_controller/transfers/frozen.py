@@ -119,7 +119,8 @@ class FrozenUploads:
             return None
         before = self._upload
         if before is not None and before.frozen.sha256 == frozen.sha256:
-            before.task, before.stream = task, stream
+            before.task = task
+            before.stream = stream
             return before
         self.drop()
         self._upload = FrozenUpload(task, frozen, self._target, stream)

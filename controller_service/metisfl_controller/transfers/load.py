@@ -10,7 +10,8 @@ LOOP_SHARE = 0.4
 """The event loop's thread handles every chunk. Above this share of its time, twice the bytes would saturate it."""
 
 PROCESS_SHARE = 0.25
-"""The same for all processors, on which gRPC decrypts. It is lower, because learners may run on them, too."""
+"""The share of all processors' time above which twice the bytes would saturate them, because gRPC decrypts there. It is
+lower than LOOP_SHARE, because learners may run on them, too."""
 
 
 class LoadMeter:

@@ -81,7 +81,8 @@ class _Body:
             response.raise_for_status()
             if not partial:
                 self._discard()
-            self.encoding, self.headers = encoding, response.headers
+            self.encoding = encoding
+            self.headers = response.headers
             async for piece in response.aiter_raw():
                 await asyncio.to_thread(self.file.write, piece)
 
@@ -97,12 +98,14 @@ async def _fetch(client: httpx.AsyncClient, url: str, body: _Body, log: ContextL
             return await body.receive_rest(client, url)
         except httpx.HTTPStatusError as error:
             response = error.response
-            problem, asked = f"status {response.status_code}", _retry_after(response)
+            problem = f"status {response.status_code}"
+            asked = _retry_after(response)
             if response.is_client_error and response.status_code not in _TEMPORARY:
                 # Without the cause, which quotes the whole URL.
                 raise _failure(url, problem) from None
         except httpx.HTTPError as error:
-            problem, asked = redacted(str(error)) or type(error).__name__, 0.0
+            problem = redacted(str(error)) or type(error).__name__
+            asked = 0.0
         except (httpx.InvalidURL, UnicodeError) as error:
             raise _failure(url, str(error)) from None
         if asked > MAX_RETRY_AFTER_SECONDS:
@@ -122,7 +125,8 @@ def _retry_after(response: httpx.Response) -> float:
     if value.isdecimal():
         return float(value)
     try:
-        return mktime_tz(date) - time.time() if (date := parsedate_tz(value)) else 0.0
+        date = parsedate_tz(value)
+        return mktime_tz(date) - time.time() if date else 0.0
     except (ValueError, OverflowError):
         return 0.0
 

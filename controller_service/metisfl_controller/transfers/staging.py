@@ -48,7 +48,7 @@ class Slot:
 
     buffer: Buffer
     copier: Copier | None = None
-    """Set while a large upload is in memory. It does all writes then, instead of `write`."""
+    """The copier, while a large upload is in memory. It does all writes then, instead of `write`."""
 
     def __init__(self, pool: StagingPool, received: Callable[[], int]) -> None:
         self.admitted: asyncio.Future[None] = asyncio.get_running_loop().create_future()
@@ -80,7 +80,8 @@ class Slot:
     def stop_copying(self) -> None:
         """Writes that begin from now on follow those of the copier."""
         if self.copier is not None:
-            self._pending, self.copier = asyncio.ensure_future(self.copier.caught_up()), None
+            self._pending = asyncio.ensure_future(self.copier.caught_up())
+            self.copier = None
 
     async def _write_after(self, before: asyncio.Future[None] | None, writing: Callable[[], None]) -> None:
         if before is not None:
@@ -212,7 +213,8 @@ class StagingPool:
                     self._start_moving(slot)
 
     def _on_timer(self) -> None:
-        self._timer, now = None, self._now
+        self._timer = None
+        now = self._now
         if self._disk_calls > WRITERS:
             self._files_at = max(self._files_at, now + FILE_SECONDS)
         if self._load.has_time_left():
@@ -239,20 +241,23 @@ class StagingPool:
         if memory is None:
             self._make_file(slot, self._admit_to_file, self._reject)
         else:
-            slot.buffer, slot.copier = memory, self._copier
+            slot.buffer = memory
+            slot.copier = self._copier
             slot.admitted.set_result(None)
 
     def _admit_to_file(self, slot: Slot, file: MappedFile) -> None:
         if slot.has_left:
             file.close()
             return
-        slot.file, slot.buffer = file, file.buffer
+        slot.file = file
+        slot.buffer = file.buffer
         slot.admitted.set_result(None)
 
     def _make_file(
         self, slot: Slot, use: Callable[[Slot, MappedFile], None], fail: Callable[[Slot, OSError], None]
     ) -> None:
-        """In a thread, because some file systems cannot reserve space, and all bytes have to be written."""
+        """Create a slot's file in a thread, because some file systems cannot reserve space, so that all bytes have to
+        be written."""
 
         def made(making: asyncio.Future[MappedFile]) -> None:
             try:
@@ -304,8 +309,10 @@ class StagingPool:
             self._admission.stays(slot)
             return
         slot.stop_copying()
-        memory, arrived = slot.buffer, slot.received()
-        slot.file, slot.buffer = file, file.buffer
+        memory = slot.buffer
+        arrived = slot.received()
+        slot.file = file
+        slot.buffer = file.buffer
         copied = slot.begin(lambda: file.write(0, memory.data[:arrived]))
         copied.add_done_callback(lambda _: self._moved(slot, memory, copied))
 

@@ -35,18 +35,18 @@ class Upload:
     arriving: Reassembly
     slot: Slot
     searches: Sequence[Search]
-    """One for each section."""
+    """The search for flaws in each section."""
     report: pb.TrainingReport
     unsent: UnsentTensors = ALL_SENT
-    """Only for the initial model."""
+    """The tensors that are not sent. Only the initial model declares them."""
     sound: bool = True
     """Whether all received data were checked on arrival, and no flaw was found. Otherwise, the whole upload is checked
     at the end, because data that were written to disk on arrival have not been checked."""
     stream: object = None
     """The stream that is currently sending it. Another stream for the same task takes over by setting itself."""
     validation: asyncio.Task[tuple[pb.Outcome.ValueType, str]] | None = None
-    """Set when the upload is complete. From then on, nothing is written to its slot, and all streams get this
-    result."""
+    """The validation, once the upload is complete. From then on, nothing is written to its slot, and all streams get
+    this result."""
     _damage: Exception | None = None
     """Why the copier could not store a chunk."""
 
@@ -76,12 +76,14 @@ class Upload:
             await writing
 
     def finish(self, message: model_pb2.Finish) -> None:
-        """Call it after `settled`. Raises FrameError unless the slot has exactly what was sent."""
+        """Check that the upload is complete. Call it after `settled`. Raises FrameError unless the slot has exactly
+        what was sent."""
         self.check_stored()
         self.arriving.finish(message)
 
     def check_stored(self) -> None:
-        """Call it after `settled`. Raises FrameError if a chunk was not stored. Then all have to be sent again."""
+        """Check that the copier has stored every chunk. Call it after `settled`. Raises FrameError if a chunk was not
+        stored. Then all have to be sent again."""
         if (damage := self._damage) is not None:
             self._damage = None
             self.arriving.start_again()
@@ -90,14 +92,15 @@ class Upload:
     def _store_in_thread(self, chunk: ChunkFrame, buffer: Buffer) -> None:
         try:
             chunk.verify()
-            offset, data = self._offset(chunk), np.frombuffer(chunk.data, np.uint8)
+            offset = self._offset(chunk)
+            data = np.frombuffer(chunk.data, np.uint8)
             buffer[offset : offset + len(data)] = data  # NumPy releases the interpreter lock
             self._search(chunk, buffer, unlocked=True)
         except Exception as error:  # noqa: BLE001 - `check_stored` raises it
             self._damage = error
 
     def _offset(self, chunk: ChunkFrame) -> int:
-        """In bytes from the start of the slot."""
+        """Return the position of a chunk in bytes from the start of the slot."""
         return self.sections.starts[chunk.section] + chunk.offset
 
     def _search(self, chunk: ChunkFrame, buffer: Buffer, *, unlocked: bool) -> None:
@@ -132,7 +135,7 @@ class Uploads:
 
     @property
     def failure(self) -> OSError | None:
-        """Set if a full disk prevents all further uploads."""
+        """The error of a full disk that prevents all further uploads, if there is one."""
         return self._staging.pool.failure if self._staging else None
 
     def grant_in_advance(self, task_id: str, agreed: Sections, model: Layout) -> bool:
@@ -144,7 +147,7 @@ class Uploads:
         return True
 
     def end_grant(self, task_id: str) -> None:
-        """Can be called repeatedly, and for tasks without a grant."""
+        """End a task's grant. This can be called repeatedly, and for tasks without a grant."""
         self._granted.discard(task_id)
 
     def begin(
@@ -179,7 +182,9 @@ class Uploads:
             slot = staging.pool.request(lambda: sections.starts[arriving.section] + arriving.offset)
             upload = Upload(task, sections, arriving, slot, staging.searches, report)
             self._open[task] = upload
-        upload.report, upload.unsent, upload.stream = report, unsent, stream
+        upload.report = report
+        upload.unsent = unsent
+        upload.stream = stream
         upload.slot.set_use(Use.FILLING)
         return upload
 

@@ -18,17 +18,17 @@ from metisfl_controller.aggregation.optimizers.optimizer import Step
 
 
 def adagrad(learning_rate: float, beta1: float, tau: float) -> Step:
-    """η > 0, 0 ≤ β1 < 1, τ > 0."""
+    """Return the step of FedAdagrad, for η > 0, 0 ≤ β1 < 1 and τ > 0."""
     return Step(ADAGRAD, _initial(tau), learning_rate, beta1, tau=tau)
 
 
 def adam(learning_rate: float, beta1: float, beta2: float, tau: float) -> Step:
-    """η > 0, 0 ≤ β1, β2 < 1, τ > 0."""
+    """Return the step of FedAdam, for η > 0, 0 ≤ β1, β2 < 1 and τ > 0."""
     return Step(ADAM, _initial(tau), learning_rate, beta1, beta2, tau)
 
 
 def yogi(learning_rate: float, beta1: float, beta2: float, tau: float) -> Step:
-    """η > 0, 0 ≤ β1, β2 < 1, τ > 0."""
+    """Return the step of FedYogi, for η > 0, 0 ≤ β1, β2 < 1 and τ > 0."""
     return Step(YOGI, _initial(tau), learning_rate, beta1, beta2, tau)
 
 

@@ -9,7 +9,7 @@ from metisfl_controller.aggregation.optimizers.optimizer import Step
 
 
 def step_of(spec: ServerOptimizerSpec) -> Step | None:
-    """None if the mean itself is the next model."""
+    """Return the optimiser's step, or None if the mean itself is the next model."""
     rate = spec.learning_rate_or_default
     match spec.type:
         case ServerOptimizerType.NONE:

@@ -14,5 +14,5 @@ from metisfl_controller.aggregation.optimizers.optimizer import Step
 
 
 def momentum(learning_rate: float, beta: float, *, nesterov: bool = False) -> Step:
-    """η > 0, 0 ≤ β < 1."""
+    """Return the step of server momentum, for η > 0 and 0 ≤ β < 1."""
     return Step(NESTEROV if nesterov else MOMENTUM, {"momentum": 0.0}, learning_rate, beta)

@@ -73,8 +73,9 @@ class ServerOptimizer:
         return self._moments
 
     def restore(self, state: Mapping[str, Buffer]) -> None:
-        """Raises ValueError if the moments belong to another optimiser or layout."""
-        sizes, wanted = ({name: array.size for name, array in of.items()} for of in (state, self._moments))
+        """Continue with stored moments. Raises ValueError if the moments belong to another optimiser or layout."""
+        sizes = {name: array.size for name, array in state.items()}
+        wanted = {name: array.size for name, array in self._moments.items()}
         if sizes != wanted:
             raise ValueError(f"the server optimiser's state has {sizes} bytes, and {wanted} are needed")
         for name, moment in self._moments.items():
@@ -82,7 +83,10 @@ class ServerOptimizer:
                 moment[start:stop] = state[name][start:stop]
 
     def _filled(self, moment: Buffer, value: float) -> Buffer:
-        for segment in self._offsets if value else ():
+        """Fill a zeroed moment with its initial value, and return it."""
+        if not value:
+            return moment
+        for segment in self._offsets:
             part = self._of(segment, moment)
             for start, stop in tiles(part.size, written=[part]):
                 part[start:stop] = value

@@ -33,7 +33,7 @@ from metisfl_controller.aggregation.rules.krum import krum_order
 
 
 class Bulyan(GatheringRule):
-    """With f = 0, the result is the mean."""
+    """Aggregates with Bulyan, which tolerates f attackers. With f = 0, the result is the mean."""
 
     implements: ClassVar[AggregationRule] = AggregationRule.BULYAN
     compares: ClassVar[bool] = True

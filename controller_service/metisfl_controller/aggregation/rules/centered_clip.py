@@ -32,7 +32,8 @@ from metisfl_controller.aggregation.rules.gathering import GatheringRule
 
 
 class CenteredClip(GatheringRule):
-    """With a radius beyond every distance, and one iteration, it is the unweighted mean."""
+    """Aggregates with centred clipping. With one iteration and a radius beyond every distance, it is the unweighted
+    mean."""
 
     implements: ClassVar[AggregationRule] = AggregationRule.CENTERED_CLIP
     compares: ClassVar[bool] = True
@@ -63,7 +64,8 @@ class CenteredClip(GatheringRule):
 
 
 def centered_clip(span: Span, radius: float | None, iterations: int) -> Floats:
-    """c (K,), not negative and of sum at most 1, with v = Σ_k c_k · u_k."""
+    """Return the coefficients c (K,) of the centre v = Σ_k c_k · u_k. They are not negative, and their sum is at most
+    1."""
     coefficients = np.zeros(len(span))
     for _ in range(iterations):
         distances = span.distances(coefficients)

@@ -30,7 +30,7 @@ from metisfl_controller.aggregation.rule import FUSED, ConfiguredRule, RuleConte
 from metisfl_controller.aggregation.sums import SegmentSums, Term
 
 _PREFIX = "custom."
-"""Of the names in the stored state, so that a user's name is never one that the file format reserves."""
+"""The prefix of the names in the stored state, so that a user's name is never one that the file format reserves."""
 
 
 class Custom(ConfiguredRule):
@@ -42,7 +42,7 @@ class Custom(ConfiguredRule):
     needs_base = True
 
     def __init__(self, context: RuleContext) -> None:
-        """Raises ExtensionError."""
+        """Load the user's class. Raises ExtensionError."""
         assert context.spec.custom is not None
         self._spec = context.spec.custom
         self._class = load(AGGREGATION, self._spec)
@@ -67,10 +67,11 @@ class Custom(ConfiguredRule):
         return sums_bytes(layout)
 
     def reset(self) -> None:
-        """Nothing changes before a round is finished."""
+        """Do nothing, because the state only changes when a round is finished."""
 
     def finish(self, base: Buffer | None, last: Sequence[Staged]) -> Buffer:
-        """Raises ValueError, also if the user's code fails or returns an unusable result."""
+        """Return the model that the user's rule computes. Raises ValueError, also if that code fails or returns an
+        unusable result."""
         assert base is not None
         if not last:
             raise ValueError("there is no update to aggregate")
@@ -82,7 +83,8 @@ class Custom(ConfiguredRule):
         new = self._allocate(self._encoding.layout.nbytes)
         with watching_shared_state(self._class, self._warn):
             aggregate_into({name: at.of(new) for name, at in self._ranges.items()}, rule, model, updates)
-        terms, total = [Term(upload.content, upload.weight) for upload in last], sum(each.weight for each in last)
+        terms = [Term(upload.content, upload.weight) for upload in last]
+        total = sum(upload.weight for upload in last)
         for sums in self._others:
             sums.mean(terms, total, sums.encoded.segment.of(new), None, 0.0)
         self._state = _stored(rule.state)

@@ -15,6 +15,6 @@ from metisfl_controller.aggregation.rules.mean import WeightedMean
 
 
 class FedAvg(WeightedMean):
-    """q_k = p_k and D = Σ p_k in `WeightedMean`."""
+    """The weighted mean of the learners' models: `WeightedMean` with q_k = p_k and D = Σ p_k."""
 
     implements: ClassVar[AggregationRule] = AggregationRule.FED_AVG

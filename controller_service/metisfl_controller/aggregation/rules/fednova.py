@@ -24,7 +24,7 @@ from metisfl_controller.aggregation.rules.mean import PLAIN, MeanOptions, Weight
 
 
 class FedNova(WeightedMean):
-    """Each upload's `steps` are its τ_k, at least 1."""
+    """The mean of updates that are normalised by their local steps. Each upload's `steps` are its τ_k, at least 1."""
 
     implements: ClassVar[AggregationRule] = AggregationRule.FED_NOVA
 

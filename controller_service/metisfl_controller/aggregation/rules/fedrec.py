@@ -43,7 +43,7 @@ _MANIFEST = "contributions"
 
 
 class FedRec(WeightedMean):
-    """Sums of whole models, which outlive the round."""
+    """The mean of each learner's latest model. Its sums contain whole models, and are kept from round to round."""
 
     implements: ClassVar[AggregationRule] = AggregationRule.FED_REC
     learner_state: ClassVar[frozenset[str]] = frozenset({_MANIFEST})
@@ -57,7 +57,8 @@ class FedRec(WeightedMean):
         *,
         recompute_every: int = 1000,
     ) -> None:
-        """`encoding`: of the uploads. `recompute_every`: replacements after which the sums are made anew; 0: always."""
+        """`encoding` is that of the uploads. The sums are computed again after `recompute_every` replacements, or in
+        every round if that is 0."""
         super().__init__(Encoding(encoding.layout, Codec.FLOAT32), replace(options, clip=None))
         self._uploads = encoding
         self._clip = options.clip
@@ -65,13 +66,13 @@ class FedRec(WeightedMean):
         self._contributions = contributions
         self._recompute_every = recompute_every
         self._rounded = np.zeros(len(self._sums))
-        """Of each segment, Σ S over the steps since the sums were made anew."""
+        """For each segment, the sum of S over the steps since the sums were last computed from the files."""
         self._bound = np.zeros(len(self._sums))
-        """S, kept up within a round: what it then is short of has been counted in `_rounded` as it was."""
+        """S of each segment, as updated during a round. Its own rounding errors are already counted in `_rounded`."""
         self._committed = self._stored = np.frombuffer(b"{}", np.uint8)
-        """The manifests of the newest version, and of the newest that a file keeps."""
+        """The manifests of the newest version, and of the newest version whose state was stored."""
         self._finished = True
-        """Nothing was folded that is not part of `_committed`."""
+        """Whether everything that was folded is part of `_committed`."""
 
     @classmethod
     def of(cls, context: RuleContext) -> Self:
@@ -85,7 +86,7 @@ class FedRec(WeightedMean):
 
     @classmethod
     def kernels(cls, spec: AggregationSpec, encoding: Encoding, learners: int) -> Iterator[Kernel]:
-        """For the sums of whole models, and for making those of uploads."""
+        """Yield the kernels for the sums of whole models, and for turning uploads into whole models."""
         yield from super().kernels(spec, Encoding(encoding.layout, Codec.FLOAT32), learners)
         yield from folding.kernels(encoding, 1)
         if spec.clip_norm:
@@ -93,11 +94,12 @@ class FedRec(WeightedMean):
 
     @classmethod
     def kept_bytes(cls, spec: AggregationSpec, layout: Layout, learners: int) -> int:
-        """One update at a time is written out as a whole model."""
+        """Return the memory of the mean, and of one more model, because one update at a time is written as a whole
+        model."""
         return super().kept_bytes(spec, layout, learners) + layout.nbytes
 
     def reset(self) -> None:
-        """Begin a round: the one before is committed, or else what it folded is forgotten."""
+        """Begin a round. If the previous one was not finished, what it has folded is discarded."""
         if not self._finished:
             self._contributions.restore(self._committed)
             self._recompute()
@@ -123,7 +125,8 @@ class FedRec(WeightedMean):
             sums.add(terms)
 
     def finish(self, base: Buffer | None = None, last: Sequence[Staged] = ()) -> Buffer:
-        """As `WeightedMean.finish`; files of the models that the result is made of are durable when it returns."""
+        """Return the new model, as `WeightedMean.finish` does. The files of the models in it are durable when this
+        returns."""
         self.fold(last, base)
         self._bound = self._largest_sums()
         # Where all values are 0, such as the count of a frozen BatchNorm, nothing rounds.
@@ -141,7 +144,7 @@ class FedRec(WeightedMean):
         return {_MANIFEST: self._committed, **super().state()}
 
     def restore(self, state: Mapping[str, Buffer]) -> None:
-        """Raises OSError or ValueError when a file is missing or damaged."""
+        """Continue from a stored version. Raises OSError or ValueError if a file is missing or damaged."""
         if state and state.keys() == super().state().keys():
             super().restore(state)  # Another federation has left only the moments.
             return
@@ -176,11 +179,11 @@ class FedRec(WeightedMean):
         return model
 
     def _term(self, learner: str, sign: float) -> Term:
-        """A learner's last model, to be added or taken away."""
+        """Return a learner's last model as a term that is added (`sign` 1) or subtracted (`sign` -1)."""
         return Term(self._contributions.model(learner), sign * self._contributions[learner].weight)
 
     def _recompute(self) -> None:
-        """Make the sums of what is kept, in the order of the learners' names."""
+        """Compute the sums again from the stored models, in the order of the learners' names."""
         for sums in self._sums:
             sums.empty = True
         learners = self._contributions.learners
@@ -193,5 +196,5 @@ class FedRec(WeightedMean):
         self._rounded[:] = 0
 
     def _largest_sums(self) -> NDArray[np.float64]:
-        """S of each segment."""
+        """Return S, the bound of the weighted sum, for each segment."""
         return np.array(self._contributions.weighted_largest(len(self._sums)))

@@ -32,7 +32,7 @@ from metisfl_controller.aggregation.rule import ConfiguredRule, Staged
 
 
 class GatheringRule(ConfiguredRule):
-    """`aggregate` computes a model from all uploads of a round."""
+    """A rule that computes a model from all uploads of a round, in its method `aggregate`."""
 
     gathers: ClassVar[bool] = True
 
@@ -65,25 +65,25 @@ class GatheringRule(ConfiguredRule):
         return 8 * tile + (products.nbytes(learners, tile) if cls.compares else 0)
 
     def reset(self) -> None:
-        """These rules have no state."""
+        """Do nothing, because these rules have no state."""
 
     def finish(self, base: Buffer | None, last: Sequence[Staged]) -> Buffer:
         """The new model. Raises ValueError if there are fewer uploads than the rule needs, or if a result is out of the
         range of its dtype."""
-        voices = [upload for upload in last if upload.weight > 0]
-        if len(voices) < self.minimum:
+        counted = [upload for upload in last if upload.weight > 0]
+        if len(counted) < self.minimum:
             raise ValueError(
-                f"{type(self).__name__} needs {self.minimum} updates with positive weight, but has {len(voices)}"
+                f"{type(self).__name__} needs {self.minimum} updates with positive weight, but has {len(counted)}"
             )
-        if any(upload.scale != 1.0 for upload in voices):
+        if any(upload.scale != 1.0 for upload in counted):
             raise ValueError(f"{type(self).__name__} compares whole updates and cannot scale them down")
-        for upload in voices:
+        for upload in counted:
             kinds.require(upload.content, self._encoding.nbytes, "an upload")
         if base is not None:
             kinds.require(base, self._encoding.layout.nbytes, "a base")
         model = self._allocate(self._encoding.layout.nbytes)
-        contents = [upload.content for upload in voices]
-        self.aggregate(Gathered(self._encoding, contents, base), [upload.weight for upload in voices], model)
+        contents = [upload.content for upload in counted]
+        self.aggregate(Gathered(self._encoding, contents, base), [upload.weight for upload in counted], model)
         return model
 
     @property

@@ -32,8 +32,8 @@ from metisfl_controller.aggregation.rules.gathering import GatheringRule
 
 
 class GeometricMedian(GatheringRule):
-    """The accuracy depends on the number of iterations. Each brings the result closer to the minimum. There is no test
-    for convergence."""
+    """Aggregates with the geometric median. The accuracy depends on the number of iterations. Each brings the result
+    closer to the minimum. There is no test for convergence."""
 
     implements: ClassVar[AggregationRule] = AggregationRule.GEOMETRIC_MEDIAN
     compares: ClassVar[bool] = True
@@ -66,7 +66,8 @@ class GeometricMedian(GatheringRule):
 
 
 def weiszfeld(span: Span, weights: Floats, iterations: int, smoothing: float) -> Floats:
-    """β (K,), not negative; v is Σ_k β_k · u_k / Σ_k β_k. Raises ValueError when no norm is in the range of float64."""
+    """Return the weights β (K,), which are not negative, of the median v = Σ_k β_k · u_k / Σ_k β_k. Raises ValueError
+    if no norm is in the range of float64."""
     if not span.within.any():
         raise ValueError("no update has a norm within the range of float64: the learners' weights may have diverged")
     norms = span.distances(np.zeros(len(span)))

@@ -33,7 +33,8 @@ from metisfl_controller.aggregation.sums import SegmentSums, Term
 
 @dataclass(frozen=True)
 class MeanOptions:
-    """`allocate`: allocates zeroed buffers for the sums and the mean, aligned to 64 bytes. It may raise OSError."""
+    """The options of a weighted mean. `allocate` allocates zeroed buffers for the sums and the mean, aligned to 64
+    bytes. It may raise OSError."""
 
     allocate: Callable[[int], Buffer] = aligned_zeros
     clip: NormClip | None = None
@@ -41,7 +42,9 @@ class MeanOptions:
 
     @classmethod
     def of(cls, context: RuleContext) -> Self:
-        spec, encoding, allocate = context.spec, context.encoding, context.allocate
+        spec = context.spec
+        encoding = context.encoding
+        allocate = context.allocate
         step = step_of(spec.server_optimizer)
         return cls(
             allocate=allocate,
@@ -58,7 +61,7 @@ class WeightedMean(ConfiguredRule):
     before it is rounded, once, to the tensor's dtype; integers are exact while Σ p_k · |x| stays below 2^53."""
 
     def __init__(self, encoding: Encoding, options: MeanOptions = PLAIN) -> None:
-        """`encoding`: of the uploads."""
+        """`encoding` is that of the uploads."""
         self._encoding = encoding
         self._allocate = options.allocate
         self._clip = options.clip
@@ -84,20 +87,20 @@ class WeightedMean(ConfiguredRule):
 
     @classmethod
     def kept_bytes(cls, spec: AggregationSpec, layout: Layout, learners: int) -> int:
-        """Sums, and moments of a server optimiser."""
+        """Return the memory for the sums, and for the moments of a server optimiser."""
         step = step_of(spec.server_optimizer)
         return sums_bytes(layout) + (len(step.initial) * moments_nbytes(layout) if step else 0)
 
     def update_weight(self, upload: Staged) -> float:
-        """q_k, before scaling."""
+        """Return the weight q_k of an upload's update, before scaling."""
         return upload.weight
 
     def divisor(self) -> float:
-        """D, after all uploads of the round have been counted."""
+        """Return the divisor D, after all uploads of the round have been counted."""
         return self._total
 
     def count(self, upload: Staged) -> None:
-        """Called for each upload of the round."""
+        """Count an upload of the round in the total weight."""
         self._total += upload.weight
 
     @property
@@ -158,7 +161,8 @@ class WeightedMean(ConfiguredRule):
 
     def _terms(self, uploads: Sequence[Staged], base: Buffer | None) -> tuple[list[Term], list[Term]]:
         """The terms of each upload in the sums of averaged segments, and in those of stepped ones."""
-        plain, stepped = [], []
+        plain = []
+        stepped = []
         for upload in uploads:
             kinds.require(upload.content, self._encoding.nbytes, "an upload")
             scale = upload.scale

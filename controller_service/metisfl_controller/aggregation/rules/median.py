@@ -23,8 +23,8 @@ from metisfl_controller.aggregation.rules.gathering import GatheringRule
 
 
 class Median(GatheringRule):
-    """Order statistics in the dtype of the uploads' values, float32 or float64; exact but for the final rounding.
-    Integers beyond 2^53 are rounded to float64 first."""
+    """Takes the median of each coordinate, in float32 or float64 as the uploads' values are. It is exact except for the
+    final rounding. Integers beyond 2^53 are rounded to float64 first."""
 
     implements: ClassVar[AggregationRule] = AggregationRule.MEDIAN
 

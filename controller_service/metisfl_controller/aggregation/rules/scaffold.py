@@ -46,8 +46,11 @@ from metisfl_controller.aggregation.rules.fedavg import FedAvg
 from metisfl_controller.aggregation.rules.mean import WeightedMean
 from metisfl_controller.aggregation.sums import SegmentSums, Term
 
-_VARIATE, _LEARNERS = "control", "control_learners"
-"""Names in the rule's state: c with its stamp, and who has a part in it, as JSON."""
+_VARIATE = "control"
+"""The name of c with its stamp in the rule's state."""
+
+_LEARNERS = "control_learners"
+"""The name of the learners' parts in c, as JSON, in the rule's state."""
 
 
 @dataclass(frozen=True)
@@ -60,14 +63,16 @@ class Part:
 
 @dataclass
 class _Round:
-    """Who has uploaded, and whose change does not lead on from what is part of c."""
+    """The parts of the learners that have uploaded in a round, and the learners whose change does not continue their
+    part in c."""
 
     parts: dict[str, Part] = field(default_factory=dict)
     broken: list[str] = field(default_factory=list)
 
 
 class Scaffold(ConfiguredRule):
-    """`mean` makes the model; this makes c, float64 sums rounded once, for each trainable floating-point tensor."""
+    """Computes the model with `mean`, and the control variate c of each trainable floating-point tensor from float64
+    sums that are rounded once."""
 
     implements: ClassVar[AggregationRule] = AggregationRule.SCAFFOLD
     learner_state: ClassVar[frozenset[str]] = frozenset({_VARIATE, _LEARNERS})
@@ -79,7 +84,7 @@ class Scaffold(ConfiguredRule):
         warn: Warn,
         allocate: Callable[[int], Buffer] = aligned_zeros,
     ) -> None:
-        """`uploads`: with a control section. `allocate` as for `mean`."""
+        """`uploads` must have a control section. `allocate` is the same as for `mean`."""
         assert uploads.control is not None
         self.needs_base = mean.needs_base
         self._mean = mean
@@ -105,8 +110,8 @@ class Scaffold(ConfiguredRule):
 
     @classmethod
     def kept_bytes(cls, spec: AggregationSpec, layout: Layout, learners: int) -> int:
-        """Beside what FedAvg keeps, control variates: their sums, the one that is served, the next, and its chunk
-        messages."""
+        """Return the memory of FedAvg and of the control variates: their sums, the one that is served, the next, and
+        its chunk messages."""
         control = control_layout(layout)
         return FedAvg.kept_bytes(spec, layout, learners) + sums_bytes(control) + 3 * control.nbytes
 
@@ -132,7 +137,7 @@ class Scaffold(ConfiguredRule):
         return model
 
     def control(self) -> Buffer:
-        """c with its stamp. It is not written to any more."""
+        """Return c with its stamp. The buffer is not modified later."""
         return self._variate
 
     def state(self) -> Mapping[str, Buffer]:
@@ -145,7 +150,8 @@ class Scaffold(ConfiguredRule):
             self._mean.restore(state)  # Another federation has left only the moments.
             return
         rest = dict(state)
-        variate, learners = rest.pop(_VARIATE, None), rest.pop(_LEARNERS, None)
+        variate = rest.pop(_VARIATE, None)
+        learners = rest.pop(_LEARNERS, None)
         if variate is None or learners is None or variate.size != self._control.nbytes:
             raise ValueError(f"the state holds {', '.join(state) or 'nothing'}, and no control variate of this model")
         self._mean.restore(rest)
@@ -154,22 +160,27 @@ class Scaffold(ConfiguredRule):
         self._parts = {learner: Part(weight, number) for learner, (weight, number) in parts.items()}
 
     def _terms(self, uploads: Sequence[Staged]) -> list[Term]:
-        """Each upload's part in the sums, once its stamp has been looked at."""
+        """Check each upload's stamp, and return the uploads' terms in the sums."""
         terms = []
         for upload in uploads:
             kinds.require(upload.content, self._uploads.nbytes, "an upload")
-            *_, (_, _, change) = self._uploads.split(upload.content)
+            *_, control_section = self._uploads.split(upload.content)
+            _name, _encoding, change = control_section
             stamp = Stamp.of(self._control.layout, change)
-            if not self._leads_on(upload, stamp):
+            if not self._continues_its_part(upload, stamp):
                 self._round.broken.append(upload.learner)
             self._round.parts[upload.learner] = Part(upload.weight, stamp.number)
             terms.append(Term(change, upload.weight))
         return terms
 
-    def _leads_on(self, upload: Staged, stamp: Stamp) -> bool:
+    def _continues_its_part(self, upload: Staged, stamp: Stamp) -> bool:
+        """Return whether an upload's change starts from the variate, and has the weight, that its learner has in c."""
+        if stamp.generation != self._generation:
+            return False
         known = self._parts.get(upload.learner)
-        expected = (self._generation, 0 if known is None else known.number)
-        return (stamp.generation, stamp.previous) == expected and known in (None, Part(upload.weight, stamp.previous))
+        if known is None:
+            return stamp.previous == 0
+        return known == Part(upload.weight, stamp.previous)
 
     @property
     def _generation(self) -> int:

@@ -28,7 +28,8 @@ from metisfl_controller.aggregation.rules.gathering import GatheringRule
 
 
 class TrimmedMean(GatheringRule):
-    """Sums are of float64, so that K values are within K · 2^-53 · max |x| of their mean before it is rounded."""
+    """Takes the trimmed mean of each coordinate. Sums are float64, so the mean of K values is within K · 2^-53 · max
+    |x| of the exact one before it is rounded."""
 
     implements: ClassVar[AggregationRule] = AggregationRule.TRIMMED_MEAN
 
@@ -54,5 +55,5 @@ class TrimmedMean(GatheringRule):
 
 
 def trimmed_on_each_side(fraction: Decimal, count: int) -> int:
-    """b for `count` uploads."""
+    """Return b, the number of values that are left out at each end, for `count` uploads."""
     return min(math.ceil(fraction * count), (count - 1) // 2)

@@ -10,6 +10,7 @@ from metisfl_controller.conductor.learners.connections import Connections
 from metisfl_controller.metrics import ControllerMetrics
 from metisfl_controller.rounds.machine import Machine
 from metisfl_controller.rounds.values.evaluation import EvaluationReport
+from metisfl_controller.rounds.values.names import group_of
 from metisfl_controller.state.committed import CommittedState
 
 
@@ -20,7 +21,7 @@ def update_gauges(metrics: ControllerMetrics, machine: Machine, connections: Con
     newest = machine.version or 0
     metrics.round.set(machine.round.number if machine.round else newest)
     metrics.round_deadline.set(_first_deadline(machine))
-    awaited = Counter(learner.rpartition("-")[0] for learner in machine.awaited)
+    awaited = Counter(group_of(learner) for learner in machine.awaited)
     metrics.awaited_sites({group: awaited[group] for group in machine.plan.external_groups})
     metrics.model_version.set(newest)
     metrics.end_series_of_others(registry.learners)

@@ -25,6 +25,7 @@ from metisfl_controller.rounds import messages as m
 from metisfl_controller.rounds.plan import Plan
 from metisfl_controller.rounds.policies.termination.target import Target
 from metisfl_controller.rounds.values.evaluation import EvaluationReport, noisy_counts, totals
+from metisfl_controller.rounds.values.names import group_of
 from metisfl_controller.rounds.values.tasks import Kind, TaskId
 from metisfl_controller.state.committed import CommittedState
 from metisfl_controller.state.members import Member
@@ -287,7 +288,7 @@ class Monitor:
             name for name, each in registry.learners.items() if self._asynchronous or each.message or each.failure
         }
         names = {*self._committed.learners, *joined, *(registry.refusals.keys() - registry.learners.keys())}
-        return {name for name in names if name.rpartition("-")[0] not in registry.evaluators}
+        return {name for name in names if group_of(name) not in registry.evaluators}
 
     def _check_contribution(self, learner: str) -> None:
         if self.population.is_known and learner not in self._committed.contributions:

@@ -12,6 +12,7 @@ from dataclasses import replace
 
 from metisfl.spec import FederationSpec
 from metisfl_controller.conductor.background import Background
+from metisfl_controller.rounds.values.names import group_of
 from metisfl_controller.state.committed import CommittedState
 from metisfl_controller.state.privacy import Spender
 
@@ -39,7 +40,7 @@ class Spenders:
         # Earlier releases stored only who has contributed.
         self._known = dict.fromkeys(committed.contributions, Spender())
         self._known |= await committed.in_store(committed.store.spenders.read)
-        self._groups = set(map(_group_of, self._known))
+        self._groups = set(map(group_of, self._known))
         # Nothing is stored of the tasks that the earlier controller has sent.
         self._interrupted = {name for name, each in self._known.items() if each.epsilon or each.is_late}
         self.has_begun = bool(self._known) and committed.latest is not None
@@ -57,7 +58,7 @@ class Spenders:
         named = {group.name for group in spec.learner_groups if not group.external}
         is_late = self.has_begun and not self._groups <= named
         if is_late:
-            self._earlier_names[learner] = {name for name in self._known if _group_of(name) not in named}
+            self._earlier_names[learner] = {name for name in self._known if group_of(name) not in named}
         if is_late or any(group.external for group in spec.training_groups):
             self._set(learner, Spender(is_late=is_late))
         return is_late
@@ -88,7 +89,7 @@ class Spenders:
 
     def _set(self, learner: str, spender: Spender) -> None:
         self._known[learner] = self._unsaved[learner] = spender
-        self._groups.add(_group_of(learner))
+        self._groups.add(group_of(learner))
         self._background.start(self._committed.in_store(self._save))
 
     def _save(self) -> None:
@@ -96,7 +97,3 @@ class Spenders:
         changed = dict(self._unsaved.popitem() for _ in range(len(self._unsaved)))
         if changed:
             self._committed.store.spenders.write(changed)
-
-
-def _group_of(learner: str) -> str:
-    return learner.rpartition("-")[0]

@@ -48,7 +48,7 @@ class MaskedSummation(ClearSummation):
     """Implements `Summation` for `MaskedTraining`."""
 
     _rule: MaskedMean
-    """Set by `rule_of`, before the first round."""
+    """The rule that adds the masked updates. `rule_of` sets it before the first round."""
 
     def __init__(
         self,

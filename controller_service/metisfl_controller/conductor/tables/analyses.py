@@ -237,7 +237,8 @@ class Analyses(SumsHost[Asked]):
             await self._committed.in_store(lambda: self._stored.write_census(self._declaration, stored))
 
     def _withdraw_earlier_warnings(self) -> None:
-        """After a change of the spec, all results are computed again, and must not repeat what applied to the old."""
+        """Withdraw the warnings about earlier results. After a change of the spec, all results are computed again, and
+        must not repeat what applied to the old ones."""
         for each in self._committed.warnings:
             if each.reason in (*_OF_ALL_RESULTS, WarningReason.ANALYSIS_PROBLEM):
                 self._committed.warnings.withdraw(each.reason, each.learner)

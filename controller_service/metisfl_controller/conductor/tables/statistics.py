@@ -142,7 +142,8 @@ class Statistics(SumsHost[Question]):
         return least_rows(total.counts, min_count)
 
     async def _values_of_few_sites(self) -> dict[str, list[bool]]:
-        """With masks: the values that must be merged, and the numbers that must be rounded. Raises SumError."""
+        """Return the values that must be merged, and the numbers that must be rounded. Without masks, there are none.
+        Raises SumError."""
         minimum = self._plan().min_contributors
         if not minimum:
             return {}

@@ -57,7 +57,7 @@ class ArrivalOrder(FoldOrder):
 
 
 class AtRoundEnd(FoldOrder):
-    """For rules that need all uploads at once: nothing is folded until the round closes."""
+    """Folds nothing until the round closes, for rules that need all uploads at once."""
 
     def next(self) -> Fold | None:
         return None

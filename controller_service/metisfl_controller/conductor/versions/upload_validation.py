@@ -42,8 +42,8 @@ class UploadValidator:
     on_report: Callable[[str, pb.TrainingReport], None] = lambda learner, report: None
     """Gets the learner and the report of every complete upload, also if it does not count."""
     encrypted_flaw: Callable[[str, Buffer], Awaitable[str | None]] | None = None
-    """Set if training results are encrypted: see `Summation.flaw`. It replaces the search for values that are not
-    finite."""
+    """The check of encrypted results, if they are encrypted: see `Summation.flaw`. It replaces the search for values
+    that are not finite."""
     accepted: AcceptedResults = field(default_factory=AcceptedResults)
     _phase_changed: asyncio.Event = field(default_factory=asyncio.Event)
     _closed: bool = False

@@ -55,7 +55,7 @@ class Versions:
     """Creates the rule once the encoding of uploads is known."""
     order_of: Callable[[Rule], FoldOrder]
     update_writer: UpdateWriter | None
-    """Set if updates are stored after they were folded."""
+    """The writer of updates, if they are stored after they were folded."""
     compile_for: Callable[[Layout], Awaitable[None]]
     """Prepares the kernels for models with this layout."""
     _turn: asyncio.Lock = field(default_factory=asyncio.Lock)

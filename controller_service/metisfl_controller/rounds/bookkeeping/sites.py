@@ -14,7 +14,8 @@ from metisfl_controller.rounds.values.names import by_number
 
 
 class Sites:
-    """Follows the events of the state machine. `known`: the learners in the history."""
+    """Follows the events of the state machine to know which sites are connected. `known` are the learners in the
+    history."""
 
     def __init__(self, plan: Plan, known: Iterable[str] = ()) -> None:
         self._plan = plan
@@ -46,7 +47,7 @@ class Sites:
         return bool(self._plan.external_groups)
 
     def absent_of(self, learners: Iterable[str]) -> list[str]:
-        """Those of these learners that are sites, and are not connected."""
+        """Return those of these learners that are sites and are not connected."""
         return by_number(name for name in learners if name not in self._connected and self._plan.is_site(name))
 
     def awaited(self) -> list[str]:

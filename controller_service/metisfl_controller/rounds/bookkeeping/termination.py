@@ -26,8 +26,8 @@ class Observed:
 
 
 class Termination:
-    """`observed`: metrics that earlier controllers recorded, oldest first. They do not include the version with which
-    this controller started, because it is evaluated again."""
+    """Applies the criteria for the end of a federation. `observed` are the metrics that earlier controllers recorded,
+    oldest first. They do not include the version with which this controller started, because it is evaluated again."""
 
     def __init__(self, plan: Plan, observed: Iterable[Observed] = ()) -> None:
         self._seen: list[Observed] = []
@@ -52,20 +52,20 @@ class Termination:
             self._watch(each)
 
     def by_rounds(self, version: int) -> Conclusion | None:
-        """Whether the newest version is the last one."""
+        """Return a conclusion if the newest version is the last one."""
         return self._rounds.judge(version)
 
     def by_time(self, started_at: float | None, now: float, active_seconds: float = 0.0) -> Conclusion | None:
-        """Whether a time limit has been reached."""
+        """Return a conclusion if a time limit has been reached."""
         return self._duration.judge(started_at, now) or self._active.judge(active_seconds)
 
     def by_ready_learners(self, ready: Collection[str], now: float, awaited: Collection[str] = ()) -> Conclusion | None:
-        """Whether there have been too few learners for too long. Call it at every step."""
+        """Return a conclusion if there have been too few learners for too long. Call this at every step."""
         return self._too_few.judge(ready, now, awaited)
 
     def observe(self, observed: Observed) -> Conclusion | None:
-        """Whether the metrics end the federation. For each source, each version counts once, and only if it is newer
-        than the previous ones."""
+        """Return a conclusion if the metrics end the federation. For each source, each version counts once, and only if
+        it is newer than the previous ones."""
         if observed.version <= self._newest.get(observed.source, -1):
             return None
         self._newest[observed.source] = observed.version

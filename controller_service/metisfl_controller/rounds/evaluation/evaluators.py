@@ -39,7 +39,8 @@ class Evaluator:
 
 
 class Evaluators:
-    """`newest`: the version that an earlier controller left, if any."""
+    """Gives tasks to the evaluators, and combines their reports. `newest` is the version that an earlier controller
+    left, if any."""
 
     def __init__(self, learners: Learners, emit: Callable[[m.Command], None], newest: int | None) -> None:
         self.present: dict[str, Evaluator] = {}
@@ -51,7 +52,7 @@ class Evaluators:
         self._conclusive: list[Observed] = []
 
     def handle(self, event: m.Event) -> None:
-        """Events that do not concern evaluators are ignored."""
+        """Process an event of the state machine. Events that do not concern evaluators are ignored."""
         match event:
             case m.EvaluatorReady(name, running):
                 self._appeared(name, running)
@@ -70,7 +71,8 @@ class Evaluators:
 
     def conclusive(self) -> list[Observed]:
         """Versions whose metrics have become conclusive since the last call."""
-        found, self._conclusive = self._conclusive, []
+        found = self._conclusive
+        self._conclusive = []
         return found
 
     @property
@@ -96,13 +98,14 @@ class Evaluators:
     # ---- events
 
     def _appeared(self, name: str, running: str) -> None:
-        before = self.present.get(name, Evaluator())
-        self.present[name] = before
+        evaluator = self.present.setdefault(name, Evaluator())
         self._released(name)
-        before.ready, before.asked = True, None
+        evaluator.ready = True
+        evaluator.asked = None
         task = self._still_wanted(name, running)
         if task is not None:
-            before.task, before.asked = task, task.base_version
+            evaluator.task = task
+            evaluator.asked = task.base_version
         elif not self._offer(name):
             self._emit(m.Wait(name, "waiting for a version to evaluate"))
 
@@ -119,40 +122,44 @@ class Evaluators:
         return task if known and same else None
 
     def _committed(self, version: int) -> None:
-        self._first = version if self._first is None else self._first
+        if self._first is None:
+            self._first = version
         self._newest = version
         self._forget_reports()
         for name in by_number(self.present):
             self._offer(name)
 
     def _reported(self, name: str, version: int, report: EvaluationReport) -> None:
-        """Evaluations are sent again after an interrupted connection. Reports that were neither requested nor new are
-        ignored."""
-        each = self.present[name]
-        if version != self._newest and (each.task is None or each.task.base_version != version):
+        """Record an evaluator's report. Evaluations are sent again after an interrupted connection, so reports that
+        were neither requested nor new are ignored."""
+        evaluator = self.present[name]
+        was_requested = evaluator.task is not None and evaluator.task.base_version == version
+        if version != self._newest and not was_requested:
             return
-        if each.reported is None or version > each.reported:
-            self._count(name, each, version)
+        if evaluator.reported is None or version > evaluator.reported:
+            self._count(name, evaluator, version)
         self._reports.setdefault(version, {})[name] = report
-        if each.task is not None and each.task.base_version == version:
-            each.task = None
+        if was_requested:
+            evaluator.task = None
         self._publish_metrics(version)
         self._offer(name)
 
-    def _count(self, name: str, each: Evaluator, version: int) -> None:
+    def _count(self, name: str, evaluator: Evaluator, version: int) -> None:
+        """Count a newly reported version, and those that the evaluator has missed before it."""
         assert self._first is not None
-        begin = self._first if each.reported is None else each.reported + 1
-        if begin < version:
-            self._emit(m.VersionsMissed(name, begin, version - 1))
-        each.missed += version - begin
-        each.evaluated += 1
-        each.reported = version
+        first_unreported = self._first if evaluator.reported is None else evaluator.reported + 1
+        if first_unreported < version:
+            self._emit(m.VersionsMissed(name, first_unreported, version - 1))
+        evaluator.missed += version - first_unreported
+        evaluator.evaluated += 1
+        evaluator.reported = version
 
     def _released(self, name: str) -> None:
-        """An evaluator has stopped working without a result."""
-        each = self.present[name]
-        if each.task is not None:
-            version, each.task = each.task.base_version, None
+        """End the task of an evaluator that has stopped working without a result."""
+        evaluator = self.present[name]
+        if evaluator.task is not None:
+            version = evaluator.task.base_version
+            evaluator.task = None
             if self._reports.get(version):
                 self._publish_metrics(version)
 
@@ -160,20 +167,22 @@ class Evaluators:
 
     def _offer(self, name: str) -> bool:
         """Give the newest version to an idle evaluator, once. Returns whether it got a task."""
-        each, version = self.present[name], self._newest
-        if version is None or not each.ready or each.task is not None or not self._may_report(each, version):
+        evaluator = self.present[name]
+        version = self._newest
+        is_idle = evaluator.ready and evaluator.task is None
+        if version is None or not is_idle or not self._may_report(evaluator, version):
             return False
-        each.task = self._learners.task(Kind.EVALUATE, version, name, 1)
-        each.asked = version
-        self._emit(m.Dispatch(each.task, version, evaluate=True, may_be_final=True))
+        evaluator.task = self._learners.task(Kind.EVALUATE, version, name, 1)
+        evaluator.asked = version
+        self._emit(m.Dispatch(evaluator.task, version, evaluate=True, may_be_final=True))
         return True
 
-    def _may_report(self, each: Evaluator, version: int) -> bool:
-        return each.task is not None or (each.reported != version and each.asked != version)
+    def _may_report(self, evaluator: Evaluator, version: int) -> bool:
+        return evaluator.task is not None or version not in (evaluator.reported, evaluator.asked)
 
     def _publish_metrics(self, version: int) -> None:
         reports = self._reports[version]
-        conclusive = all(each.task is None or each.task.base_version != version for each in self.present.values())
+        conclusive = version not in self.versions
         means = combined_metrics(reports.values())
         if means:
             self._emit(m.RecordMetrics(version, means, MetricSource.EVALUATORS, conclusive, dict(reports)))
@@ -183,6 +192,5 @@ class Evaluators:
         self._forget_reports()
 
     def _forget_reports(self) -> None:
-        used = {each.task.base_version for each in self.present.values() if each.task is not None}
-        for version in self._reports.keys() - used - {self._newest}:
+        for version in self._reports.keys() - self.versions - {self._newest}:
             del self._reports[version]

@@ -30,8 +30,9 @@ class LearnersPart:
     """Connected learners that were asked and have not reported."""
 
     def ask(self, learner: str) -> None:
-        """Also called again after the learner has reconnected."""
-        version, asked = self.evaluation.version, self._asked.get(learner)
+        """Ask a learner to evaluate the version. After it has reconnected, it is asked again with the same task."""
+        version = self.evaluation.version
+        asked = self._asked.get(learner)
         self.learners.discard_others(str(asked) if asked else None, self.learners.take_reported(learner))
         task = self._asked[learner] = asked or self.learners.task(Kind.EVALUATE, version, learner, 1)
         if learner not in self.evaluation.reports:
@@ -53,8 +54,10 @@ class LearnersPart:
 
     def done(self, now: float) -> bool:
         """Whether there is nothing left to wait for, or the time is over. Without any report, it always waits."""
-        expecting = now < self.complete_at and len(self.learners.ready) < self.expected
-        return now >= self.deadline_at or not (self._outstanding or expecting or not self.evaluation.reports)
+        if now >= self.deadline_at:
+            return True
+        expects_more_learners = now < self.complete_at and len(self.learners.ready) < self.expected
+        return bool(self.evaluation.reports) and not self._outstanding and not expects_more_learners
 
 
 @dataclass
@@ -79,8 +82,9 @@ class EvaluatorsPart:
 
 @dataclass
 class FinalEvaluation:
-    """`conclusion`: why there are no more rounds; None if a parent has requested the evaluation. `learners_part`: None
-    if the learners' metrics are already known."""
+    """The evaluation of the last version by learners and evaluators. `conclusion` says why there are no more rounds, or
+    is None if a parent has requested the evaluation. `learners_part` is None if the learners' metrics are already
+    known."""
 
     conclusion: Conclusion | None
     learners_part: LearnersPart | None
@@ -104,14 +108,15 @@ class FinalEvaluation:
         evaluators_part = EvaluatorsPart(evaluators, version, plan.evaluators, grace, now + plan.evaluator_wait)
         if evaluation is None:
             return cls(conclusion, None, evaluators_part)
-        complete_at, deadline_at = grace if returning else now, now + plan.round_deadline
+        complete_at = grace if returning else now
+        deadline_at = now + plan.round_deadline
         learners_part = LearnersPart(learners, evaluation, plan.expected_learners, complete_at, deadline_at)
         for learner in by_number(learners.ready):
             learners_part.ask(learner)
         return cls(conclusion, learners_part, evaluators_part)
 
     def appeared(self, learner: str, now: float) -> bool:
-        """A learner is ready. Returns whether it got a task. Evaluators may get more time."""
+        """Ask a learner that has become ready, unless only evaluators have time left. Returns whether it got a task."""
         if self.learners_part is None or now >= self.learners_part.deadline_at:
             return False
         self.learners_part.ask(learner)

@@ -14,7 +14,7 @@ from metisfl_controller.rounds.values.evaluation import Evaluation
 
 
 class EvaluationJudge:
-    """For the learners' metrics. Those of evaluators are handled in `evaluators`."""
+    """Judges the learners' metrics. Those of evaluators are handled in `evaluators`."""
 
     def __init__(self, termination: Termination, emit: Callable[[m.Command], None]) -> None:
         self._termination = termination

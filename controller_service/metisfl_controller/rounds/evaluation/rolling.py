@@ -17,10 +17,10 @@ from metisfl_controller.rounds.values.tasks import Kind, TaskId
 
 
 class RollingEvaluation:
-    """At most one evaluation is open at a time."""
+    """Runs one evaluation at a time, beside the training."""
 
     def __init__(self, learners: Learners, on_idle: Callable[[str], None]) -> None:
-        """`on_idle`: is called for each learner whose evaluation task ends."""
+        """`on_idle` is called for each learner whose evaluation task ends."""
         self._on_idle = on_idle
         self._learners = learners
         self._evaluation: Evaluation | None = None
@@ -28,14 +28,15 @@ class RollingEvaluation:
         self._outstanding: set[str] = set()
         """Learners that were connected when it was opened and have not reported."""
         self._absent: set[str] = set()
-        """Those of the outstanding learners that are not connected now."""
+        """The outstanding learners that are not connected now."""
         self._asked: dict[str, TaskId] = {}
         """Learners that are evaluating now. They have no other task."""
 
     def open(self, evaluation: Evaluation, deadline_at: float) -> None:
-        """Has no effect while another one is open."""
+        """Open an evaluation, unless another one is still open."""
         if self._evaluation is None:
-            self._evaluation, self._deadline_at = evaluation, deadline_at
+            self._evaluation = evaluation
+            self._deadline_at = deadline_at
             self._outstanding = set(self._learners.ready) - evaluation.reports.keys()
 
     @property
@@ -51,7 +52,7 @@ class RollingEvaluation:
         return learner in self._outstanding
 
     def ask(self, learner: str, round: int) -> None:
-        """The learner must have no other task."""
+        """Ask a learner that has no other task to evaluate the open version."""
         assert self._evaluation is not None
         version = self._evaluation.version
         task = self._asked[learner] = self._learners.task(Kind.EVALUATE, version, learner, 1)
@@ -65,7 +66,7 @@ class RollingEvaluation:
             self._absent.add(learner)
 
     def returned(self, learner: str, running: str) -> None:
-        """A learner has reconnected. It may still be evaluating."""
+        """Note that a learner has reconnected. It may still be evaluating."""
         self._absent.discard(learner)
         if learner in self._asked and str(self._asked[learner]) != running:
             del self._asked[learner]
@@ -83,7 +84,8 @@ class RollingEvaluation:
             self._on_idle(learner)
 
     def close(self, now: float) -> Evaluation | None:
-        """The evaluation, once, when all connected learners have reported or the time is over."""
+        """End and return the evaluation if all connected learners have reported or the time is over, and None
+        otherwise."""
         evaluation = self._evaluation
         if evaluation is None or (now < self._deadline_at and len(self._outstanding) > len(self._absent)):
             return None

@@ -16,7 +16,7 @@ from metisfl_controller.rounds.evaluation.evaluators import Evaluators
 from metisfl_controller.rounds.policies.parameters import Validating
 from metisfl_controller.rounds.policies.termination.conclusion import Conclusion
 from metisfl_controller.rounds.values.evaluation import EvaluationReport, combined_metrics
-from metisfl_controller.rounds.values.names import by_number
+from metisfl_controller.rounds.values.names import by_number, group_of
 
 
 @dataclass
@@ -39,12 +39,13 @@ class Validation:
         if plan.enough is not None:
             lacking = plan.enough - len(self.present)
             return plural(lacking, "more evaluator") if lacking > 0 else ""
-        there = Counter(map(_group_of, self.present))
+        there = Counter(map(group_of, self.present))
         groups = [group for group, count in plan.awaited.items() if there[group] < count]
         return f"the evaluators of {listed(groups)}" if groups else ""
 
     def judge(self, plan: Validating, version: int, now: float, *, stopped: bool) -> Conclusion | None:
-        """Call it at every step. `stopped`: a user wants the result of those that have reported."""
+        """Return a conclusion if the evaluation is over. Call this at every step. With `stopped`, a user wants the
+        result of those that have reported."""
         reports = self.evaluators.reports(version)
         expected = self.evaluators.still_expected(version)
         self._working_since = {name: self._working_since.get(name, now) for name in expected}
@@ -60,7 +61,8 @@ class Validation:
         if self.awaited(plan) or len(self.present) - len(failed) < (plan.enough or 0):
             self._enough_since = None
             return None
-        self._enough_since = now if self._enough_since is None else self._enough_since
+        if self._enough_since is None:
+            self._enough_since = now
         if len(self.present) < plan.places and now - self._enough_since < plan.grace:
             return None
         return self._conclusion(plan, reports, RunReason.MODEL_EVALUATED)
@@ -72,15 +74,12 @@ class Validation:
             return Conclusion(failure, "no evaluator has sent a metric", complete=False)
         examples = plural(sum(report.examples for report in counted.values()), "example")
         message = f"{plural(len(counted), 'evaluator')} evaluated the model on {examples}"
-        there = Counter(map(_group_of, counted))
-        if lacking := [group for group, size in plan.sizes.items() if there[group] < size]:
+        there = Counter(map(group_of, counted))
+        lacking = [group for group, size in plan.sizes.items() if there[group] < size]
+        if lacking:
             message += f"; evaluators of {listed(lacking)} are missing"
         return Conclusion(reason, message)
 
 
 def _has_examples(report: EvaluationReport | None) -> bool:
     return report is not None and report.examples > 0
-
-
-def _group_of(evaluator: str) -> str:
-    return evaluator.rpartition("-")[0]

@@ -8,17 +8,18 @@ from dataclasses import dataclass
 from metisfl.spec.protocol import AsynchronousSpec, SemiSynchronousSpec
 from metisfl.spec.topology import SwarmSpec
 from metisfl_controller.rounds.policies.staleness import Weight, constant, weight_of
+from metisfl_controller.rounds.values.names import group_of
 
 
 @dataclass(frozen=True)
 class Pacing:
-    """SemiSynchronous: how long learners train."""
+    """How long learners train with protocol SemiSynchronous."""
 
     lambda_: float
     """Training time, as a multiple of the slowest learner's time for one epoch."""
 
     recompute_every: int
-    """Number of rounds."""
+    """The number of rounds after which the learners' numbers of batches are computed again."""
 
     batch_size: int
 
@@ -29,10 +30,10 @@ class Pacing:
 
 @dataclass(frozen=True)
 class Buffering:
-    """Asynchronous: how a new version is created."""
+    """How a new version is created with protocol Asynchronous."""
 
     size: int
-    """Number of updates."""
+    """The number of updates in a version."""
 
     mixing: float
     """How far a version moves towards updates that are not stale, above 0 and at most 1."""
@@ -41,7 +42,7 @@ class Buffering:
     """Weight of stale updates."""
 
     max_staleness: int | None
-    """Number of versions; None if there is no limit."""
+    """The number of versions by which an update may be out of date; None if there is no limit."""
 
     balanced: bool = False
     """Whether `Balance` chooses the step sizes, instead of `mixing` and `weight`."""
@@ -56,7 +57,8 @@ class Buffering:
 
 @dataclass(frozen=True)
 class Merging:
-    """Topology Swarm. `deadline`: seconds for one learner's turn. `groups`: those that merge; None for all."""
+    """How learners merge in a swarm. `deadline` is the length of one learner's turn in seconds. `groups` are those that
+    merge, or None if all do."""
 
     deadline: float
     groups: frozenset[str] | None = None
@@ -66,12 +68,12 @@ class Merging:
         return cls(spec.merge_deadline_seconds, None if spec.merge_groups is None else frozenset(spec.merge_groups))
 
     def allows(self, learner: str) -> bool:
-        return self.groups is None or learner.rpartition("-")[0] in self.groups
+        return self.groups is None or group_of(learner) in self.groups
 
 
 @dataclass(frozen=True)
 class Validating:
-    """For a federation of evaluators alone. Times are in seconds."""
+    """The settings of a federation of evaluators alone. Times are in seconds."""
 
     sizes: Mapping[str, int]
     """Maximum number of evaluators in each group."""
@@ -83,7 +85,7 @@ class Validating:
     """If it is set, this number of reports is needed instead, from any groups."""
 
     deadline: float
-    """For the evaluation at one evaluator."""
+    """The time limit for the evaluation at one evaluator."""
 
     grace: float = 15.0
     """How long further evaluators may take to connect, once there are enough reports."""

@@ -11,7 +11,7 @@ from collections.abc import Callable
 from metisfl.spec.protocol import StalenessSpec, StalenessType
 
 Weight = Callable[[int], float]
-"""From τ to s(τ), 0 < s ≤ 1."""
+"""A function from the staleness τ to its weight s(τ), with 0 < s ≤ 1."""
 
 
 def constant(staleness: int) -> float:

@@ -21,7 +21,8 @@ class Gathering:
         return len(self.learners.ready) >= self.plan.min_learners
 
     def done(self, now: float) -> bool:
-        """Call it at every step: the time for the others starts again if there were too few learners in between."""
+        """Return whether the wait is over. Call this at every step, because the time for the others starts again if
+        there were too few learners in between."""
         if not self.enough:
             self._enough_since = None
             return False

@@ -30,7 +30,7 @@ class InitialModel:
         return True
 
     def returned(self, learner: str) -> bool:
-        """A learner has reconnected. Returns whether it is the one that was asked. It is then asked again."""
+        """Ask a learner that has reconnected again, if it is the one that was asked. Returns whether it is."""
         if self._asked is None or self._asked.task.learner != learner:
             return False
         self.learners.emit(self._asked)

@@ -19,7 +19,8 @@ from metisfl_controller.rounds.training.synchronous.training import RoundTrainin
 def training_of(
     kind: type[RoundTraining], plan: Plan, learners: Learners, emit: Callable[[m.Command], None], resumed: Resumed
 ) -> Training:
-    """`kind`: the scheme's training, if there are rounds. `resumed`: the state that an earlier controller left."""
+    """Create the training for a plan. `kind` is the scheme's training, which is used if there are rounds. `resumed` is
+    the state that an earlier controller left."""
     if plan.buffering is not None:
         return BufferTraining(plan, plan.buffering, learners, emit, resumed)
     if plan.sampling_rate is not None:

@@ -102,7 +102,7 @@ class Training(Protocol):
         """Start the next version from this one. `reports`: metrics of this version that have already arrived."""
 
     def appeared(self, learner: str, now: float) -> bool:
-        """A learner is ready. Returns whether it has a task."""
+        """Take note of a learner that has become ready. Returns whether it has a task."""
 
     def lost(self, learner: str) -> None: ...
 
@@ -120,22 +120,22 @@ class Training(Protocol):
         """Why a result that is not expected does not count."""
 
     def delivered(self, task: TaskId, report: TrainingReport, now: float) -> None:
-        """An expected result has arrived."""
+        """Count an expected result that has arrived."""
 
     def handle(self, event: m.SummationEvent, now: float) -> None:
-        """An event of the scheme that protects the updates, such as a message of a key exchange."""
+        """Process an event of the scheme that protects the updates, such as a message of a key exchange."""
 
     def rejected(self, task: TaskId, why: str) -> None:
-        """An expected result must not be used."""
+        """Go on without an expected result that must not be used."""
 
     def failed(self, task: TaskId, why: str) -> None:
-        """The learner's code returned no usable result."""
+        """Go on without a task for which the learner's code returned no usable result."""
 
     def refused(self, task: TaskId, update: str, why: str) -> None:
-        """A task has failed, because the result of the task with the id `update` cannot be used."""
+        """Handle a task that has failed because the result of the task with the id `update` cannot be used."""
 
     def reported(self, learner: str, version: int, report: EvaluationReport) -> None:
-        """A learner's metrics of a version."""
+        """Record a learner's metrics of a version."""
 
     def settled_evaluation(self, now: float, *, closing: bool) -> SettledEvaluation | None:
         """Final metrics, returned once. `closing`: the next version is being closed, so incomplete metrics will not
@@ -149,7 +149,7 @@ class Training(Protocol):
         """Close the next version. No more updates are added to it."""
 
     def committed(self, version: int) -> None:
-        """This version is now the newest."""
+        """Take note that this version is now the newest."""
 
     def abandon(self, reason: str) -> None:
-        """There will be no further version, so learners can stop working."""
+        """Let the learners stop working, because there will be no further version."""

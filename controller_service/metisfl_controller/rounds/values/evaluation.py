@@ -29,7 +29,7 @@ class EvaluationReport:
     """The weights of metrics that cover only some of the examples, such as those of a part of a group."""
 
     sums: Mapping[str, Sums] = field(default_factory=dict)
-    """For pooled metrics. They are never stored for a single learner."""
+    """The sums behind pooled metrics, by name. They are never stored for a single learner."""
 
     undefined: tuple[str, ...] = ()
     """Names of the metrics that were NaN or infinite."""
@@ -38,7 +38,9 @@ class EvaluationReport:
     def own_metrics(self) -> dict[str, float]:
         """`metrics`, and the pooled metrics of this learner's examples alone."""
         found = {**self.metrics, **values_of(self.sums)}
-        return found | {CALIBRATION: found[AT_MOST]} if {CALIBRATION, AT_MOST} <= found.keys() else found
+        if CALIBRATION in found and AT_MOST in found:
+            found[CALIBRATION] = found[AT_MOST]
+        return found
 
 
 @dataclass(frozen=True)
@@ -61,21 +63,25 @@ class Total:
 
 
 def totals(reports: Iterable[EvaluationReport]) -> dict[str, Total]:
-    """For each pooled metric, over the learners that have sent its sums. Sums that cannot be added give no total."""
-    parts: dict[str, list[Total]] = {}
+    """Add up each pooled metric over the learners that have sent its sums. Sums that cannot be added give no total."""
+    parts_by_name: dict[str, list[Total]] = {}
     for report in reports:
-        for name, sums in report.sums.items() if report.examples > 0 else ():
-            parts.setdefault(name, []).append(Total(sums, _weight(report, name)))
-    return {
-        name: Total(total, sum(part.examples for part in each))
-        for name, each in parts.items()
-        if (total := total_of(name, [part.sums for part in each])) is not None
-    }
+        if report.examples <= 0:
+            continue
+        for name, sums in report.sums.items():
+            parts_by_name.setdefault(name, []).append(Total(sums, _weight(report, name)))
+    found = {}
+    for name, parts in parts_by_name.items():
+        total = total_of(name, [part.sums for part in parts])
+        if total is not None:
+            found[name] = Total(total, sum(part.examples for part in parts))
+    return found
 
 
 def combined_metrics(reports: Collection[EvaluationReport]) -> dict[str, Mean]:
     """The metrics of a version. Those for which any learner has sent sums are pooled, and the others are means."""
-    pooled, found = {name for report in reports for name in report.sums}, totals(reports)
+    pooled = {name for report in reports for name in report.sums}
+    found = totals(reports)
     values = values_of({name: total.sums for name, total in found.items()})
     means = {name: mean for name, mean in weighted_means(reports).items() if name not in pooled}
     means |= {name: Mean(value, found[name].examples, pooled=True) for name, value in values.items()}
@@ -88,14 +94,15 @@ def combined_metrics(reports: Collection[EvaluationReport]) -> dict[str, Mean]:
 def _calibration_bound(reports: Iterable[EvaluationReport]) -> Mean:
     """The mean of the learners' own errors. It replaces the error of merged bins, which would flatter the model.
     A learner that sends no bound may have changed its error by the tolerance."""
-    own = (
-        EvaluationReport(
-            _weight(report, CALIBRATION), {CALIBRATION: error if AT_MOST in report.metrics else error + TOLERANCE}
-        )
-        for report in reports
-        if CALIBRATION in report.sums and (error := report.own_metrics.get(CALIBRATION)) is not None
-    )
-    return weighted_means(own)[CALIBRATION]
+    own_errors = []
+    for report in reports:
+        error = report.own_metrics.get(CALIBRATION) if CALIBRATION in report.sums else None
+        if error is None:
+            continue
+        if AT_MOST not in report.metrics:
+            error += TOLERANCE
+        own_errors.append(EvaluationReport(_weight(report, CALIBRATION), {CALIBRATION: error}))
+    return weighted_means(own_errors)[CALIBRATION]
 
 
 def noisy_counts(found: Mapping[str, Total]) -> NoisyCounts | None:
@@ -106,13 +113,19 @@ def noisy_counts(found: Mapping[str, Total]) -> NoisyCounts | None:
 
 def private_means(found: Mapping[str, Total]) -> dict[str, Mean]:
     """The private metrics that are exact enough to be shown."""
-    estimates = counts.estimates() if (counts := noisy_counts(found)) else {}
-    shown = ((name, each) for name, each in estimates.items() if each.is_shown)
-    return {name: Mean(each.value, found[NOISY_COUNTS].examples, True, each.error) for name, each in shown}
+    counts = noisy_counts(found)
+    if counts is None:
+        return {}
+    examples = found[NOISY_COUNTS].examples
+    return {
+        name: Mean(estimate.value, examples, pooled=True, error=estimate.error)
+        for name, estimate in counts.estimates().items()
+        if estimate.is_shown
+    }
 
 
 def weighted_means(reports: Iterable[EvaluationReport | TrainingReport]) -> dict[str, Mean]:
-    """For each metric, Σ examples · value / Σ examples over the learners that report it. Learners without held-out
+    """Return Σ examples · value / Σ examples of each metric, over the learners that report it. Learners without
     examples are ignored."""
     means: dict[str, Mean] = {}
     for report in reports:

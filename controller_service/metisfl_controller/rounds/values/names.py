@@ -15,12 +15,18 @@ def by_number(learners: Iterable[str]) -> list[str]:
     return sorted(learners, key=_number)
 
 
+def group_of(learner: str) -> str:
+    """Return the group of a learner: `silo-a` for `silo-a-2`."""
+    return learner.rpartition("-")[0]
+
+
 def failures_in_words(failures: Mapping[str, str]) -> str:
     """The learners that have failed and the reasons, limited to the first few; empty if there are none."""
     return "; ".join(shortened((f"{name}: {failures[name]}" for name in by_number(failures)), _TOLD))
 
 
 def _number(learner: str) -> str:
-    """Strings are compared much faster than tuples. A space comes before every character of a name."""
+    """Return a learner's key for the natural order. Strings are compared much faster than tuples. A space comes before
+    every character of a name."""
     group, _, ordinal = learner.rpartition("-")
     return f"{group} {ordinal.zfill(20)}" if ordinal.isdigit() else learner

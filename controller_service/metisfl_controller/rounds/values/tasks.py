@@ -33,7 +33,7 @@ class TaskId:
 
     federation: str
     incarnation: int
-    """Of the controller that created the task."""
+    """The `incarnation` of the controller that created the task."""
 
     kind: Kind
     base_version: int
@@ -45,7 +45,7 @@ class TaskId:
 
     @classmethod
     def parse(cls, text: str) -> TaskId:
-        """Raises ValueError if the text is not a task id."""
+        """Parse a task id. Raises ValueError if the text is not one."""
         parts = text.split("/")
         if len(parts) != 6:
             raise ValueError(f"not a task id: '{text[:100]}'")

@@ -8,7 +8,8 @@ from dataclasses import dataclass, field, replace
 
 @dataclass(frozen=True)
 class TrainingReport:
-    """Size of the training data, number of optimiser steps, and their time in seconds."""
+    """A learner's report about one training: the size of its data, the number of optimiser steps, and their time in
+    seconds."""
 
     examples: int = 0
     batches: int = 0
@@ -17,13 +18,13 @@ class TrainingReport:
     metrics_for_means: Mapping[str, float] = field(default_factory=dict, kw_only=True)
     """Metrics that must neither be stored nor shown for this learner."""
     metric_examples: Mapping[str, int] = field(default_factory=dict, kw_only=True)
-    """As in `EvaluationReport`."""
+    """The weights of metrics that cover only some of the examples."""
     used_examples: int = field(default=0, kw_only=True)
     """The number of different examples in the steps; 0 if the learner has not sent it."""
     attestation: bytes = field(default=b"", kw_only=True)
     """With identity keys: the learner's signature of what it was told (`metisfl.secure_aggregation.identities`)."""
     step_size: float = field(default=0.0, kw_only=True)
-    """With shared noise: see `SharedStep.step_size`."""
+    """The step size of a gradient with shared noise: see `SharedStep.step_size`."""
 
     def combined_with(self, later: TrainingReport) -> TrainingReport:
         """The sum of both, for a learner with several updates in one version."""

@@ -13,7 +13,7 @@ from dataclasses import dataclass
 
 from metisfl.text import listed
 from metisfl_controller.rounds.plan import Plan
-from metisfl_controller.rounds.values.names import by_number
+from metisfl_controller.rounds.values.names import by_number, group_of
 from metisfl_controller.state.members import Member, Members
 from metisfl_controller.state.weights import Blend, Contributor, ModelWeights
 
@@ -159,10 +159,10 @@ def account_of(
 def _number_of_members(plan: Plan, names: list[str]) -> int:
     """Count the known and the expected learners. An external group is expected to have one learner, and any other group
     all of its learners."""
-    known = Counter(name.rpartition("-")[0] for name in names)
+    known = Counter(group_of(name) for name in names)
     for group, size in (plan.group_sizes or {}).items():
         expected = 1 if group in plan.external_groups else size
-        revoked = sum(name.rpartition("-")[0] == group for name in plan.revoked)
+        revoked = sum(group_of(name) == group for name in plan.revoked)
         known[group] = max(known[group], expected - revoked)
     return known.total()
 

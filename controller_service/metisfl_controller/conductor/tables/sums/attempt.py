@@ -76,7 +76,7 @@ class MaskedAttempt(ClearAttempt):
     exchange among the same learners. With `looks_ahead`, this attempt prepares one in its last two round trips."""
 
     _unmasking: Unmasking
-    """Set by `collect`."""
+    """The shares that remove the masks. `collect` creates it."""
 
     def __init__(
         self,

@@ -11,7 +11,7 @@ from metisfl_controller.rounds.policies.selection.policy import Candidate
 
 @dataclass(frozen=True)
 class All:
-    """The default."""
+    """Selects every ready learner. This is the default policy."""
 
     metric: ClassVar[str | None] = None
 

@@ -16,7 +16,7 @@ from metisfl_controller.rounds.policies.selection.round_robin import RoundRobin
 
 
 def selection_of(spec: SelectionSpec) -> Selection:
-    """The spec must be valid: the member that `type` selects is set."""
+    """Create the policy that a spec selects. The spec must be valid, so that the member for its `type` is set."""
     match spec.type:
         case SelectionType.ALL:
             return All()

@@ -21,7 +21,7 @@ SLOW_SECONDS = 1.0
 
 @dataclass(frozen=True)
 class Custom:
-    """Both methods raise ExtensionError."""
+    """Selects with the user's class. Both methods raise ExtensionError."""
 
     spec: CustomSelectionSpec
 

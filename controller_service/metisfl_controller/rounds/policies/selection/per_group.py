@@ -25,13 +25,17 @@ class PerGroup:
         others: list[str] = []
         for candidate in longest_waiting(ready):
             members = taken.setdefault(candidate.group, [])
-            (members if len(members) < self.learners else others).append(candidate.learner)
+            if len(members) < self.learners:
+                members.append(candidate.learner)
+            else:
+                others.append(candidate.learner)
         return [learner for members in taken.values() for learner in members] + others[:extra]
 
     def replacements(
         self, idle: Sequence[Candidate], round: int, count: int, staying: Sequence[Candidate]
     ) -> list[str]:
-        """Groups with the fewest participants come first, so a learner is replaced from its own group if possible."""
+        """Choose `count` replacements. Groups with the fewest participants come first, so a learner is replaced from
+        its own group if possible."""
         sizes = Counter(candidate.group for candidate in staying)
         rank_in_group: dict[str, int] = {}
         for candidate in longest_waiting(idle):

@@ -12,7 +12,8 @@ from metisfl_controller.rounds.policies.selection.policy import Candidate
 
 @dataclass(frozen=True)
 class Poisson:
-    """Unlike with other policies, nobody can compute a round's participants, not even a restarted controller."""
+    """Selects each learner with the same probability. Unlike with other policies, nobody can compute a round's
+    participants, not even a restarted controller."""
 
     probability: float
 
@@ -25,5 +26,6 @@ class Poisson:
     def replacements(
         self, idle: Sequence[Candidate], round: int, count: int, staying: Sequence[Candidate]
     ) -> list[str]:
-        """None, because they would take part with a higher probability than the accountant assumes."""
+        """Return no replacements, because they would take part with a higher probability than the accountant
+        assumes."""
         return []

@@ -21,7 +21,8 @@ from metisfl_controller.rounds.policies.selection.policy import Candidate
 
 @dataclass(frozen=True)
 class PowerOfChoice:
-    """`candidates` is d, and `learners` is m in the paper. Learners without a known loss are preferred."""
+    """Selects the learners with the highest loss among randomly drawn candidates. `candidates` is d, and `learners` is
+    m in the paper. Learners without a known loss are preferred."""
 
     candidates: int
     learners: int

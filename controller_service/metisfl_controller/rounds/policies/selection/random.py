@@ -19,7 +19,7 @@ class Random:
     """Selects ⌈fraction · n⌉ of n learners, at least one: those with the smallest random numbers in this round."""
 
     fraction: Fraction
-    """Above 0 and at most 1. Exact, so that 0.1 of 10 is one learner, not two."""
+    """The fraction to select, above 0 and at most 1. It is exact, so that 0.1 of 10 is one learner, not two."""
 
     seed: int
 

@@ -10,8 +10,8 @@ from metisfl_controller.rounds.policies.selection.policy import Candidate
 
 
 def longest_waiting(ready: Sequence[Candidate]) -> list[Candidate]:
-    """Ordered by the last round in which they took part, with those that never did first. If that is equal, those with
-    fewer rounds come first, and otherwise the order does not change."""
+    """Order the learners by the last round in which they took part, with those that never did first. If that is equal,
+    those with fewer rounds come first, and otherwise the order does not change."""
     return sorted(ready, key=lambda candidate: (candidate.last_round, candidate.rounds))
 
 

@@ -10,7 +10,7 @@ from metisfl.spec.termination import MetricSource
 
 @dataclass(frozen=True)
 class Conclusion:
-    """`message`: a sentence for users."""
+    """Why a federation ends. `message` is a sentence for users."""
 
     reason: RunReason
     message: str

@@ -11,7 +11,7 @@ from metisfl_controller.rounds.policies.termination.conclusion import Conclusion
 @dataclass(frozen=True)
 class MaxActiveTime:
     seconds: float | None
-    """None: no limit."""
+    """The limit in seconds; None if there is no limit."""
 
     def judge(self, active_seconds: float) -> Conclusion | None:
         if self.seconds is None or active_seconds < self.seconds:

@@ -11,10 +11,11 @@ from metisfl_controller.rounds.policies.termination.conclusion import Conclusion
 @dataclass(frozen=True)
 class MaxDuration:
     seconds: float | None
-    """None: no limit."""
+    """The limit in seconds; None if there is no limit."""
 
     def judge(self, started_at: float | None, now: float) -> Conclusion | None:
-        """`started_at`: when the first round began, possibly with an earlier controller; None before that."""
+        """Return a conclusion if the time is over. `started_at` is when the first round began, possibly with an earlier
+        controller, or None before that."""
         if self.seconds is None or started_at is None or now - started_at < self.seconds:
             return None
         return Conclusion(RunReason.MAX_DURATION_REACHED, f"{self.seconds:g} seconds have passed")

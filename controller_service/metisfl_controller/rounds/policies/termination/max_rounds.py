@@ -15,7 +15,7 @@ class MaxRounds:
     """What the protocol calls a round."""
 
     def judge(self, version: int) -> Conclusion | None:
-        """`version`: the newest one. Round r creates version r."""
+        """Return a conclusion if `version`, the newest one, is the last. Round r creates version r."""
         if version < self.rounds:
             return None
         return Conclusion(RunReason.MAX_ROUNDS_REACHED, f"all {self.rounds} {self.unit}s are done")

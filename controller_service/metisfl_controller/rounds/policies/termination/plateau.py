@@ -15,7 +15,7 @@ from metisfl_controller.rounds.policies.termination.conclusion import Conclusion
 
 @dataclass(frozen=True)
 class Plateau:
-    """`rounds`: number of evaluated versions."""
+    """The settings of `termination.plateau`. `rounds` counts evaluated versions."""
 
     metric: str
     rounds: int
@@ -28,7 +28,8 @@ class PlateauWatch:
     """Keeps the best value so far, and how many versions ago it was reached."""
 
     def __init__(self, plateau: Plateau) -> None:
-        self.metric, self.source = plateau.metric, plateau.source
+        self.metric = plateau.metric
+        self.source = plateau.source
         self._plateau = plateau
         self._best: tuple[int, float] | None = None
         self._since = 0
@@ -36,7 +37,8 @@ class PlateauWatch:
     def observe(self, version: int, value: float) -> Conclusion | None:
         """Add the metric of an evaluated version, which must be newer than the previous ones."""
         if self._best is None or self._gain(value, self._best[1]) > self._plateau.min_delta:
-            self._best, self._since = (version, value), 0
+            self._best = (version, value)
+            self._since = 0
             return None
         self._since += 1
         if self._since < self._plateau.rounds:

@@ -33,7 +33,8 @@ class TargetMetric:
     """Counts the consecutive versions that have reached a target."""
 
     def __init__(self, target: Target) -> None:
-        self.metric, self.source = target.metric, target.source
+        self.metric = target.metric
+        self.source = target.source
         self._target = target
         self._in_a_row = 0
 

@@ -13,17 +13,17 @@ from metisfl_controller.rounds.values.names import by_number
 
 @dataclass
 class TooFewLearners:
-    """The time starts when there are too few learners, and starts again when the controller restarts, because learners
-    have to reconnect."""
+    """Measures how long there have been too few learners. The time starts when there are too few learners, and starts
+    again when the controller restarts, because learners have to reconnect."""
 
     minimum: int
     seconds: float | None
-    """None: no limit."""
+    """The limit in seconds; None if there is no limit."""
     _since: float | None = None
 
     def judge(self, ready: Collection[str], now: float, awaited: Collection[str] = ()) -> Conclusion | None:
-        """Call it at every step. `ready`: the learners that are connected and can work. `awaited`: the absent sites
-        that an open round is waiting for."""
+        """Return a conclusion if the time is over. Call this at every step. `ready` are the learners that are connected
+        and can work, and `awaited` the absent sites that an open round is waiting for."""
         if self.seconds is None or (len(ready) >= self.minimum and not awaited):
             self._since = None
             return None

@@ -21,11 +21,11 @@ class Arrival(NamedTuple):
 
     task: TaskId
     weight: float
-    """Its weight by `spec.aggregation.weighting`."""
+    """The result's weight by `spec.aggregation.weighting`."""
 
     batches: int
     step: float
-    """Its step size if the steps are balanced."""
+    """The result's step size, if the steps are balanced."""
 
 
 class Arrivals:
@@ -73,7 +73,7 @@ class Arrivals:
         )
 
     def add(self, arrival: Arrival) -> None:
-        """A result has arrived. `fill` moves it to the buffer."""
+        """Queue a result that has arrived. `fill` moves it to the buffer."""
         self._counted.add(arrival.task)
         self._waiting.append(arrival)
 
@@ -102,11 +102,11 @@ class Arrivals:
         return m.Fold(arrival.task, arrival.weight, arrival.batches, buffering.mixing * buffering.weight(staleness))
 
     def committed(self, version: int) -> None:
-        """The buffer has been committed as this version."""
+        """Empty the buffer, which has been committed as this version."""
         self.newest = version
         self.buffer.clear()
 
     def abandon(self) -> None:
-        """There will be no further version."""
+        """Drop all results, because there will be no further version."""
         self.buffer.clear()
         self._waiting.clear()

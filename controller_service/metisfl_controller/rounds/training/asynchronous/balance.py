@@ -26,7 +26,7 @@ MIN_ROUNDS = 1e-3
 
 class _Member(NamedTuple):
     weight: float
-    """0 while it is unknown."""
+    """The weight of the learner's update; 0 while it is unknown."""
 
     clock: float
     """The clock at its latest update, or when it became a member."""
@@ -38,12 +38,13 @@ class _Member(NamedTuple):
 
 
 class Balance:
-    """The members are the learners whose next update is expected. No call visits all of them."""
+    """Chooses the step size of each update. Its members are the learners whose next update is expected. No call visits
+    all of them."""
 
     def __init__(self) -> None:
         self._clock = 0.0
         self._members: OrderedDict[str, _Member] = OrderedDict()
-        """Ordered by `since`."""
+        """The members by name, ordered by `since`."""
         self._known = 0
         """The number of members whose weight is known."""
         self._weights = 0.0

@@ -8,8 +8,8 @@ from metisfl_controller.rounds.values.tasks import TaskId
 
 
 class UpdateKey(NamedTuple):
-    """Tasks with the same key have the same seed. So their results are the same update, whichever controller requested
-    them."""
+    """Identifies an update. Tasks with the same key have the same seed, so their results are the same update, whichever
+    controller requested them."""
 
     learner: str
     base_version: int

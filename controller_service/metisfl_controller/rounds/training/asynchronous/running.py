@@ -33,7 +33,8 @@ class RunningTasks:
     def based_on(self, versions: Iterable[int]) -> list[TaskId]:
         """The tasks with these base versions, ordered by learner."""
         tasks = {task for version in versions for task in self._by_version[version]}
-        return [task for learner in by_number({task.learner for task in tasks}) for task in self.of(learner) & tasks]
+        learners = by_number({task.learner for task in tasks})
+        return [task for learner in learners for task in self.of(learner) & tasks]
 
     def add(self, task: TaskId) -> None:
         self._by_learner.setdefault(task.learner, set()).add(task)

@@ -75,12 +75,15 @@ class BufferTraining:
         """Learners that get no task until something has changed, because it would fail again, and the reason."""
         self._attempts: Counter[str] = Counter()
         """Latest attempt of each learner at the newest version, including those of an earlier controller."""
-        self._begun = self._open = False
-        """A version is being created, and its buffer accepts results."""
+        self._begun = False
+        """Whether a version is being created."""
+        self._open = False
+        """Whether the buffer of that version accepts results."""
         self._attempt = 1
-        self._began_at = self._waiting_since = 0.0
-        """Start of the current version, and start of the current deadline: the latest result, or another reason to
-        start it again."""
+        self._began_at = 0.0
+        """When the current version began."""
+        self._waiting_since = 0.0
+        """When the current deadline began: at the latest result, or when there was another reason to start it again."""
 
     # ---- what is shown and what is expected
 
@@ -143,7 +146,8 @@ class BufferTraining:
 
     def adopt(self, plan: Plan) -> None:
         assert plan.buffering is not None
-        self._plan, self._arrivals.buffering = plan, plan.buffering
+        self._plan = plan
+        self._arrivals.buffering = plan.buffering
 
     def begin(self, version: int, reports: Mapping[str, EvaluationReport], now: float) -> None:
         self._began_at = now
@@ -207,14 +211,16 @@ class BufferTraining:
     def abandon(self, reason: str) -> None:
         for task in self._running.based_on(self._running.versions):
             self._learners.discard(task, reason)
-        self._running, self._tracks_learners = RunningTasks(), False
+        self._running = RunningTasks()
+        self._tracks_learners = False
         self._balance = Balance()
         self._arrivals.abandon()
         self._evaluations.abandon(reason)
         self._begun = self._open = False
 
     def _restart_deadline(self, now: float) -> None:
-        self._waiting_since, self._attempt = now, 1
+        self._waiting_since = now
+        self._attempt = 1
         self._maybe_idle.update(self._failed)
         self._failed.clear()
 
@@ -225,7 +231,8 @@ class BufferTraining:
     @property
     def _no_updates_message(self) -> str:
         missing = ", ".join(by_number({*self._running.learners, *self._evaluations.busy, *self._failed})) or "nobody"
-        arrived, size = len(self._arrivals.buffer), self._arrivals.buffering.size
+        arrived = len(self._arrivals.buffer)
+        size = self._arrivals.buffering.size
         return (
             f"version {self._newest + 1}: {arrived} of {size} updates arrived, and none in "
             f"{self._attempt} times {self._plan.round_deadline:g} s; asked: {missing}"
@@ -234,7 +241,8 @@ class BufferTraining:
     # ---- what learners do
 
     def appeared(self, learner: str, now: float) -> bool:
-        """A running task continues. A result that the learner holds is requested if it can count."""
+        """Take over the tasks of a learner that has become ready. A running task continues. A result that the learner
+        holds is requested if it can count."""
         for task in self._running.of(learner):
             self._running.discard(task)
         self._failed.pop(learner, None)
@@ -244,27 +252,30 @@ class BufferTraining:
         return self._open or self._is_busy(learner)
 
     def lost(self, learner: str) -> None:
-        """The learner keeps its tasks, because their results may still arrive."""
+        """Give a lost learner's share to the others. The learner keeps its tasks, because their results may still
+        arrive."""
         self._evaluations.lost(learner)
         self._balance.release(learner)
         if learner in self._running.learners:
             self._lost_at.setdefault(learner, self._waiting_since)
 
     def update_members(self, is_member: Callable[[str], bool], now: float) -> None:
-        """No round waits for learners here."""
+        """Do nothing, because no round waits for learners with this protocol."""
 
     def delivered(self, task: TaskId, report: TrainingReport, now: float) -> None:
         self._done(task)
         if task.base_version == self._evaluations.version:
             self._evaluations.stop_waiting_for(task.learner)  # A learner evaluates before it trains.
         weight = self._plan.weigh(report)
-        self._arrivals.add(Arrival(task, weight, report.batches, self._balance.step(task.learner, weight, now)))
-        self._waiting_since, self._attempt = now, 1
+        step = self._balance.step(task.learner, weight, now)
+        self._arrivals.add(Arrival(task, weight, report.batches, step))
+        self._waiting_since = now
+        self._attempt = 1
         if self._open:
             self._fold_waiting()
 
     def handle(self, event: m.SummationEvent, now: float) -> None:
-        """Updates are sent in the clear, so there are no such events."""
+        """Do nothing, because updates are sent in the clear, so that there are no such events."""
 
     def rejected(self, task: TaskId, why: str) -> None:
         self.failed(task, why)
@@ -288,21 +299,22 @@ class BufferTraining:
         self._balance.expect(learner, self._plan.weigh(announced), now)
 
     def _take_over_tasks(self, learner: str, now: float) -> None:
+        """Expect the results of the tasks that a learner has reported, and let it discard those that cannot count."""
         self._maybe_idle.add(learner)
         self._expect_update(learner, now)
-        brought = self._learners.take_reported(learner)
-        for text in brought.tasks:
-            task = _parsed(text)
+        reported = self._learners.take_reported(learner)
+        for task_id in reported.tasks:
+            task = _parsed(task_id)
             if task is not None and (self._arrivals.counted(task) or self._evaluations.asks(task)):
                 continue  # The learner keeps a counted result until its commit, and continues an evaluation.
             if task is None or not self._may_count(task, learner):
                 reason = "its task is no longer needed" if task is None else self.why_late(task)
-                self._emit(m.Discard(learner, text, reason))
+                self._emit(m.Discard(learner, task_id, reason))
                 continue
             self._running.add(task)
             if task.base_version == self._newest:
                 self._attempts[learner] = max(self._attempts[learner], task.attempt)
-            if text != brought.running:
+            if task_id != reported.running:
                 self._dispatch(task, resend=True)
 
     def _may_count(self, task: TaskId, learner: str) -> bool:
@@ -366,7 +378,7 @@ class BufferTraining:
         self._evaluations.reported(learner, version, report)
 
     def settled_evaluation(self, now: float, *, closing: bool) -> SettledEvaluation | None:
-        """New versions do not wait for an evaluation."""
+        """Return the open evaluation if it has ended. New versions do not wait for it, so `closing` has no effect."""
         evaluation = self._evaluations.close(now)
         if evaluation is None:
             return None

@@ -35,10 +35,10 @@ class KeyExchange:
         now: float,
         shifts: Shifts = (),
     ) -> None:
-        """`session`: its unique id. `shifts`: how updates are packed."""
+        """`session` is the unique id of the exchange, and `shifts` says how updates are packed."""
         self.shifts = shifts
         self.roster: Roster | None = None
-        """Set once it is fixed."""
+        """The learners' keys, once the roster is fixed."""
         self.tasks: tuple[TaskId, ...] = ()
         """Tasks of the learners in the roster, in the same order."""
         self.shared: frozenset[int] | None = None
@@ -56,10 +56,11 @@ class KeyExchange:
         """Every public key that was accepted."""
         self._positions: dict[TaskId, int] = {}
         self._shares: dict[int, Mapping[int, bytes]] = {}
-        """Encrypted, by sender and recipient."""
+        """The encrypted shares, by sender and recipient."""
 
     def handle(self, message: masks.KeysAnnounced | masks.SecretsShared) -> None:
-        """Repeated and late messages are ignored, and so are keys that are not new: no roster may have one twice."""
+        """Record a learner's keys or shares. Repeated and late messages are ignored, and so are keys that are not new:
+        no roster may have one twice."""
         match message:
             case masks.KeysAnnounced(task, keys) if self.roster is None:
                 new = {keys.encryption_key, keys.mask_key} - self._announced
@@ -90,7 +91,7 @@ class KeyExchange:
                 self._end(ready)
 
     def repeat(self, task: TaskId) -> None:
-        """The learner's connection was interrupted: send again what it may have missed."""
+        """Send again what a learner may have missed while its connection was interrupted."""
         position = self._positions.get(task)
         if position is None:
             return
@@ -145,8 +146,5 @@ class KeyExchange:
         assert self.shared is not None
         position = self._positions[task]
         messages = {sender: self._shares[sender] for sender in self.shared if sender != position}
-        self._emit(
-            masks.PassShares(
-                task, {sender: shares[position] for sender, shares in messages.items() if position in shares}
-            )
-        )
+        for_learner = {sender: shares[position] for sender, shares in messages.items() if position in shares}
+        self._emit(masks.PassShares(task, for_learner))

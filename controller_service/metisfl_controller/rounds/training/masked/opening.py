@@ -45,7 +45,7 @@ class Opening:
         self._unable: set[str] = set()
         """Learners that cannot answer, for example because they lost their keys in a restart."""
         self._has_confirmations = not masked.roster.has_identities
-        """Contributors can be asked for shares."""
+        """Whether the confirmations are complete, so that contributors can be asked for shares."""
         self._confirmations: dict[int, bytes] = {}
         self._unmasking: Unmasking | None = None
         self.failure = ""
@@ -59,7 +59,7 @@ class Opening:
             self.appeared(learner)
 
     def appeared(self, learner: str) -> bool:
-        """A learner is ready. Returns whether it was asked for something."""
+        """Ask a ready learner for what is still needed from it. Returns whether it was asked."""
         asked = learner in self._awaited and learner in self._ready
         if asked:
             task = self.masked.tasks[self._positions[learner]]
@@ -106,7 +106,8 @@ class Opening:
         missing = {learner for learner in self._awaited if self._positions[learner] not in self._confirmations}
         enough = len(self._confirmations) >= self.masked.roster.graph.threshold
         if enough and self._is_settled(missing, now):
-            self._has_confirmations, self._enough_at = True, None
+            self._has_confirmations = True
+            self._enough_at = None
             for task, report in self.masked.reports.items():
                 if report.attestation:
                     self._confirmations.setdefault(self._positions[task.learner], report.attestation)
@@ -115,5 +116,7 @@ class Opening:
 
     def _is_settled(self, missing: Set[str], now: float) -> bool:
         """Whether to stop waiting for the `missing` learners. Only called once enough others have answered."""
-        self._enough_at = now if self._enough_at is None else self._enough_at
-        return not missing & self._ready.keys() or now >= self._enough_at + SPARE_SECONDS
+        if self._enough_at is None:
+            self._enough_at = now
+        still_connected = missing & self._ready.keys()
+        return not still_connected or now >= self._enough_at + SPARE_SECONDS

@@ -37,7 +37,8 @@ _GROWTH = 2
 
 
 class MaskedTraining(RoundTraining):
-    """See `RoundTraining`. A round closes in two steps: its masked sum is stored, and then opened (`opening`)."""
+    """Trains in rounds with masked updates. A round closes in two steps: its masked sum is stored, and then opened
+    (`opening`)."""
 
     def __init__(
         self, plan: Plan, protocol: RoundProtocol, learners: Learners, emit: Callable[[m.Command], None]
@@ -46,14 +47,15 @@ class MaskedTraining(RoundTraining):
         self._exchange: KeyExchange | None = None
         self._opening: Opening | None = None
         self._opened: m.CommitRound | None = None
-        """Set when the opening has enough shares, until the round is committed."""
+        """The command that commits the round, from when the opening has enough shares until it is emitted."""
         self._reports: dict[TaskId, TrainingReport] = {}
         self._without_keys: set[str] = set()
         """Learners that missed the exchange, or were restarted after it: they cannot deliver in this attempt."""
         self._readmitted_in: OpenRound | None = None
         """The latest round whose keys were exchanged again for a restarted learner."""
         self._reported_examples: dict[str, int] = {}
-        """From each learner's last report. Some learners, such as Flower's clients, know it only after training."""
+        """The examples in each learner's last report. Some learners, such as Flower's clients, only know their number
+        after training."""
         self._last_tasks: dict[str, str] = {}
         """The task that each learner was last given in this round, in any session."""
         self._sessions = 0
@@ -61,28 +63,32 @@ class MaskedTraining(RoundTraining):
         self._attempts = 0
         """Number of attempts at a round that has to be repeated because its sum could not be opened."""
         self._given_up: OpenRound | None = None
-        """That round, if this controller ran it."""
+        """The round that has to be repeated, if this controller ran it."""
         self._required: frozenset[str] = frozenset()
         """The contributors of an earlier sum of this round, if there was one. See `_repeat`."""
         self._shifts: Shifts = ()
         self._wrapped: m.CommitRound | None = None
-        """Set from a wrapped sum until the next step."""
+        """The round whose sum has wrapped, until the next step."""
 
     # ---- a round's course
 
     def _repeat(self, unopened: m.CommitRound) -> None:
-        """This sum could not be opened. The round has to start again, with exactly the same contributors.
+        """Prepare to start a round whose sum could not be opened again, with exactly the same contributors.
 
         Their shares may arrive late, or may have reached an earlier controller, so the sum can still become known.
         Training is repeatable: a second sum of other learners would differ from it by single updates.
         """
         self._required = frozenset(unopened.contributors)
-        self._attempts, self._given_up = unopened.attempts, self.round
-        self.round, self._closed = None, True
+        self._attempts = unopened.attempts
+        self._given_up = self.round
+        self.round = None
+        self._closed = True
 
     def committed(self, version: int) -> None:
         super().committed(version)
-        self._attempts, self._given_up, self._required = 0, None, frozenset()
+        self._attempts = 0
+        self._given_up = None
+        self._required = frozenset()
         self._last_tasks.clear()
 
     @property
@@ -114,7 +120,8 @@ class MaskedTraining(RoundTraining):
             return self._repeat_wrapped(self._wrapped)
         if self._opening is not None:
             return self._next_opening_step(self._opening, now)
-        open_round, exchange = self._open, self._exchange
+        open_round = self._open
+        exchange = self._exchange
         assert open_round is not None
         assert exchange is not None
         if exchange.shared is None:
@@ -137,8 +144,8 @@ class MaskedTraining(RoundTraining):
         return step
 
     def _ask_again(self, open_round: OpenRound, now: float) -> None:
-        """All updates have to be masked and sent again, so participants that have left after delivering are replaced,
-        too. Participants that only wait for the others' keys are not."""
+        """Start another attempt with new keys. All updates have to be masked and sent again, so participants that have
+        left after delivering are replaced, too. Participants that only wait for the others' keys are not."""
         delivered = [name for name in open_round.having(Standing.DONE) if name in self._learners.ready]
         staying = [*delivered, *self._waiting_for_keys(open_round)]
         self._restart_session(open_round, now, self._next_attempt(open_round, staying, now))
@@ -160,7 +167,8 @@ class MaskedTraining(RoundTraining):
         return GiveUp(failure.reason, message)
 
     def _weigh_again(self, open_round: OpenRound, now: float) -> GiveUp | None:
-        """No weight is above 1, so an update of more examples than expected counts too little in this sum."""
+        """Repeat the session with new weights, or give up if no time is left. No weight is above 1, so an update of
+        more examples than expected counts too little in this sum."""
         why = f"round {open_round.number}: learners report more examples than their train_examples"
         if not self._plan.on_request:
             open_round.deadline_at = now + self._plan.round_deadline
@@ -179,9 +187,17 @@ class MaskedTraining(RoundTraining):
         assert self._plan.min_contributors is not None
         self._sessions += 1
         session = str(self._task(open_round, "all"))
-        needed, shifts = self._plan.min_contributors, () if self._required else self._shifts
-        self._exchange = KeyExchange(session, needed, self._largest_examples, self._emit, now, shifts)
-        self._reports, self._without_keys = {}, set()
+        shifts = () if self._required else self._shifts
+        self._exchange = KeyExchange(
+            session=session,
+            min_contributors=self._plan.min_contributors,
+            largest_examples=self._largest_examples,
+            emit=self._emit,
+            now=now,
+            shifts=shifts,
+        )
+        self._reports = {}
+        self._without_keys = set()
         open_round.min_updates = max(self._plan.min_updates, len(self._required))
         if open_round.evaluation is not None and open_round.evaluation.settled:
             open_round.evaluation = None
@@ -237,14 +253,16 @@ class MaskedTraining(RoundTraining):
         return any(name in failed or name not in open_round.participants for name in self._eligible)
 
     def _exchange_with_others(self, open_round: OpenRound, now: float) -> GiveUp | None:
-        """This counts as an attempt, because learners that refuse one roster usually refuse the next one, too."""
+        """Exchange keys again, with replacements for the participants that are missing. This counts as an attempt,
+        because learners that refuse one roster usually refuse the next one, too."""
         if open_round.attempt >= self._plan.max_attempts:
             return GiveUp(
                 RunReason.QUORUM_NOT_REACHED,
                 f"round {open_round.number}: too few learners exchanged keys in {open_round.attempt} attempts "
                 f"({open_round.failures})",
             )
-        self._restart_session(open_round, now, self._next_attempt(open_round, open_round.having(Standing.PENDING), now))
+        added = self._next_attempt(open_round, open_round.having(Standing.PENDING), now)
+        self._restart_session(open_round, now, added)
         return None
 
     def _needs_learners_without_keys(self, open_round: OpenRound, exchange: KeyExchange) -> bool:
@@ -291,7 +309,8 @@ class MaskedTraining(RoundTraining):
             return Close()
         if not opening.failure:
             return None
-        commit, self._opening = opening.masked.commit, None
+        commit = opening.masked.commit
+        self._opening = None
         message = f"round {commit.number}: the sum of the masked updates could not be unmasked: {opening.failure}"
         if commit.attempts >= self._plan.max_attempts:
             return GiveUp(RunReason.SECURE_AGGREGATION_FAILED, message)
@@ -301,8 +320,8 @@ class MaskedTraining(RoundTraining):
         return BeginAgain()
 
     def _repeat_wrapped(self, commit: m.CommitRound) -> BeginAgain:
-        """The controller knows this sum except for its highest bits, so the rule of `_repeat` applies. Nobody has
-        failed, so the round is also repeated after its last attempt."""
+        """Repeat a round whose packed sum has wrapped. The controller knows this sum except for its highest bits, so
+        the rule of `_repeat` applies. Nobody has failed, so the round is also repeated after its last attempt."""
         message = (
             f"round {commit.number}: the sum of the masked updates grew too much for 16 bits, and was discarded; the "
             "round begins again with 32 bits and the same contributors"
@@ -313,15 +332,21 @@ class MaskedTraining(RoundTraining):
         return BeginAgain()
 
     def _closing_command(self, closed: OpenRound) -> m.Command:
-        exchange, commit = self._exchange, self._commit_round(closed)
+        exchange = self._exchange
+        commit = self._commit_round(closed)
         assert exchange is not None
         assert exchange.roster is not None
         assert exchange.shared is not None
-        reports = {task: self._reports[task] for task in commit.tasks}
-        largest, shifts = exchange.largest_examples, exchange.shifts
-        return masks.StoreSum(
-            masks.MaskedSum(commit, exchange.roster, exchange.tasks, exchange.shared, reports, largest, shifts)
+        masked = masks.MaskedSum(
+            commit=commit,
+            roster=exchange.roster,
+            tasks=exchange.tasks,
+            shared=exchange.shared,
+            reports={task: self._reports[task] for task in commit.tasks},
+            largest_examples=exchange.largest_examples,
+            shifts=exchange.shifts,
         )
+        return masks.StoreSum(masked)
 
     # ---- what learners do
 
@@ -377,7 +402,8 @@ class MaskedTraining(RoundTraining):
 
     def _largest_examples(self, tasks: Collection[TaskId]) -> int:
         """The number of examples with weight 1. With weighting Participants, this is 1."""
-        announced, reported = self._learners.selector.examples, self._reported_examples
+        announced = self._learners.selector.examples
+        reported = self._reported_examples
         members = {task.learner for task in tasks}
         # Learners that have not reported yet are expected to be like the others that are connected.
         similar = members if members <= reported.keys() else reported.keys() & self._learners.ready.keys()
@@ -388,18 +414,20 @@ class MaskedTraining(RoundTraining):
     def _assign(self, open_round: OpenRound, learner: str) -> None:
         """Give a ready learner its task for this attempt, with the earlier task that it continues."""
         assert self._exchange is not None
-        brought = self._learners.take_reported(learner)
+        reported = self._learners.take_reported(learner)
         task = self._task(open_round, learner)
-        earlier, self._last_tasks[learner] = self._last_tasks.get(learner, ""), str(task)
+        task_id = str(task)
+        previous_id = self._last_tasks.get(learner, "")
+        self._last_tasks[learner] = task_id
         open_round.assign(task)
         self._learners.selector.took_part(learner, open_round.number)
-        if str(task) in brought.tasks:
-            if str(task) != brought.running:
+        if task_id in reported.tasks:
+            if task_id != reported.running:
                 self._dispatch(open_round, task, resend=True)
             self._exchange.repeat(task)
-            self._learners.discard_others(str(task), brought)
+            self._learners.discard_others(task_id, reported)
             return
-        usable = (text for text in brought.tasks if self._usable(text, learner, None))
-        continues = next(usable, earlier if earlier != str(task) else "")
+        usable = (held_id for held_id in reported.tasks if self._usable(held_id, learner, None))
+        continues = next(usable, previous_id if previous_id != task_id else "")
         self._dispatch(open_round, task, continues=continues)
-        self._learners.discard_others(continues, brought)
+        self._learners.discard_others(continues, reported)

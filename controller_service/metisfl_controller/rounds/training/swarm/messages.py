@@ -22,7 +22,7 @@ class AskToMerge(SummationCommand):
 
     task: TaskId
     weights: Mapping[TaskId, float]
-    """In the order in which the updates are added."""
+    """The weight of each update, in the order in which the updates are added."""
     seconds: float
     """Time until the deadline."""
 

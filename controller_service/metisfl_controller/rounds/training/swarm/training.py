@@ -25,7 +25,7 @@ from metisfl_controller.rounds.values.training_report import TrainingReport
 
 
 class SwarmTraining(RoundTraining):
-    """Implements `Training`."""
+    """Implements `Training` for a swarm, whose rounds close when a learner has merged their updates."""
 
     def __init__(
         self, plan: Plan, protocol: RoundProtocol, learners: Learners, emit: Callable[[m.Command], None]
@@ -33,17 +33,17 @@ class SwarmTraining(RoundTraining):
         super().__init__(plan, protocol, learners, emit)
         self._turns = Turns(plan.max_attempts)
         self._weights: dict[TaskId, float] = {}
-        """Of the round's updates."""
+        """The weights of the round's updates."""
         self._closing = False
         self._closed_at = 0.0
         self._merge: TaskId | None = None
         """The task of the learner whose turn it is."""
         self._merged = False
-        """The result of that task has arrived."""
+        """Whether the result of the MERGE task has arrived."""
         self._tasks = 0
         """Number of MERGE tasks so far, which makes their ids unique."""
         self._deadline_at: float | None = None
-        """Of that task or, without one, of the wait for a learner that may merge."""
+        """The deadline of the MERGE task or, without one, of the wait for a learner that may merge."""
         self._last_failure = ""
 
     @property
@@ -74,7 +74,8 @@ class SwarmTraining(RoundTraining):
 
     def begin(self, version: int, reports: Mapping[str, EvaluationReport], now: float) -> None:
         self._turns.begin_round()
-        self._weights, self._last_failure = {}, ""
+        self._weights = {}
+        self._last_failure = ""
         super().begin(version, reports, now)
 
     def next_step(self, now: float, *, last: bool) -> Step | None:
@@ -141,8 +142,13 @@ class SwarmTraining(RoundTraining):
         assert self._merge is not None
         self._closing = False
         self._turns.merged(self._merge.learner)
-        commit, taken = self._commit_round(self.round), swarm.TakeMerged(self._merge)
-        self._emit(replace(commit, before_finish=taken, merger=self._merge.learner, closed_at=self._closed_at))
+        commit = replace(
+            self._commit_round(self.round),
+            before_finish=swarm.TakeMerged(self._merge),
+            merger=self._merge.learner,
+            closed_at=self._closed_at,
+        )
+        self._emit(commit)
 
     def committed(self, version: int) -> None:
         super().committed(version)
@@ -191,7 +197,7 @@ class SwarmTraining(RoundTraining):
             self._miss_turn(why)
 
     def refused(self, task: TaskId, update: str, why: str) -> None:
-        """The other updates are merged without this one."""
+        """Drop an update that the merging learner cannot use. The other updates are merged without it."""
         refused = next((each for each in self._weights if str(each) == update), None)
         if refused is None or not self.expects(task):
             self.failed(task, why)

@@ -13,7 +13,7 @@ class Turns:
     just shown that they work, and need not download their own update."""
 
     def __init__(self, max_attempts: int) -> None:
-        """`max_attempts`: number of turns that a learner gets in one round."""
+        """`max_attempts` is the number of turns that a learner gets in one round."""
         self._max_attempts = max_attempts
         self._missed: Counter[str] = Counter()
         """Turns without a result in this round."""
@@ -24,7 +24,7 @@ class Turns:
         self._missed.clear()
 
     def next(self, round: int, candidates: Collection[str], contributors: Collection[str]) -> str | None:
-        """None if all candidates have used their attempts."""
+        """Return the learner whose turn it is, or None if all candidates have used their attempts."""
         ordered = by_number(name for name in candidates if self._missed[name] < self._max_attempts)
         if not ordered:
             return None

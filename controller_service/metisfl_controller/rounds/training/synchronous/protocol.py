@@ -18,8 +18,8 @@ class AskAgain:
 
 
 class RoundProtocol(Protocol):
-    """`ready`: the learners that could start a task now. Times are on the clock of the machine's `now`. The `plan` may
-    be replaced between rounds."""
+    """Decides when a round opens and closes. `ready` are the learners that could start a task now. Times are on the
+    clock of the machine's `now`. The `plan` may be replaced between rounds."""
 
     plan: Plan
 
@@ -33,7 +33,7 @@ class RoundProtocol(Protocol):
         """Number of batches for this learner in the open round. None: as in `spec.training`."""
 
     def delivered(self, learner: str, report: TrainingReport) -> None:
-        """A learner's report about an update that counts."""
+        """Take note of a learner's report about an update that counts."""
 
     def next_step(self, open_round: OpenRound, ready: Set[str], now: float) -> Step | AskAgain | None:
         """What to do with the round; None if it has to wait."""

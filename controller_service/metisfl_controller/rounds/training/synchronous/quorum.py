@@ -42,7 +42,8 @@ class Synchronous:
         )
 
     def admits(self, open_round: OpenRound, learner: str) -> bool:
-        """Participants that have not delivered can continue. New learners wait for the next round or attempt."""
+        """Return whether a learner that connects takes part at once. Participants that have not delivered can continue.
+        New learners wait for the next round or attempt."""
         participant = open_round.participants.get(learner)
         return participant is not None and participant.standing in (Standing.LOST, Standing.PENDING)
 
@@ -53,33 +54,41 @@ class Synchronous:
         pass
 
     def next_step(self, open_round: OpenRound, ready: Set[str], now: float) -> Step | AskAgain | None:
-        late = now >= open_round.deadline_at
-        if open_round.has_enough or ((open_round.all_reported or late) and open_round.has_quorum):
+        is_late = now >= open_round.deadline_at
+        settles_for_quorum = open_round.all_reported or is_late
+        if open_round.has_enough or (settles_for_quorum and open_round.has_quorum):
             return Close()
-        late = late and now >= self.plan.overtime_until
-        if open_round.waits and not late:
+        is_overdue = is_late and now >= self.plan.overtime_until
+        if open_round.waits and not is_overdue:
             return None
-        # The deadline has passed, or no participant is left to wait for. New learners, and those that have failed, may
-        # still complete the round.
-        newcomers = any(learner not in open_round.participants for learner in ready)
-        last = open_round.attempt >= self.plan.max_attempts
-        if open_round.never_worked and (last or not newcomers):
+        return self._step_without_quorum(open_round, ready, is_overdue=is_overdue)
+
+    def _step_without_quorum(
+        self, open_round: OpenRound, ready: Set[str], *, is_overdue: bool
+    ) -> GiveUp | AskAgain | None:
+        """Decide on a round whose deadline has passed, or that has no participant left to wait for. New learners, and
+        those that have failed, may still complete it."""
+        has_newcomers = any(learner not in open_round.participants for learner in ready)
+        is_last_attempt = open_round.attempt >= self.plan.max_attempts
+        if open_round.never_worked and (is_last_attempt or not has_newcomers):
             return GiveUp(
                 RunReason.LEARNERS_FAILED, f"every learner failed before any update had arrived: {open_round.failures}"
             )
-        failed = frozenset() if last else frozenset(open_round.having(Standing.FAILED))
-        no_more_updates = open_round.no_more_updates and not failed
-        if not last and (newcomers or failed & ready or (late and not no_more_updates)):
+        may_retry = frozenset() if is_last_attempt else frozenset(open_round.having(Standing.FAILED))
+        no_more_updates = open_round.no_more_updates and not may_retry
+        worth_asking = has_newcomers or may_retry & ready or (is_overdue and not no_more_updates)
+        if worth_asking and not is_last_attempt:
             return AskAgain()
-        if late or no_more_updates:
+        if is_overdue or no_more_updates:
             return GiveUp(RunReason.QUORUM_NOT_REACHED, self._quorum_message(open_round))
         return None
 
     def _quorum_message(self, failed: OpenRound) -> str:
         done = failed.having(Standing.DONE)
         missing = by_number(set(failed.participants) - set(done))
+        failures = f" ({failed.failures})" if failed.failures else ""
         return (
             f"round {failed.number}: {len(done)} of {len(failed.participants)} learners delivered in "
             f"{failed.attempt} attempts of {self.plan.round_deadline:g} s, {failed.quorum} are needed; "
-            f"missing: {', '.join(missing)}" + (f" ({failed.failures})" if failed.failures else "")
+            f"missing: {', '.join(missing)}{failures}"
         )

@@ -10,14 +10,13 @@ from metisfl_controller.rounds.values.tasks import Kind
 
 
 class RestartedTraining(RoundTraining):
-    """As in `MaskedTraining`, each attempt is a new sum with new tasks. So all its shares belong to one step, and those
-    who have delivered pay again."""
+    """Makes each attempt a new sum with new tasks, as `MaskedTraining` does. So all shares of a sum belong to one step,
+    and learners that have delivered pay again."""
 
     def _ask_again(self, open_round: OpenRound, now: float) -> None:
         ready = self._learners.ready
-        added = self._next_attempt(
-            open_round, [name for name in open_round.having(Standing.DONE) if name in ready], now
-        )
+        staying = [name for name in open_round.having(Standing.DONE) if name in ready]
+        added = self._next_attempt(open_round, staying, now)
         if open_round.evaluation is not None and open_round.evaluation.settled:
             open_round.evaluation = None
         self._emit(m.BeginRound(open_round.number))

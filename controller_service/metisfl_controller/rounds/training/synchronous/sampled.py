@@ -29,7 +29,9 @@ class SampledTraining(RoundTraining):
     @property
     def status(self) -> RoundStatus | None:
         status = super().status
-        return status and replace(status, participants=0, contributions=0, quorum=0)
+        if status is None:
+            return None
+        return replace(status, participants=0, contributions=0, quorum=0)
 
     def _choose(self, number: int) -> list[str]:
         return self._learners.choose(number, 0, also=frozenset(), at_least=0)
@@ -37,7 +39,7 @@ class SampledTraining(RoundTraining):
     def _open_round(
         self, version: int, chosen: Set[str], reports: Mapping[str, EvaluationReport], now: float
     ) -> OpenRound:
-        """Without an evaluation, whose metrics would name the participants."""
+        """Open a round without an evaluation, whose metrics would name the participants."""
         return self._protocol.open(version, chosen, now)
 
     def _closing_command(self, closed: OpenRound) -> m.Command:

@@ -27,7 +27,7 @@ _CLOCK_SECONDS = 1e-6
 
 
 class SemiSynchronous(Synchronous):
-    """Like Synchronous, except for the number of batches for each learner."""
+    """Closes rounds as Synchronous does, and chooses the number of batches for each learner."""
 
     def __init__(self, plan: Plan) -> None:
         super().__init__(plan)
@@ -47,7 +47,8 @@ class SemiSynchronous(Synchronous):
         if timed and (self._limit is None or due):
             slowest = max(map(self._epoch_seconds, timed))
             self._limit = min(self._pacing.lambda_ * slowest, self.plan.round_deadline)
-            self._steps, self._computed_in = {}, opened.number
+            self._steps = {}
+            self._computed_in = opened.number
         if self._limit is not None:
             for learner in timed - self._steps.keys():
                 self._steps[learner] = self._steps_within(self._limit, learner)

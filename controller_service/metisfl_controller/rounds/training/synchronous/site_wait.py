@@ -24,8 +24,8 @@ class SiteWait:
     """The deadline that was running when the wait began."""
 
     def update(self, open_round: OpenRound, plan: Plan, now: float) -> None:
-        """Call it at every step. The round gets a whole deadline when its wait ends, because a site that returns has
-        to train from the start."""
+        """Find out whether the round has to wait for sites. Call this at every step. The round gets a whole deadline
+        when its wait ends, because a site that returns has to train from the start."""
         was_waiting = bool(self.awaited)
         self.awaited = self._needed_sites(open_round, plan)
         if self.awaited and not was_waiting:

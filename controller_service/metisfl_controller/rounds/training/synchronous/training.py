@@ -24,14 +24,14 @@ class RoundTraining:
         self, plan: Plan, protocol: RoundProtocol, learners: Learners, emit: Callable[[m.Command], None]
     ) -> None:
         self.round: OpenRound | None = None
-        """Set from its first task until it is committed or abandoned."""
+        """The current round, from its first task until it is committed or abandoned."""
         self._plan = plan
         self._is_member: Callable[[str], bool] = plan.may_return
         self._protocol = protocol
         self._learners = learners
         self._emit = emit
         self._closed = True
-        """No more learners can take part in the round."""
+        """Whether no more learners can take part in the round."""
         self._wait = SiteWait(learners)
         self._late: dict[str, TaskId] = {}
         """Tasks of the last round that were not finished when it closed. Their results count in the next round."""
@@ -63,8 +63,10 @@ class RoundTraining:
 
     @property
     def versions(self) -> Set[int]:
-        late = {task.base_version for task in self._late.values()}
-        return late if self._open is None else late | {p.task.base_version for p in self._open.participants.values()}
+        versions = {task.base_version for task in self._late.values()}
+        if self._open is not None:
+            versions |= {participant.task.base_version for participant in self._open.participants.values()}
+        return versions
 
     @property
     def _open(self) -> OpenRound | None:
@@ -100,7 +102,7 @@ class RoundTraining:
             self._assign(self.round, learner)
 
     def _choose(self, number: int) -> list[str]:
-        """The participants are the selected learners, and those that are still working on the previous round."""
+        """Return the participants: the selected learners, and those that are still working on the previous round."""
         return self._learners.choose(
             number, self._plan.over_select, also=self._late.keys(), at_least=self._plan.min_updates
         )
@@ -150,7 +152,8 @@ class RoundTraining:
     def _next_attempt(self, open_round: OpenRound, staying: Collection[str], now: float) -> set[str]:
         """Start another attempt, and return the learners that need a task for it. `staying`: the participants that need
         no replacement. Those that have failed are asked again only if there are too few replacements."""
-        eligible, missing = self._eligible, open_round.wanted - len(staying)
+        eligible = self._eligible
+        missing = open_round.wanted - len(staying)
         idle = eligible - open_round.participants.keys()
         replacements = self._learners.selector.replacements(idle, open_round.number, missing, staying)
         open_round.next_attempt(now + self._plan.round_deadline, len(replacements))
@@ -167,10 +170,9 @@ class RoundTraining:
         self._closed = True
         if self._plan.late_updates:
             # A result that misses a second round is dropped.
+            unfinished = {learner: closed.participants[learner].task for learner in self._unfinished(closed)}
             self._late = {
-                learner: task
-                for learner in self._unfinished(closed)
-                if (task := closed.participants[learner].task).base_version == closed.base_version
+                learner: task for learner, task in unfinished.items() if task.base_version == closed.base_version
             }
         for learner in closed.having(Standing.PENDING):
             if learner not in self._late:
@@ -206,7 +208,8 @@ class RoundTraining:
         for task in dict.fromkeys(tasks):
             self._learners.discard(task, reason)
         self._late.clear()
-        self.round, self._closed = None, True
+        self.round = None
+        self._closed = True
 
     # ---- what learners do
 
@@ -257,7 +260,7 @@ class RoundTraining:
         return 1.0 if self._plan.has_one_learner else self._plan.weigh(report)
 
     def handle(self, event: m.SummationEvent, now: float) -> None:
-        """Updates are sent in the clear, so there are no such events."""
+        """Do nothing, because updates are sent in the clear, so that there are no such events."""
 
     def rejected(self, task: TaskId, why: str) -> None:
         self._stands(task.learner, Standing.EXCLUDED, why)
@@ -277,24 +280,24 @@ class RoundTraining:
 
     def _assign(self, open_round: OpenRound, learner: str) -> None:
         """Give a ready learner its task: one that it already holds or works on, its earlier one, or a new one."""
-        brought = self._learners.take_reported(learner)
+        reported = self._learners.take_reported(learner)
         late = self._late.pop(learner, None)
         participant = open_round.participants.get(learner)
-        before = participant.task if participant else late
-        usable = next((text for text in brought.tasks if self._usable(text, learner, before)), None)
-        if usable:
-            task = TaskId.parse(usable)
-        elif before and (before == late or before.base_version == open_round.base_version):
-            task = before
+        earlier = participant.task if participant else late
+        usable_id = next((task_id for task_id in reported.tasks if self._usable(task_id, learner, earlier)), None)
+        if usable_id:
+            task = TaskId.parse(usable_id)
+        elif earlier and (earlier == late or earlier.base_version == open_round.base_version):
+            task = earlier
         else:
             task = self._learners.task(Kind.TRAIN, open_round.base_version, learner, open_round.attempt)
         open_round.assign(task)
         self._learners.selector.took_part(learner, open_round.number)
-        if usable is None and task != late:
+        if usable_id is None and task != late:
             self._dispatch(open_round, task)
-        elif usable is not None and usable != brought.running:
+        elif usable_id is not None and usable_id != reported.running:
             self._dispatch(open_round, task, resend=True)
-        self._learners.discard_others(usable, brought)
+        self._learners.discard_others(usable_id, reported)
 
     def _dispatch(self, open_round: OpenRound, task: TaskId, *, resend: bool = False, continues: str = "") -> None:
         self._emit(
