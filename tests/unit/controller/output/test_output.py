@@ -58,6 +58,7 @@ class CommittedState:
         self.best = None
         self.version_metrics: dict[int, Any] = {}
         self.store = self
+        self.history = self
         self.privacy = SimpleNamespace(epsilons=dict)
         self.code: list[Any] = []
         self.unknown_privacy = ""
