@@ -40,17 +40,17 @@ class _Model(BaseModel):
 
 
 class BundleTls(_Model):
-    """PEM: the federation's root, and the group's bootstrap certificate with its key."""
+    """The federation's root certificate, and the group's bootstrap certificate with its key, all in PEM format."""
 
     ca: _Pem
     certificate: _Pem
     key: _Pem
     server_name: Annotated[str, StringConstraints(min_length=1, max_length=253)]
-    """Name in the controller's certificate, whatever address the learner connects to."""
+    """The name in the controller's certificate, whatever address the learner connects to."""
 
 
 class BundleSpec(_Model):
-    """`endpoint`: host:port that the site connects to. `tls`: None if the federation does not use TLS."""
+    """How a group joins. `endpoint` is the host:port to connect to. `tls` is None if the federation has no TLS."""
 
     federation: ObjectName
     group: GroupName
@@ -67,7 +67,7 @@ class BundleMeta(_Model):
 
 
 class Bundle(BaseModel):
-    """The file."""
+    """The content of a bundle file."""
 
     model_config = ConfigDict(extra="forbid", frozen=True, populate_by_name=True)
 
@@ -82,7 +82,7 @@ def make_bundle(spec: BundleSpec) -> Bundle:
 
 
 def read_bundle(path: Path) -> Bundle:
-    """Raises BundleError if the file is not a valid bundle, and OSError if it cannot be read."""
+    """Read a bundle file. Raises BundleError if it is not a valid bundle, and OSError if it cannot be read."""
     try:
         documents = [document for document in read_documents(path) if document is not None]
         if len(documents) != 1 or not isinstance(documents[0], dict) or documents[0].get("kind") != KIND:
@@ -120,8 +120,8 @@ class _Dumper(Dumper):
     """Writes PEM as block text, so that it is readable."""
 
 
-def _text(dumper: yaml.SafeDumper, value: str) -> yaml.ScalarNode:
+def _represent_text(dumper: yaml.SafeDumper, value: str) -> yaml.ScalarNode:
     return dumper.represent_scalar("tag:yaml.org,2002:str", value, style="|" if "\n" in value else None)
 
 
-_Dumper.add_representer(str, _text)
+_Dumper.add_representer(str, _represent_text)

@@ -20,7 +20,8 @@ from metisfl.spec.reading.documents import yaml_text
 from metisfl_driver.cluster.forwarding import ForwardedPort, ForwardingError
 
 _CHUNK_BYTES = 1 << 20
-_CONNECT_SECONDS, _READ_SECONDS = 10, 60
+_CONNECT_SECONDS = 10
+_READ_SECONDS = 60
 _DISK_SECONDS = 600
 """Time limit until the data that was sent, such as a large model, is on disk."""
 
@@ -40,8 +41,8 @@ class NoKubeconfigError(ClusterError):
 class RefusedError(ClusterError):
     """A response other than success. `by_api_server`: the API server itself refused, not the service it forwards to."""
 
-    def __init__(self, code: int, said: str, by_api_server: bool) -> None:
-        super().__init__(said)
+    def __init__(self, code: int, message: str, by_api_server: bool) -> None:
+        super().__init__(message)
         self.code = code
         self.by_api_server = by_api_server
 
@@ -54,7 +55,7 @@ class Cluster:
     context: str
     namespace: str
     _forbidden: list[ForwardingError] = field(default_factory=list, init=False, repr=False, compare=False)
-    """The refusal to forward ports, if there was one. It is not provoked again for each request."""
+    """The refusal to forward ports, if there was one. Later requests then do not try again."""
 
     @property
     def location(self) -> str:
@@ -74,7 +75,9 @@ class Cluster:
 
     def apply(self, path: str, manifest: Json, *, dry_run: bool = False) -> Any:
         """Create or change an object with a server-side apply. Raises as `get`."""
-        query = {"fieldManager": "metisfl", "force": "true", **({"dryRun": "All"} if dry_run else {})}
+        query = {"fieldManager": "metisfl", "force": "true"}
+        if dry_run:
+            query["dryRun"] = "All"
         headers = {"Content-Type": "application/apply-patch+yaml"}
         return self._decoded(self._call("PATCH", path, headers, query, yaml_text(manifest).encode()))
 
@@ -91,7 +94,7 @@ class Cluster:
     def stream(
         self, path: str, query: Mapping[str, str] | None = None, headers: Mapping[str, str] | None = None
     ) -> Stream:
-        """The response body in pieces. Raises as `get`."""
+        """Send a GET request, and return its response to be read in pieces. Raises as `get`."""
         return Stream(self._call("GET", path, headers or {}, query or {}), self)
 
     def stream_from_pod(
@@ -131,8 +134,11 @@ class Cluster:
     def _call(
         self, method: str, path: str, headers: Mapping[str, str], query: Mapping[str, str], body: Any = None
     ) -> Any:
-        """Uses the connections and credentials of the Kubernetes client, but not its methods, which differ between
-        releases."""
+        """Send a request, and return the response with its body unread.
+
+        This uses the connections and credentials of the Kubernetes client, but not its methods, which differ between
+        releases.
+        """
         try:
             response = self.api.rest_client.pool_manager.request(
                 method,
@@ -177,50 +183,56 @@ class Stream:
         return found
 
     def chunks(self) -> Iterator[bytes]:
-        """Raises ClusterError if the connection breaks."""
+        """Yield the body in pieces. Raises ClusterError if the connection breaks."""
         try:
             yield from self.response.stream(_CHUNK_BYTES)
         except HTTPError as error:
             raise ClusterError(f"the connection was interrupted: {error}; try again") from error
 
     def lines(self) -> Iterator[str]:
-        """Raises ClusterError if the connection breaks."""
-        waiting = b""
+        """Yield the lines of the body as they arrive. Raises ClusterError if the connection breaks."""
+        incomplete = b""
         try:
             for chunk in self.response.stream(None, decode_content=True):
-                *whole, waiting = (waiting + chunk).split(b"\n")
-                yield from (line.decode(errors="replace") for line in whole)
+                *lines, incomplete = (incomplete + chunk).split(b"\n")
+                for line in lines:
+                    yield line.decode(errors="replace")
         except HTTPError as error:
             raise ClusterError(f"the connection was interrupted: {error}; try again") from error
-        if waiting:
-            yield waiting.decode(errors="replace")
+        if incomplete:
+            yield incomplete.decode(errors="replace")
 
 
 def connect(context: str | None, namespace: str | None) -> Cluster:
-    """The cluster of a kubeconfig context, by default the current context and its namespace. In a pod without a
-    kubeconfig, the pod's cluster, ServiceAccount and namespace, as with kubectl. Raises ClusterError."""
+    """Connect to the cluster of a kubeconfig context, by default the current context and its namespace.
+
+    In a pod without a kubeconfig, this uses the pod's cluster, ServiceAccount and namespace, as kubectl does. Raises
+    ClusterError.
+    """
     # The client library only reads this variable when it is imported, and a notebook may set it later.
     files = os.environ.get("KUBECONFIG") or "~/.kube/config"
     has_kubeconfig = any(file and Path(file).expanduser().exists() for file in files.split(os.pathsep))
     if context is None and not has_kubeconfig and os.environ.get(incluster_config.SERVICE_HOST_ENV_NAME):
-        return _of_this_pod(namespace)
+        return _connect_from_pod(namespace)
     try:
-        contexts, active = config.list_kube_config_contexts(files)
-        chosen = active if context is None else next((c for c in contexts if c["name"] == context), None)
+        contexts, chosen = config.list_kube_config_contexts(files)
+        if context is not None:
+            chosen = next((each for each in contexts if each["name"] == context), None)
         if chosen is None:
-            names = ", ".join(sorted(c["name"] for c in contexts)) or "none"
+            names = ", ".join(sorted(each["name"] for each in contexts)) or "none"
             raise ClusterError(f"the kubeconfig has no context '{context}'; it has: {names}")
         api = config.new_client_from_config(files, context=chosen["name"])
     except ConfigException as error:
-        told = str(error).rstrip(". ")
-        raise NoKubeconfigError(f"no usable kubeconfig: {told}; set KUBECONFIG or choose a --context") from error
+        problem = str(error).rstrip(". ")
+        raise NoKubeconfigError(f"no usable kubeconfig: {problem}; set KUBECONFIG or choose a --context") from error
     return Cluster(api, chosen["name"], namespace or chosen["context"].get("namespace") or "default")
 
 
-def _of_this_pod(namespace: str | None) -> Cluster:
-    """The client reads the token again every minute, because the kubelet replaces it."""
+def _connect_from_pod(namespace: str | None) -> Cluster:
+    """Connect with the pod's ServiceAccount. The client rereads its token every minute, as the kubelet replaces it."""
     settings = client.Configuration()
-    token, authority = str(_SERVICE_ACCOUNT / "token"), str(_SERVICE_ACCOUNT / "ca.crt")
+    token = str(_SERVICE_ACCOUNT / "token")
+    authority = str(_SERVICE_ACCOUNT / "ca.crt")
     try:
         incluster_config.InClusterConfigLoader(token, authority).load_and_set(settings)
         namespace = namespace or os.environ.get("POD_NAMESPACE") or (_SERVICE_ACCOUNT / "namespace").read_text().strip()
@@ -250,5 +262,5 @@ def _refused(code: int, reason: str, text: bytes) -> RefusedError:
         body = None
     if isinstance(body, dict) and body.get("kind") == "Status":
         return RefusedError(code, str(body.get("message") or body.get("reason")), by_api_server=True)
-    told = body.get("detail") if isinstance(body, dict) else None
-    return RefusedError(code, str(told or f"{code} {reason}"), by_api_server=False)
+    detail = body.get("detail") if isinstance(body, dict) else None
+    return RefusedError(code, str(detail or f"{code} {reason}"), by_api_server=False)

@@ -73,8 +73,9 @@ def _endpoint(found: Json, name: str) -> str:
         )
     # Until the exposed address is known, the status has the controller's own Service. The spec may name that, too.
     host = endpoint.rpartition(":")[0]
-    own = f"{controller_name(name)}.{found['metadata']['namespace']}.svc"
-    if not endpoint or host == own != expose.get("host"):
+    service_host = f"{controller_name(name)}.{found['metadata']['namespace']}.svc"
+    is_still_internal = host == service_host and expose.get("host") != service_host
+    if not endpoint or is_still_internal:
         raise ClusterError(
             f"the address of '{name}' is not known yet: wait until status.endpoint has the exposed address, or give it "
             "with --endpoint"
@@ -110,6 +111,7 @@ def _flaw(ca: str, certificate: str, key: str) -> str | None:
         pair = KeyPair(certificate.encode(), key.encode())
         pair.authority()
         # The controller may have another root than the learners. Then the issuer of the bootstrap certificate counts.
-        return flaw(pair.certificates, (*read_certificates(ca.encode()), *pair.certificates[1:]), datetime.now(UTC))
+        issuers = (*read_certificates(ca.encode()), *pair.certificates[1:])
+        return flaw(pair.certificates, issuers, datetime.now(UTC))
     except PemError as error:
         return str(error)

@@ -44,15 +44,19 @@ def fetch_model(
     arrives damaged, EncryptionError if it cannot be decrypted, and OSError if `target` cannot be written.
     """
     with open_model(cluster, name, version) as stream:
-        stated = stream.headers.get(VERSION_HEADER) or ""
-        number = version if isinstance(version, int) else int(stated) if stated.isdecimal() else None
+        number = version if isinstance(version, int) else _stated_version(stream)
         with decrypting(target, key, number) as file:
             save(stream.chunks(), file, stream.headers.get(SHA256_HEADER))
     return number
 
 
+def _stated_version(response: Stream) -> int | None:
+    stated = response.headers.get(VERSION_HEADER) or ""
+    return int(stated) if stated.isdecimal() else None
+
+
 def open_model(cluster: Cluster, name: str, version: Version | None) -> Stream:
-    """The same model, to be read from the controller. Raises ClusterError as `fetch_model`."""
+    """Open the model that `fetch_model` would download, for reading. Raises ClusterError as `fetch_model` does."""
     found = with_controller(cluster, name)
     try:
         return _client(cluster, name).open_model(version)
@@ -185,7 +189,7 @@ def _client(cluster: Cluster, name: str) -> ControllerClient[Stream]:
 
 
 def _token(cluster: Cluster, name: str) -> str | None:
-    """None if the controller needs no token, or if the user may not read its Secret."""
+    """Return the controller's API token; None if it needs none, or if the user may not read its Secret."""
     path = f"/api/v1/namespaces/{cluster.namespace}/secrets/{token_secret(name)}"
     try:
         secret = cluster.get(path)
@@ -196,8 +200,9 @@ def _token(cluster: Cluster, name: str) -> str | None:
 
 def content(secret: Json, key: str) -> str:
     """One value of a Secret as text; empty if it does not exist or is not text."""
+    encoded = (secret.get("data") or {}).get(key, "")
     try:
-        return base64.b64decode((secret.get("data") or {}).get(key, ""), validate=True).decode()
+        return base64.b64decode(encoded, validate=True).decode()
     except (binascii.Error, UnicodeDecodeError):
         return ""
 

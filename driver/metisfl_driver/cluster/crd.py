@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from dataclasses import replace
-from functools import reduce
 from typing import Any
 
 from metisfl.spec.conditions import Place
@@ -21,7 +20,7 @@ CATEGORY = "metisfl"
 
 
 def crd(*, rules: bool = True) -> dict[str, Any]:
-    """The whole object, with a stable order of keys.
+    """Return the CustomResourceDefinition, with a stable order of keys.
 
     Without `rules` it contains no CEL. API servers before 1.25 do not know the field, and those before 1.30 cannot
     bound the cost of `map(…).sum()`, and refuse it. The operator checks the same rules itself.
@@ -90,13 +89,17 @@ def _with_examples(spec: Schema, parents: str = "") -> Schema:
 
 
 def _add_rules(root: Schema) -> None:
-    _validate(root, (), _name_rule(), "metadata.name must be lower-case letters, digits and '-', at most 40 characters")
+    name_message = "metadata.name must be lower-case letters, digits and '-', at most 40 characters"
+    _add_rule(root, (), _name_rule(), name_message)
     for rule in (*CONSTRAINTS, *CLUSTER_CONSTRAINTS):
-        place = replace(reduce(Place.child, rule.path, Place("", root, Federation)), name="self")
-        if cel := rule.cel if isinstance(rule.cel, str) else rule.cel(place):
-            _validate(root, rule.path, cel, rule.message)
+        place = Place("", root, Federation)
+        for key in rule.path:
+            place = place.child(key)
+        cel = rule.cel if isinstance(rule.cel, str) else rule.cel(replace(place, name="self"))
+        if cel:
+            _add_rule(root, rule.path, cel, rule.message)
     for fixed in FIXED:
-        _validate(root, fixed.path, fixed.cel, fixed.message)
+        _add_rule(root, fixed.path, fixed.cel, fixed.message)
 
 
 def _name_rule() -> str:
@@ -105,23 +108,28 @@ def _name_rule() -> str:
     return f"size(self.metadata.name) <= {name['maxLength']} && self.metadata.name.matches('{name['pattern']}')"
 
 
-def _validate(root: Schema, path: tuple[str, ...], cel: str, message: str) -> None:
+def _add_rule(root: Schema, path: tuple[str, ...], cel: str, message: str) -> None:
     node = root
     for key in path:
         node = node["properties"][key.removesuffix("[]")]
-        node = node["items"] if key.endswith("[]") else node
+        if key.endswith("[]"):
+            node = node["items"]
     node.setdefault("x-kubernetes-validations", []).append({"rule": cel, "message": message})
 
 
-def _condition(of: str, what: str) -> str:
-    return f'.status.conditions[?(@.type=="{of}")].{what}'
+def _condition(kind: str, field: str) -> str:
+    """Return the JSONPath of one field of a condition."""
+    return f'.status.conditions[?(@.type=="{kind}")].{field}'
 
 
 def _printer_columns() -> list[dict[str, Any]]:
     """Columns of `kubectl get mfed`, also with `-o wide`."""
 
     def column(name: str, path: str, kind: str = "string", *, wide: bool = False) -> dict[str, Any]:
-        return {"name": name, "type": kind, "jsonPath": path, **({"priority": 1} if wide else {})}
+        definition: dict[str, Any] = {"name": name, "type": kind, "jsonPath": path}
+        if wide:
+            definition["priority"] = 1
+        return definition
 
     return [
         column("Complete", _condition("Complete", "status")),

@@ -14,10 +14,12 @@ from metisfl_driver.cluster.formatting import condition, details, holds, other_m
 
 Json = Mapping[str, Any]
 
-_SHOWN_EVENTS, _SHOWN_LEARNERS = 10, 20
+_SHOWN_EVENTS = 10
+_SHOWN_LEARNERS = 20
 
-_OF_LEARNERS = ("LearnersFailed", "LearnerCodeFailed", "LearnerLost", "LearnersMissing", "QuorumNotReached")
+_LEARNER_REASONS = ("LearnersFailed", "LearnerCodeFailed", "LearnerLost", "LearnersMissing", "QuorumNotReached")
 _REMOVALS = {": evicted ": "Evicted", ": rejected by a node ": "RejectedByNode"}
+"""The reason to give advice for, by the words with which a message says that a pod was removed from its node."""
 
 # What to do, by the reason of a condition. NAME and NS stand for the federation's name and namespace.
 ADVICE: Mapping[str, str] = {
@@ -93,21 +95,12 @@ class Findings:
 def diagnosis(found: Findings, now: datetime) -> list[str]:
     """Lines for a terminal: the state, the problems, what to do, and all details behind them."""
     lines = [*details(found.federation), ""]
-    # Groups are suspended as long as their parent waits, which says nothing about them.
-    waits = holds(found.federation, "Queued") or holds(found.federation, "Suspended")
-    below = [Findings(group) for group in found.groups if not (waits and holds(group, "Suspended"))]
-    own = _problems(found)
-    # The parent's conditions already quote one problem of each group.
-    of_groups = [
-        f"{_name(each)}: {line}"
-        for each in below
-        for line in _problems(each)
-        if line.partition(": ")[2] not in " ".join(own)
-    ]
-    if wrong := [*own, *of_groups]:
-        lines += ["What is wrong:", *(f"  {line}" for line in wrong), ""]
-    if advice := dict.fromkeys(line for each in (found, *below) for line in _advice(each)):
-        lines += ["What to do:", *(f"  {line}" for line in advice), ""]
+    groups = _relevant_groups(found)
+    if problems := _all_problems(found, groups):
+        lines += ["What is wrong:", *_indented(problems), ""]
+    advice = [line for each in (found, *groups) for line in _advice(each)]
+    if advice:
+        lines += ["What to do:", *_indented(dict.fromkeys(advice)), ""]
     lines += ["Conditions:", *_conditions(found.federation), ""]
     lines += ["Pods:", *(_pods(found.pods, now) or ["  none"])]
     if found.document is not None:
@@ -115,8 +108,30 @@ def diagnosis(found: Findings, now: datetime) -> list[str]:
     if found.events:
         lines += ["", "Events:", *_events(found.events, now)]
     if found.unread:
-        lines += ["", "Not available:", *(f"  {line}" for line in found.unread)]
+        lines += ["", "Not available:", *_indented(found.unread)]
     return lines
+
+
+def _indented(lines: Iterable[str]) -> list[str]:
+    return [f"  {line}" for line in lines]
+
+
+def _relevant_groups(found: Findings) -> list[Findings]:
+    """Return the groups, except those that are only suspended because their parent waits."""
+    parent_waits = holds(found.federation, "Queued") or holds(found.federation, "Suspended")
+    return [Findings(group) for group in found.groups if not (parent_waits and holds(group, "Suspended"))]
+
+
+def _all_problems(found: Findings, groups: Sequence[Findings]) -> list[str]:
+    """Return the federation's problems, and those of its groups that its own conditions do not already quote."""
+    problems = _problems(found)
+    quoted = " ".join(problems)
+    for group in groups:
+        for problem in _problems(group):
+            message = problem.partition(": ")[2]
+            if message not in quoted:
+                problems.append(f"{_name(group)}: {problem}")
+    return problems
 
 
 def _name(found: Findings) -> str:
@@ -124,7 +139,7 @@ def _name(found: Findings) -> str:
 
 
 def _conditions_with_problems(found: Findings) -> list[Json]:
-    """Conditions that tell of trouble, the most telling first."""
+    """Return the conditions that report a problem, the most informative first."""
     federation = found.federation
     if state_loss(federation):
         return [condition(federation, "ControllerAvailable")]
@@ -135,7 +150,7 @@ def _conditions_with_problems(found: Findings) -> list[Json]:
     else:
         kinds = ["Progressing", "ControllerAvailable", "LearnersReady", "ModelDelivered"]
     conditions = (condition(federation, kind) for kind in kinds)
-    return [c for c in conditions if c.get("status") == "False" and c.get("reason") in ADVICE]
+    return [each for each in conditions if each.get("status") == "False" and each.get("reason") in ADVICE]
 
 
 def _is_unprocessed(found: Findings) -> bool:
@@ -145,10 +160,10 @@ def _is_unprocessed(found: Findings) -> bool:
 def _problems(found: Findings) -> list[str]:
     if _is_unprocessed(found):
         return ["The operator has not processed this federation: it is not running, or does not serve this namespace."]
-    told: dict[str, str] = {}
+    by_message: dict[str, str] = {}
     for each in _conditions_with_problems(found):
-        told.setdefault(each["message"], f"{each['reason']}: {each['message']}")
-    return list(told.values())
+        by_message.setdefault(each["message"], f"{each['reason']}: {each['message']}")
+    return list(by_message.values())
 
 
 def _advice(found: Findings) -> list[str]:
@@ -172,15 +187,24 @@ def _advice(found: Findings) -> list[str]:
 def _causes(problem: Json) -> list[str]:
     """The reasons to give advice for. A learner whose site refuses the federation counts as failed or lost, although
     its code is not at fault. The message of a failure also names the evictions that led to it."""
-    if POLICY_REFUSAL not in problem["message"]:
-        return [*(reason for words, reason in _REMOVALS.items() if words in problem["message"]), problem["reason"]]
-    return ["RefusedByPolicy", *([] if problem["reason"] in _OF_LEARNERS else [problem["reason"]])]
+    message = problem["message"]
+    reason = problem["reason"]
+    if POLICY_REFUSAL not in message:
+        removals = [removal for words, removal in _REMOVALS.items() if words in message]
+        return [*removals, reason]
+    if reason in _LEARNER_REASONS:
+        return ["RefusedByPolicy"]
+    return ["RefusedByPolicy", reason]
 
 
 def _conditions(federation: Json) -> list[str]:
-    """All but Warnings, which `details` shows."""
-    found = [c for c in federation.get("status", {}).get("conditions", []) if c["type"] != "Warnings"]
-    return [f"  {c['type']:<20} {c['status']:<6} {c['reason']}: {c['message']}" for c in found] or ["  none yet"]
+    """Return a line for each condition except Warnings, which `details` shows."""
+    lines = [
+        f"  {each['type']:<20} {each['status']:<6} {each['reason']}: {each['message']}"
+        for each in federation.get("status", {}).get("conditions", [])
+        if each["type"] != "Warnings"
+    ]
+    return lines or ["  none yet"]
 
 
 def _pods(pods: Iterable[Json], now: datetime) -> list[str]:
@@ -189,9 +213,8 @@ def _pods(pods: Iterable[Json], now: datetime) -> list[str]:
         status = pod.get("status", {})
         containers = status.get("containerStatuses", [])
         restarts = sum(container.get("restartCount", 0) for container in containers)
-        ready = all(container.get("ready") for container in containers) and bool(containers)
         words = [
-            "ready" if ready else _init_state(status) or _reason_of(containers) or status.get("phase", "Pending"),
+            _pod_state(status),
             f"{restarts} restarts" if restarts else "",
             since(pod["metadata"].get("creationTimestamp"), now),
         ]
@@ -199,10 +222,20 @@ def _pods(pods: Iterable[Json], now: datetime) -> list[str]:
     return lines
 
 
+def _pod_state(status: Json) -> str:
+    containers = status.get("containerStatuses", [])
+    if containers and all(container.get("ready") for container in containers):
+        return "ready"
+    phase: str = status.get("phase", "Pending")
+    return _init_state(status) or _reason_of(containers) or phase
+
+
 def _init_state(status: Json) -> str:
     """The state of the first init container that is not done; empty if there is none."""
-    waiting = next((each for each in status.get("initContainerStatuses", []) if not each.get("ready")), None)
-    return f"init container {waiting['name']}: {_reason_of([waiting]) or 'Running'}" if waiting else ""
+    for container in status.get("initContainerStatuses", []):
+        if not container.get("ready"):
+            return f"init container {container['name']}: {_reason_of([container]) or 'Running'}"
+    return ""
 
 
 def _reason_of(containers: Iterable[Json]) -> str:
@@ -214,18 +247,20 @@ def _reason_of(containers: Iterable[Json]) -> str:
 
 
 def _learners(document: FederationDocument) -> list[str]:
-    """Learners with problems first."""
+    """Return a line for each learner, those with problems first."""
     ordered = sorted(document.learners, key=lambda learner: (learner.connected and not learner.message, learner.id))
-    lines = [f"  {line}" for line in shortened(map(_learner, ordered), _SHOWN_LEARNERS)]
-    absent = [f"  not yet joined: {', '.join(document.not_joined)}"] if document.not_joined else []
-    return [*lines, *absent]
+    lines = _indented(shortened(map(_learner, ordered), _SHOWN_LEARNERS))
+    if document.not_joined:
+        lines.append(f"  not yet joined: {', '.join(document.not_joined)}")
+    return lines
 
 
 def _learner(learner: LearnerDocument) -> str:
-    doing = learner.activity if learner.state in ("", "Working") else learner.state
-    there = doing if learner.connected else f"{doing}, not connected"
-    counts = f"{learner.contributions} rounds, {learner.train_examples} examples"
-    return f"{learner.id}: {there}, {counts}{f': {learner.message}' if learner.message else ''}"
+    state = learner.activity if learner.state in ("", "Working") else learner.state
+    if not learner.connected:
+        state = f"{state}, not connected"
+    line = f"{learner.id}: {state}, {learner.contributions} rounds, {learner.train_examples} examples"
+    return f"{line}: {learner.message}" if learner.message else line
 
 
 def _events(events: Sequence[Json], now: datetime) -> list[str]:
@@ -234,8 +269,8 @@ def _events(events: Sequence[Json], now: datetime) -> list[str]:
         subject = event.get("involvedObject", {})
         ago = since(event.get("lastTimestamp") or event.get("eventTime"), now)
         count = f" ({event['count']} times)" if event.get("count", 1) > 1 else ""
+        message = " ".join(event.get("message", "").split())
         lines.append(
-            f"  {ago} ago, {subject.get('kind')} {subject.get('name')}: "
-            f"{event.get('reason')}: {' '.join(event.get('message', '').split())}{count}"
+            f"  {ago} ago, {subject.get('kind')} {subject.get('name')}: {event.get('reason')}: {message}{count}"
         )
     return lines

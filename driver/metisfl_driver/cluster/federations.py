@@ -13,7 +13,7 @@ _GROUP = f"/apis/{API_GROUP}/{API_VERSION}"
 
 
 def federation(cluster: Cluster, name: str) -> Json:
-    """Raises ClusterError, with different messages for a name that does not exist and a cluster without MetisFL."""
+    """Return the Federation object. Raises ClusterError, which tells a wrong name from a cluster without MetisFL."""
     try:
         found: Json = cluster.get(_path(cluster, name))
     except RefusedError as error:
@@ -83,12 +83,12 @@ def _require_failure(found: Json, name: str) -> None:
             f"'{name}' is a group, which continues with its parent: metisfl retry {parent['federation']}"
         )
     if not holds(found, "Failed"):
-        told = condition(found, "Progressing").get("message", "it has no status yet")
-        raise ClusterError(f"Federation '{name}' has not failed, so there is nothing to retry: {told}")
+        progress = condition(found, "Progressing").get("message", "it has no status yet")
+        raise ClusterError(f"Federation '{name}' has not failed, so there is nothing to retry: {progress}")
 
 
 def annotate(cluster: Cluster, name: str, annotations: dict[str, str]) -> None:
-    """Raises ClusterError."""
+    """Add annotations to a Federation. Raises ClusterError."""
     _edit(cluster, name, {"metadata": {"annotations": annotations}})
 
 
@@ -136,8 +136,10 @@ def events(cluster: Cluster, name: str) -> list[Json]:
 
 
 def _is_about(subject: Json, name: str) -> bool:
-    called = str(subject.get("name", ""))
-    return called == name or (subject.get("kind") != "Federation" and called.startswith(f"{name}-"))
+    subject_name = str(subject.get("name", ""))
+    if subject_name == name:
+        return True
+    return subject.get("kind") != "Federation" and subject_name.startswith(f"{name}-")
 
 
 def _path(cluster: Cluster, name: str | None = None) -> str:

@@ -20,10 +20,12 @@ _COLUMNS = ("NAME", "STATE", "ROUND", "LEARNERS", "METRIC", "AGE")
 
 def condition(federation: Json, kind: str) -> Json:
     """The condition of this type; empty if there is none yet."""
-    return next((c for c in federation.get("status", {}).get("conditions", []) if c.get("type") == kind), {})
+    conditions = federation.get("status", {}).get("conditions", [])
+    return next((each for each in conditions if each.get("type") == kind), {})
 
 
 def holds(federation: Json, kind: str) -> bool:
+    """Whether the condition of this type has the status True."""
     return bool(condition(federation, kind).get("status") == "True")
 
 
@@ -67,8 +69,9 @@ def main_condition(federation: Json) -> str:
             return ": ".join(filter(None, [label, found.get("reason"), found.get("message")]))
     if federation.get("status", {}).get("conditions"):
         return "starting"
-    manager = other_manager(federation)
-    return f"no status yet: {f'spec.managedBy assigns it to {manager}' if manager else 'is the operator running?'}"
+    if manager := other_manager(federation):
+        return f"no status yet: spec.managedBy assigns it to {manager}"
+    return "no status yet: is the operator running?"
 
 
 def other_manager(federation: Json) -> str:
@@ -93,30 +96,25 @@ def table(federations: Iterable[Json], now: datetime, namespaces: bool) -> list[
     rows = [("NAMESPACE", *_COLUMNS) if namespaces else _COLUMNS]
     notes = []
     for found in federations:
-        row = (found["metadata"]["name"], state(found), rounds(found), learners(found), metric(found), age(found, now))
+        name = found["metadata"]["name"]
+        row = (name, state(found), rounds(found), learners(found), metric(found), age(found, now))
         rows.append((found["metadata"]["namespace"], *row) if namespaces else row)
         if holds(found, "Warnings"):
-            name, namespace = found["metadata"]["name"], found["metadata"]["namespace"]
+            namespace = found["metadata"]["namespace"]
             notes.append(f"{name} has warnings: metisfl status {name} -n {namespace}")
     return [*in_columns(rows), *notes]
 
 
 def details(federation: Json) -> list[str]:
-    """The state of one federation."""
+    """Return the lines that describe one federation: its main condition, its facts and its warnings."""
     status = federation.get("status", {})
-    told = main_condition(federation)
-    if told == "starting":
-        found = condition(federation, "Progressing")
-        told = ": ".join(filter(None, [found.get("reason"), found.get("message")])) or told
+    privacy = status.get("privacy") or {}
     facts = {
         "round": rounds(federation),
         "learners": f"{learners(federation)} connected",
-        **{
-            entry["name"]: " ± ".join(filter(None, [entry["value"], entry.get("error")]))
-            for entry in status.get("metrics", [])
-        },
-        "epsilon": _epsilon(status.get("privacy") or {}),
-        "privacy": (status.get("privacy") or {}).get("scope", ""),
+        **{entry["name"]: _with_error(entry) for entry in status.get("metrics", [])},
+        "epsilon": _epsilon(privacy),
+        "privacy": privacy.get("scope", ""),
         "model": _model(status.get("globalModel") or {}),
         "endpoint": status.get("endpoint", ""),
         "groups": ", ".join(_groups(federation)),
@@ -127,7 +125,20 @@ def details(federation: Json) -> list[str]:
     }
     width = max(len(name) for name in facts)
     lines = [f"  {name:<{width}}  {value}" for name, value in facts.items() if value]
-    return [f"{federation['metadata']['name']}: {told}", *lines, *warnings(federation)]
+    return [f"{federation['metadata']['name']}: {_headline(federation)}", *lines, *warnings(federation)]
+
+
+def _headline(federation: Json) -> str:
+    """Return the main condition, or the reason and message of Progressing if no condition stands out."""
+    headline = main_condition(federation)
+    if headline != "starting":
+        return headline
+    progressing = condition(federation, "Progressing")
+    return ": ".join(filter(None, [progressing.get("reason"), progressing.get("message")])) or headline
+
+
+def _with_error(metric: Json) -> str:
+    return " ± ".join(filter(None, [metric["value"], metric.get("error")]))
 
 
 def warnings(federation: Json) -> list[str]:
@@ -137,18 +148,23 @@ def warnings(federation: Json) -> list[str]:
 
 
 def _groups(federation: Json) -> Iterator[str]:
-    """Names of the federations behind aggregators."""
+    """Yield the name of the federation behind each aggregator, or the range of names if its group has several."""
     for group in federation["spec"]["learnerGroups"]:
         if "aggregator" in group:
-            last = group.get("replicas", 1) - 1
-            names = [group_name(federation["metadata"]["name"], group["name"], number) for number in (0, last)]
-            yield " to ".join(names[: 1 + min(last, 1)])
+            parent = federation["metadata"]["name"]
+            replicas = group.get("replicas", 1)
+            first = group_name(parent, group["name"], 0)
+            if replicas > 1:
+                yield f"{first} to {group_name(parent, group['name'], replicas - 1)}"
+            else:
+                yield first if replicas else ""
 
 
 def has_rounds(federation: Json) -> bool:
     spec = federation["spec"]
-    evaluators = {group.get("role") for group in spec.get("learnerGroups", ())} == {"Evaluator"}
-    kind = kind_of(spec.get("analyses"), spec.get("table", {}).get("statistics"), evaluates_only=evaluators)
+    roles = {group.get("role") for group in spec.get("learnerGroups", ())}
+    statistics = spec.get("table", {}).get("statistics")
+    kind = kind_of(spec.get("analyses"), statistics, evaluates_only=roles == {"Evaluator"})
     return kind.facts.has_rounds
 
 
@@ -166,8 +182,10 @@ def learners(federation: Json) -> str:
 
 
 def metric(federation: Json) -> str:
-    values = federation.get("status", {}).get("metrics") or [{}]
-    return f"{values[0]['name']} {values[0]['value']}" if values[0] else ""
+    metrics = federation.get("status", {}).get("metrics")
+    if not metrics or not metrics[0]:
+        return ""
+    return f"{metrics[0]['name']} {metrics[0]['value']}"
 
 
 def age(federation: Json, now: datetime) -> str:

@@ -67,7 +67,7 @@ class ForwardedPort:
         )
 
     def close(self) -> None:
-        """Reads what is still on its way, because the library's thread crashes if the socket is closed before that."""
+        """Close the connection. Pending data is read first, because the library's thread crashes otherwise."""
         with suppress(OSError):
             self._socket.settimeout(_CLOSE_SECONDS)
             self._socket.shutdown(socket.SHUT_WR)
@@ -77,7 +77,7 @@ class ForwardedPort:
 
 
 def _open(configuration: Configuration, credentials: Mapping[str, str], pod: str, port: int) -> Any:
-    """Connects in a thread, because the library sets no time limit. Returns its PortForward."""
+    """Open the library's PortForward. This connects in a thread, because the library sets no time limit."""
     headers = {name.lower(): value for name, value in credentials.items()}
     headers["sec-websocket-protocol"] = _PROTOCOL
     url = f"{configuration.host}{pod}/portforward"
@@ -100,7 +100,7 @@ def _open(configuration: Configuration, credentials: Mapping[str, str], pod: str
 
 
 def _translated(error: ApiException) -> ForwardingError:
-    """The library passes on only the text of the WebSocket's error, which also quotes the whole response."""
+    """Return a short error. The library passes on the text of the WebSocket's error, which quotes the response."""
     summary = str(error.reason).partition(" -+-+- ")[0]
     if "status 403" in summary:
         return ForwardingError("you have no permission to get and create pods/portforward", forbidden=True)

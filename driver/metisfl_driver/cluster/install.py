@@ -18,8 +18,7 @@ _IMAGE_VARIABLES = {OperatorVariable.CONTROLLER_IMAGE: "controller", OperatorVar
 
 def default_image(role: str) -> str:
     """The image of this release for `role`: controller or learner."""
-    text = files("metisfl_driver.cluster").joinpath("operator.yaml").read_text(encoding="utf-8")
-    (deployment,) = (found for found in yaml.safe_load_all(text) if found["kind"] == "Deployment")
+    (deployment,) = (found for found in _operator_objects() if found["kind"] == "Deployment")
     variables = deployment["spec"]["template"]["spec"]["containers"][0]["env"]
     return str(next(each["value"] for each in variables if _IMAGE_VARIABLES.get(each["name"]) == role))
 
@@ -27,23 +26,32 @@ def default_image(role: str) -> str:
 def installation(namespace: str, images: Mapping[str, str], with_crd: bool) -> str:
     """YAML for `kubectl apply -f -`. `images`: images by role (operator, controller, learner) that differ from the
     chart's."""
-    text = files("metisfl_driver.cluster").joinpath("operator.yaml").read_text(encoding="utf-8")
-    objects = [_moved(found, namespace) for found in yaml.safe_load_all(text)]
+    objects = [_in_namespace(found, namespace) for found in _operator_objects()]
     for found in objects:
         if found["kind"] == "Deployment":
             _set_images(found["spec"]["template"]["spec"]["containers"][0], images)
-    made = {"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": namespace}}
-    every = [made, *([crd()] if with_crd else []), *objects]
-    return "---\n".join(yaml_text(each) for each in every)
+    prerequisites: list[dict[str, Any]] = [{"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": namespace}}]
+    if with_crd:
+        prerequisites.append(crd())
+    return "---\n".join(yaml_text(each) for each in (*prerequisites, *objects))
 
 
-def _moved(node: Any, namespace: str) -> Any:
-    if isinstance(node, dict):
-        return {
-            key: namespace if (key, value) == ("namespace", CHART_NAMESPACE) else _moved(value, namespace)
-            for key, value in node.items()
-        }
-    return [_moved(child, namespace) for child in node] if isinstance(node, list) else node
+def _operator_objects() -> list[Any]:
+    """Return the objects that the chart renders with its default values."""
+    text = files("metisfl_driver.cluster").joinpath("operator.yaml").read_text(encoding="utf-8")
+    return list(yaml.safe_load_all(text))
+
+
+def _in_namespace(node: Any, namespace: str) -> Any:
+    """Return a copy of a manifest, or of a part of one, with `namespace` in place of the chart's namespace."""
+    if isinstance(node, list):
+        return [_in_namespace(child, namespace) for child in node]
+    if not isinstance(node, dict):
+        return node
+    copy = {key: _in_namespace(value, namespace) for key, value in node.items()}
+    if copy.get("namespace") == CHART_NAMESPACE:
+        copy["namespace"] = namespace
+    return copy
 
 
 def _set_images(container: dict[str, Any], images: Mapping[str, str]) -> None:

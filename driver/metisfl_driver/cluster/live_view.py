@@ -20,7 +20,7 @@ POLL_SECONDS = 2.0
 
 
 class LiveView:
-    """One federation, for any number of viewers. `sleep` is that of `time`, except in tests."""
+    """Follows one federation for any number of viewers. Tests replace `sleep`."""
 
     def __init__(self, cluster: Cluster, name: str, sleep: Callable[[float], None] = time.sleep) -> None:
         self._cluster = cluster
@@ -34,15 +34,17 @@ class LiveView:
         self._actions = [_action(suspended)]
 
     def events(self, last_id: str = "") -> Iterator[str]:
-        """Server-sent events in text form, without end. `last_id`: the id of the viewer's last event."""
-        sent, sent_at = "", 0.0
+        """Yield server-sent events in text form, without end. `last_id` is the id of the viewer's last event."""
+        sent = ""
+        sent_at = 0.0
         while True:
             changes = self._look()
             if not changes.absent:
                 received = False
                 try:
                     for event in _events(event_lines(self._cluster, self._name, last_id)):
-                        last_id, received = event.get("id", last_id), True
+                        last_id = event.get("id", last_id)
+                        received = True
                         yield self._forwarded(event)
                 except ClusterError as error:
                     changes = changes.model_copy(update={"absent": str(error)})
@@ -54,7 +56,8 @@ class LiveView:
             text = _text({"data": changes.model_dump_json(by_alias=True, exclude_none=True)})
             if text != sent or time.monotonic() - sent_at > SILENCE_SECONDS:
                 yield text
-                sent, sent_at = text, time.monotonic()
+                sent = text
+                sent_at = time.monotonic()
             self._sleep(POLL_SECONDS)
 
     def _look(self) -> ChangesDocument:

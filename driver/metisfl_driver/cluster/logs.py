@@ -46,10 +46,11 @@ def read_log(
     except RefusedError as error:
         if error.code == 404:
             if learner and (kept := _kept(cluster, federation, learner, previous)):
-                yield from kept[-tail:] if tail else ()
+                if tail:
+                    yield from kept[-tail:]
                 return
-            if learner and (words := _last_error(cluster, federation, learner)):
-                yield f"pod '{pod}' no longer exists; the controller's last message about {learner}: {words}"
+            if learner and (message := _last_error(cluster, federation, learner)):
+                yield f"pod '{pod}' no longer exists; the controller's last message about {learner}: {message}"
                 return
             raise ClusterError(
                 f"there is no pod '{pod}' in {cluster.location}: it was not created yet, or deleted; see `metisfl "
@@ -61,34 +62,42 @@ def read_log(
 
 
 def _open(cluster: Cluster, federation: str, learner: str | None, query: dict[str, str]) -> Stream:
-    """An aggregator has no pod of its own. It runs beside the controller of its group's Federation."""
-    pods, name = f"/api/v1/namespaces/{cluster.namespace}/pods", pod_name(federation, learner)
+    """Open the log of the controller or of a learner."""
+    pods = f"/api/v1/namespaces/{cluster.namespace}/pods"
+    name = pod_name(federation, learner)
     try:
         return _open_pod(cluster, f"{pods}/{name}", query)
     except RefusedError as error:
         if error.code != 404 or learner is None:
             raise
+    # An aggregator has no pod of its own. It runs beside the controller of its group's Federation.
     return cluster.stream(f"{pods}/{pod_name(name, None)}/log", {**query, "container": AGGREGATOR})
 
 
 def _open_pod(cluster: Cluster, pod: str, query: dict[str, str]) -> Stream:
-    """`pod`: its path. The API server refuses for a pod with several containers, or one that is initialising."""
+    """Open the log of the pod at the path `pod`.
+
+    If the pod has several containers or is initialising, the API server refuses, and this names a container.
+    """
     try:
         return cluster.stream(f"{pod}/log", query)
     except RefusedError as error:
-        container = _telling_container(cluster.get(pod)) if error.code == 400 else None
+        container = _container_to_show(cluster.get(pod)) if error.code == 400 else None
         if container is None:
             raise
     return cluster.stream(f"{pod}/log", {**query, "container": container})
 
 
-def _telling_container(pod: Json) -> str | None:
+def _container_to_show(pod: Json) -> str | None:
     """The first container that has not become ready, or else the main one; None if there is no choice."""
     status = pod.get("status", {})
     containers = [*status.get("initContainerStatuses", []), *status.get("containerStatuses", [])]
     if len(containers) < 2:
         return None
-    return str(next((each for each in containers if not each.get("ready")), pod["spec"]["containers"][0])["name"])
+    for container in containers:
+        if not container.get("ready"):
+            return str(container["name"])
+    return str(pod["spec"]["containers"][0]["name"])
 
 
 def _kept(cluster: Cluster, federation: str, learner: str, previous: bool) -> list[str]:
@@ -99,11 +108,13 @@ def _kept(cluster: Cluster, federation: str, learner: str, previous: bool) -> li
     except RefusedError as error:
         if error.code == 404:
             return []
-        words = _last_error(cluster, federation, learner)
-        raise ClusterError(
+        message = (
             f"pod '{pod_name(federation, learner)}' no longer exists, and Secret {name}, in which the operator keeps "
-            f"the end of its log, cannot be read: {error}{f'. Its last error: {words}' if words else ''}"
-        ) from error
+            f"the end of its log, cannot be read: {error}"
+        )
+        if last_error := _last_error(cluster, federation, learner):
+            message += f". Its last error: {last_error}"
+        raise ClusterError(message) from error
     # Advice says --previous for a learner that crashed, also if it was stopped before it could restart.
     text = entries.get(log_entry(learner, previous=previous)) or entries.get(log_entry(learner, previous=False), "")
     return base64.b64decode(text).decode(errors="replace").splitlines()
@@ -126,5 +137,6 @@ def readable(line: str) -> str:
         return line
     if not isinstance(record, dict) or "message" not in record:
         return line
-    more = [f"{key}={value}" for key, value in record.items() if key not in _HEAD and value not in ("", None)]
-    return " ".join(filter(None, [str(record.get("time", "")), record.get("level", ""), record["message"], *more]))
+    head = [str(record.get("time", "")), record.get("level", ""), record["message"]]
+    fields = [f"{key}={value}" for key, value in record.items() if key not in _HEAD and value not in ("", None)]
+    return " ".join(filter(None, [*head, *fields]))

@@ -21,7 +21,7 @@ from metisfl_driver.cluster.live_view import LiveView
 
 _MODEL = re.compile(r"/v1/models/([0-9]{1,15})")
 _ACTIONS = {"/v1/pause": True, "/v1/resume": False}
-"""Values of `spec.suspend`."""
+"""The value of `spec.suspend` that each path sets."""
 
 
 class PageServer(ThreadingHTTPServer):
@@ -83,25 +83,26 @@ class _Handler(BaseHTTPRequestHandler):
             return
         with stream, suppress(ClusterError):
             wanted = ("Content-Type", "Content-Length", "Content-Disposition", SHA256_HEADER)
-            self._answer(
-                200, {name: stream.headers[name] for name in wanted if name in stream.headers}, stream.chunks()
-            )
+            fields = {name: stream.headers[name] for name in wanted if name in stream.headers}
+            self._answer(200, fields, stream.chunks())
 
     def _admitted(self) -> bool:
         """Whether the request has the token and comes from the page. If not, an error has been sent."""
-        if refusal := why_foreign({name.lower(): value for name, value in self.headers.items()}):
+        fields = {name.lower(): value for name, value in self.headers.items()}
+        if refusal := why_foreign(fields):
             self._refuse(403, refusal)
-        elif not secrets.compare_digest(self.headers.get(TOKEN_HEADER, "").encode(), self.server.token.encode()):
+            return False
+        token = self.headers.get(TOKEN_HEADER, "")
+        if not secrets.compare_digest(token.encode(), self.server.token.encode()):
             self._refuse(401, "a token is needed: it is in the address that `metisfl ui` has printed")
-        else:
-            return True
-        return False
+            return False
+        return True
 
     def _refuse(self, status: int, detail: str) -> None:
         self._answer(status, {"Content-Type": "application/json"}, [json.dumps({"detail": detail}).encode()])
 
     def _answer(self, status: int, fields: dict[str, str], parts: Iterable[bytes]) -> None:
-        """The connection is closed after the last part, which marks the end of the response."""
+        """Send a response. The connection is closed after the last part, which marks its end."""
         self.send_response(status)
         for name, value in ({"Cache-Control": "no-store"} | fields).items():
             self.send_header(name, value)

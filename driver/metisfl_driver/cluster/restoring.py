@@ -118,11 +118,10 @@ def pod_manifest(claim: Claim, archive: Archive, image: str, user: int | None) -
         "volumeMounts": [{"name": "state", "mountPath": _MOUNT}],
         "readinessProbe": {"httpGet": {"path": "/", "port": _PORT}, "periodSeconds": 1},
     }
-    security = {
-        "runAsNonRoot": True,
-        **({} if user is None else {"runAsUser": user, "runAsGroup": user, "fsGroup": user}),
-        "seccompProfile": {"type": "RuntimeDefault"},
-    }
+    security: Json = {"runAsNonRoot": True}
+    if user is not None:
+        security |= {"runAsUser": user, "runAsGroup": user, "fsGroup": user}
+    security["seccompProfile"] = {"type": "RuntimeDefault"}
     return {
         "apiVersion": "v1",
         "kind": "Pod",
@@ -143,15 +142,17 @@ def pod_manifest(claim: Claim, archive: Archive, image: str, user: int | None) -
 @contextmanager
 def _created(cluster: Cluster, kind: str, manifest: Json) -> Iterator[str]:
     """Create an object and yield its uid. The object is deleted if the block raises. Raises ClusterError."""
-    name, run, uid = manifest["metadata"]["name"], uuid4().hex, ""
+    name = manifest["metadata"]["name"]
     path = f"{_path(cluster, kind)}/{name}"
+    run = uuid4().hex
     labels = {**manifest["metadata"]["labels"], _RUN_LABEL: run}
+    uid = ""
     try:
         uid = _create(cluster, kind, {**manifest, "metadata": {**manifest["metadata"], "labels": labels}})
         yield uid
     except BaseException:
-        # Also without a response, as the object may exist. Whether this succeeds or not, the original error is what the
-        # user needs.
+        # The object may exist even if its creation got no response. The user needs the original error, whether or not
+        # the deletion succeeds.
         with suppress(ClusterError):
             if ours := uid or _uid_of(cluster, path, run):
                 cluster.delete(path, ours)
@@ -168,10 +169,11 @@ def _assigns_users(cluster: Cluster) -> bool:
 
 
 def _until_ready(cluster: Cluster, path: str, seconds: float) -> None:
-    pod, deadline = path.rpartition("/")[2], time.monotonic() + seconds
+    pod = path.rpartition("/")[2]
+    deadline = time.monotonic() + seconds
     while True:
         found: Json = cluster.get(path)
-        conditions = {c["type"]: c for c in found.get("status", {}).get("conditions", [])}
+        conditions = {each["type"]: each for each in found.get("status", {}).get("conditions", [])}
         if conditions.get("Ready", {}).get("status") == "True":
             return
         if found.get("status", {}).get("phase") in ("Failed", "Succeeded"):
@@ -186,8 +188,8 @@ def _why_not_ready(pod: Json) -> str:
     status = pod.get("status", {})
     for container in status.get("containerStatuses", []):
         for state in container.get("state", {}).values():
-            if told := ": ".join(filter(None, (state.get("reason"), state.get("message")))):
-                return told
+            if why := ": ".join(filter(None, (state.get("reason"), state.get("message")))):
+                return why
     for condition in status.get("conditions", []):
         if condition.get("status") == "False" and condition.get("message"):
             return str(condition["message"])

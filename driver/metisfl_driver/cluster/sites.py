@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 
 from metisfl.api import EvaluationDocument, FederationDocument
 from metisfl.display.formatting import number, state_name
@@ -23,20 +23,15 @@ def site_results(document: FederationDocument, evaluations: Sequence[EvaluationD
     values = [_columns(evaluation) for evaluation in evaluations]
     names = list(dict.fromkeys(name for each in values for name in each))
     means = {metric.name: metric.value for metric in document.metrics if metric.version == evaluations[0].version}
+    lowest = {name: min(_values_of(name, values)) for name in names}
+    highest = {name: max(_values_of(name, values)) for name in names}
 
-    def over_learners(choose: Callable[[list[float]], float]) -> list[str]:
-        return [number(choose([each[name] for each in values if name in each])) for name in names]
-
-    rows = [
-        ["LEARNER", "EXAMPLES", *names],
-        *(
-            [each.learner, str(each.examples), *(_value(own, name) for name in names)]
-            for each, own in zip(evaluations, values, strict=True)
-        ),
-        ["(mean)", "", *(_value(means, name) for name in names)],
-        ["(lowest)", "", *over_learners(min)],
-        ["(highest)", "", *over_learners(max)],
-    ]
+    rows = [["LEARNER", "EXAMPLES", *names]]
+    for evaluation, own in zip(evaluations, values, strict=True):
+        rows.append([evaluation.learner, str(evaluation.examples), *_cells(own, names)])
+    rows.append(["(mean)", "", *_cells(means, names)])
+    rows.append(["(lowest)", "", *_cells(lowest, names)])
+    rows.append(["(highest)", "", *_cells(highest, names)])
     return [f"version {evaluations[0].version}", *in_columns(rows)]
 
 
@@ -47,7 +42,7 @@ def site_states(document: FederationDocument) -> list[str]:
     lines = [f"{group}: not yet joined" for group in document.not_joined]
     for learner in (*document.learners, *document.evaluators):
         if learner.message or not learner.connected:
-            message = "".join(each if each.isprintable() else " " for each in learner.message)
+            message = "".join(map(_printable_or_space, learner.message))
             lines.append(": ".join(filter(None, [learner.id, state_name(learner), message])))
     return lines
 
@@ -62,5 +57,17 @@ def _columns(evaluation: EvaluationDocument) -> dict[str, float]:
     return columns
 
 
-def _value(metrics: dict[str, float], name: str) -> str:
+def _values_of(name: str, learners: Sequence[dict[str, float]]) -> list[float]:
+    return [metrics[name] for metrics in learners if name in metrics]
+
+
+def _cells(metrics: dict[str, float], names: Sequence[str]) -> list[str]:
+    return [_cell(metrics, name) for name in names]
+
+
+def _cell(metrics: dict[str, float], name: str) -> str:
     return number(metrics[name]) if name in metrics else "-"
+
+
+def _printable_or_space(character: str) -> str:
+    return character if character.isprintable() else " "

@@ -38,14 +38,17 @@ def with_controller(cluster: Cluster, name: str) -> Json:
 def request_controller(cluster: Cluster, name: str, found: Json) -> None:
     """Ask the operator to run the controller of this Federation for a while, if it has ended. A controller that still
     runs is requested too, so that it is not removed during a download. Raises ClusterError."""
-    if not _has_ended(found) or not (request := new_request(found, _server_time(cluster))):
+    if not _has_ended(found):
+        return
+    request = new_request(found, _server_time(cluster))
+    if not request:
         return
     try:
         annotate(cluster, name, request)
     except ClusterError as error:
         if is_expired(found):
-            words = "its controller was removed after ttlSecondsAfterFinished, and cannot be started again"
-            raise ClusterError(f"{words}: {error}") from error
+            problem = "its controller was removed after ttlSecondsAfterFinished, and cannot be started again"
+            raise ClusterError(f"{problem}: {error}") from error
 
 
 def _has_ended(found: Json) -> bool:
@@ -77,7 +80,7 @@ def _wait(cluster: Cluster, name: str) -> Json:
 
 
 def _server_time(cluster: Cluster) -> datetime:
-    """The operator compares the request with the cluster's clock, from which that of a laptop can differ."""
+    """Return the cluster's time, with which the operator compares a request. A laptop's clock can differ from it."""
     try:
         with cluster.stream("/version") as response:
             return parsedate_to_datetime(response.headers["Date"])

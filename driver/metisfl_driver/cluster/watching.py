@@ -59,7 +59,7 @@ class ClusterSource:
 
 @dataclass
 class Watch:
-    """`sleep` and `monotonic` are those of `time`, except in tests."""
+    """Polls a federation and shows its progress. Tests replace `sleep` and `monotonic`."""
 
     source: Source
     display: Display
@@ -74,7 +74,8 @@ class Watch:
         after `seconds`."""
         found = self.source.federation()
         self.display.open(parse_federation(found), "")
-        began = heard = self.monotonic()
+        began = self.monotonic()
+        last_answer = began
         while True:
             if (loss := state_loss(found)) and is_current(found):
                 raise ClusterError(loss)
@@ -85,9 +86,10 @@ class Watch:
                 raise TimeoutError(f"the federation has not ended within {seconds:g} s: {_state(found)}")
             self.sleep(POLL_SECONDS)
             try:
-                found, heard = self.source.federation(), self.monotonic()
+                found = self.source.federation()
+                last_answer = self.monotonic()
             except ClusterError as error:
-                if self.monotonic() - heard > PATIENCE_SECONDS:
+                if self.monotonic() - last_answer > PATIENCE_SECONDS:
                     raise
                 self._note(str(error))
 
@@ -97,24 +99,24 @@ class Watch:
         return [line for line in warnings(found) if not line.endswith(shown)]
 
     def _show(self, found: Json) -> None:
-        if holds(found, "ControllerAvailable"):
-            try:
-                document = self.source.progress()
-                rounds = self._log.follow(document, self.source.rounds)
-            except ClusterError as error:
-                self._note(str(error))
-                return
-            self.display.update(Snapshot(document, rounds, {}, datetime.now(UTC)))
-            if not document.state.final:  # the caller prints the final list
-                for line in self._warnings.lines(document.warnings):
-                    self.display.note(line)
-            if condition(found, "Progressing").get("status") == "False" and not document.state.final:
-                # The controller knows nothing of pods that cannot start.
-                self._note(main_condition(found))
-            else:
-                self._last_message = ""
-        else:
+        if not holds(found, "ControllerAvailable"):
             self._note(main_condition(found))
+            return
+        try:
+            document = self.source.progress()
+            rounds = self._log.follow(document, self.source.rounds)
+        except ClusterError as error:
+            self._note(str(error))
+            return
+        self.display.update(Snapshot(document, rounds, {}, datetime.now(UTC)))
+        if not document.state.final:  # The caller prints the final list.
+            for line in self._warnings.lines(document.warnings):
+                self.display.note(line)
+        if condition(found, "Progressing").get("status") == "False" and not document.state.final:
+            # The controller knows nothing of pods that cannot start.
+            self._note(main_condition(found))
+        else:
+            self._last_message = ""
 
     def _note(self, text: str) -> None:
         if text != self._last_message:
