@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import math
 from collections.abc import Iterator, Mapping, Sequence
 
 from metisfl.analyses.built_in import outwards
@@ -49,12 +50,16 @@ def analyses_lines(results: Mapping[str, AnalysisResult]) -> Iterator[str]:
     for name, stored in results.items():
         result = corrected(stored)
         heading, *lines = _lines(result)
-        heading += "" if result.sites is None else f"; {plural(result.sites, 'site')}"
+        if result.sites is not None:
+            heading += f"; {plural(result.sites, 'site')}"
         if getattr(result, "for_publication", False):
             lines.append("counts are rounded to multiples of 5, and need not add up")
         lines += excluded_lines(result.excluded)
         lines += [f"warning: {problem.reason}: {problem.message}" for problem in result.problems]
-        yield from map(printable, (f"{name}: {heading}", *(f"  {line}" for line in lines), ""))
+        yield printable(f"{name}: {heading}")
+        for line in lines:
+            yield printable(f"  {line}")
+        yield ""
 
 
 def excluded_lines(excluded: Sequence[Exclusion]) -> Iterator[str]:
@@ -82,30 +87,51 @@ def _lines(result: AnalysisResult) -> Iterator[str]:
             yield "what the analysis has returned"
             for key, value in result.values.items():
                 text = json.dumps(value, ensure_ascii=False)
-                yield f"{key}: {text[:_MAX_VALUE_CHARACTERS]}{'…' if text[_MAX_VALUE_CHARACTERS:] else ''}"
+                if len(text) > _MAX_VALUE_CHARACTERS:
+                    text = f"{text[:_MAX_VALUE_CHARACTERS]}…"
+                yield f"{key}: {text}"
 
 
 def _regression(result: RegressionResult) -> Iterator[str]:
+    yield _regression_heading(result)
+    rows = _term_rows(result)
+    titles = ["term", "coefficient", "standard error", f"{_effect_name(result)} (95 % CI)", "p"]
+    # The last two columns are only shown if they have values.
+    if any(row[-2] for row in rows):
+        titles.append("rows")
+    if any(row[-1] for row in rows):
+        titles.append("events")
+    yield from _table(titles, [row[: len(titles)] for row in rows])
+
+
+def _regression_heading(result: RegressionResult) -> str:
     what = f"{result.method}{_weighted(result)}; outcome {_event(result.outcome, result)}"
     if result.family == "Poisson" and result.event_value is None:
         parts = {"with an event": result.events, "events": result.event_sum, "of exposure": result.exposure_sum}
         totals = [f"{count:.10g} {noun}" for noun, count in parts.items() if count is not None]
-        yield ", ".join([_heading(what, row=result.rows, person=result.persons), *totals])
-    else:
-        yield _heading(what, row=result.rows, person=result.persons, event=result.events)
-    rows, column = [], None
+        return ", ".join([_heading(what, row=result.rows, person=result.persons), *totals])
+    return _heading(what, row=result.rows, person=result.persons, event=result.events)
+
+
+def _term_rows(result: RegressionResult) -> list[list[str]]:
+    """Return a row for each term, and one for the reference value before the first term of each category."""
+    rows = []
+    previous_column = None
     for term in result.terms:
         name = _term_title(result, term.name) if term.column is None else _title(result, term.column)
-        if term.reference is not None and term.column != column:
-            counts = _of_value(result, term, term.reference_rows, term.reference_events)
-            rows.append([f"{name}={_value(result, term.column, term.reference)}", "", "", "reference", "", *counts])
-        column = term.column
-        name += "" if term.value is None else f"={_value(result, term.column, term.value)}"
-        rows.append([name, *_term(result, term), *_of_value(result, term, term.rows, term.events)])
-    title = f"{(result.ratio_name or 'coefficient').lower()} (95 % CI)"
-    titles = ["term", "coefficient", "standard error", title, "p"]
-    titles += [name for index, name in enumerate(("rows", "events"), len(titles)) if any(row[index] for row in rows)]
-    yield from _table(titles, [row[: len(titles)] for row in rows])
+        if term.reference is not None and term.column != previous_column:
+            reference = _value(result, term.column, term.reference)
+            counts = _counts(result, term, term.reference_rows, term.reference_events)
+            rows.append([f"{name}={reference}", "", "", "reference", "", *counts])
+        previous_column = term.column
+        if term.value is not None:
+            name += f"={_value(result, term.column, term.value)}"
+        rows.append([name, *_term(result, term), *_counts(result, term, term.rows, term.events)])
+    return rows
+
+
+def _effect_name(result: RegressionResult) -> str:
+    return (result.ratio_name or "coefficient").lower()
 
 
 def _diagnostics(result: RegressionResult) -> Iterator[str]:
@@ -116,11 +142,13 @@ def _diagnostics(result: RegressionResult) -> Iterator[str]:
     digits = digits_of(result)
     rows = []
     for each in result.heterogeneity:
-        ratios, values = (each.ratio, each.ratio_lower, each.ratio_upper), (each.estimate, each.lower, each.upper)
         measures = [f"{fixed(each.i_squared, 1)} %", digits.coefficient(each.tau_squared), digits.p(each.p)]
-        interval = digits.interval(*(ratios if result.ratio_name else values))
+        if result.ratio_name:
+            interval = digits.interval(each.ratio, each.ratio_lower, each.ratio_upper)
+        else:
+            interval = digits.interval(each.estimate, each.lower, each.upper)
         rows.append([_term_title(result, each.term), str(each.sites), *measures, interval])
-    title = f"random-effects {(result.ratio_name or 'coefficient').lower()} (95 % CI)"
+    title = f"random-effects {_effect_name(result)} (95 % CI)"
     yield from _table(["heterogeneity", "sites", "I²", "τ²", "p", title], rows)
     if rows and result.ratio_name:
         yield "a site at which a group has no events contributes Firth's estimate, unless a warning says it is left out"
@@ -153,37 +181,48 @@ def _weighting(result: RegressionResult | TableResult | SurvivalResult) -> Itera
         f"{fixed(weighting.effective_treated, 0)} treated and {fixed(weighting.effective_untreated, 0)} untreated "
         "effective rows; counts are not weighted"
     )
-    rows = [
-        [
-            _title(result, each.column) + ("" if each.value is None else f"={_value(result, each.column, each.value)}"),
-            *map(_smd, (each.before, each.after)),
-        ]
-        for each in weighting.balance
-    ]
+    rows = []
+    for balance in weighting.balance:
+        title = _title(result, balance.column)
+        if balance.value is not None:
+            title += f"={_value(result, balance.column, balance.value)}"
+        rows.append([title, _smd(balance.before), _smd(balance.after)])
     yield from _table(["balance", "SMD before", "SMD after"], rows)
 
 
 def _weighted_baseline(result: TableResult) -> Iterator[str]:
+    has_difference = len(result.groups) > 1
     rows = []
     for line in result.characteristics:
-        title, cells = _title(result, line.column), line.weighted_cells
-        difference = [_smd(line.weighted_difference)] * (len(result.groups) > 1)
+        title = _title(result, line.column)
+        cells = line.weighted_cells
+        difference = [_smd(line.weighted_difference)] if has_difference else []
         if cells and line.kind == "Number":
             rows.append([f"{title}, mean (SD)", *(_mean(result, cell) for cell in cells), *difference])
         elif cells and line.kind == "Value":
-            shares = (HIDDEN if cell.percent is None else fixed(cell.percent, 1) for cell in cells)
-            rows.append([f"{title}={_value(result, line.column, line.value or '')}, %", *shares, *difference])
-    names = [_value(result, result.by, group.name) for group in result.groups]
-    yield from _table(["after weighting", *names, *["SMD"] * (len(names) > 1)], rows)
+            value = _value(result, line.column, line.value or "")
+            rows.append([f"{title}={value}, %", *map(_percent, cells), *difference])
+    titles = ["after weighting", *(_value(result, result.by, group.name) for group in result.groups)]
+    if has_difference:
+        titles.append("SMD")
+    yield from _table(titles, rows)
+
+
+def _percent(cell: Cell) -> str:
+    return HIDDEN if cell.percent is None else fixed(cell.percent, 1)
 
 
 def _smd(value: float | None) -> str:
     return HIDDEN if value is None else fixed(value, 2)
 
 
-def _of_value(result: RegressionResult, term: Term, *counts: int | None) -> list[str]:
-    digits = digits_of(result)
-    return ["" if count is None else digits.marked(str(count), term.counts_rounded) for count in counts]
+def _counts(result: RegressionResult, term: Term, rows: int | None, events: int | None) -> list[str]:
+    """Return the cells with the numbers of rows and events of one value of a category."""
+
+    def cell(count: int | None) -> str:
+        return "" if count is None else digits_of(result).marked(str(count), term.counts_rounded)
+
+    return [cell(rows), cell(events)]
 
 
 def _why_no_estimate(result: RegressionResult, term: Term) -> str:
@@ -195,44 +234,73 @@ def _why_no_estimate(result: RegressionResult, term: Term) -> str:
 def _term(result: RegressionResult, term: Term) -> list[str]:
     if term.estimate is None:
         return ["", "", _why_no_estimate(result, term), ""]
-    has_ratio = result.ratio_name is not None
-    shown = (term.ratio, term.ratio_lower, term.ratio_upper) if has_ratio else (term.estimate, term.lower, term.upper)
     digits = digits_of(result)
     error = "" if term.standard_error is None else digits.coefficient(term.standard_error)
-    return [digits.coefficient(term.estimate), error, digits.interval(*shown), digits.p(term.p)]
+    if result.ratio_name is None:
+        interval = digits.interval(term.estimate, term.lower, term.upper)
+    else:
+        interval = digits.interval(term.ratio, term.ratio_lower, term.ratio_upper)
+    return [digits.coefficient(term.estimate), error, interval, digits.p(term.p)]
 
 
 def _baseline(result: TableResult) -> Iterator[str]:
     by = f" by {_title(result, result.by)}" if result.by else ""
     yield _heading_of_groups(f"Baseline characteristics{by}", result)
     has_total = any(line.total for line in result.characteristics)
-    groups = [(_value(result, result.by, group.name), group.rows) for group in result.groups]
-    groups += [("total", result.rows)] * has_total
-    titles = ["", *(name if size is None else f"{name} (n = {size})" for name, size in groups), *["SMD"] * has_total]
-    rows, column = [], None
+    titles = [""]
+    for group in result.groups:
+        titles.append(_with_size(_value(result, result.by, group.name), group.rows))
+    if has_total:
+        titles += [_with_size("total", result.rows), "SMD"]
+
+    rows = []
+    previous_column = None
     for line in result.characteristics:
-        title, cells = _title(result, line.column), [*line.cells, *filter(None, [line.total])]
-        difference = [_difference(digits_of(result), line)] * has_total
-        if line.kind == "Number":
-            rows.append([f"{title}, mean (SD)", *(_mean(result, cell) for cell in cells), *difference])
-            if line.has_median:
-                rows.append([f"{title}, {_quartiles_title(cells)}", *map(_quartiles, cells), *[""] * has_total])
-        else:
-            rows += [[f"{title}, n (%)", *[""] * len(titles[1:])]] * (line.column != column)
-            name = "missing" if line.value is None else _value(result, line.column, line.value)
-            rows.append([f"  {name}", *(_count(result, cell) for cell in cells), *difference])
-        column = line.column
+        if line.kind != "Number" and line.column != previous_column:
+            empty_cells = [""] * (len(titles) - 1)
+            rows.append([f"{_title(result, line.column)}, n (%)", *empty_cells])
+        rows += _characteristic_rows(result, line, has_total)
+        previous_column = line.column
     yield from _table(titles, rows)
-    if any(HIDDEN in text.replace("(", " ").replace(")", " ").split() for row in rows for text in row[1:]):
+    yield from _baseline_footnotes(result, rows)
+    if has_total:
+        yield "SMD: the largest standardised mean difference between two groups"
+
+
+def _with_size(name: str, rows: int | None) -> str:
+    return name if rows is None else f"{name} (n = {rows})"
+
+
+def _characteristic_rows(result: TableResult, line: Characteristic, has_total: bool) -> list[list[str]]:
+    """Return the row for one value of a category, or the rows for the mean and the median of a number."""
+    cells = list(line.cells)
+    if line.total:
+        cells.append(line.total)
+    difference = [_difference(digits_of(result), line)] if has_total else []
+    if line.kind != "Number":
+        name = "missing" if line.value is None else _value(result, line.column, line.value)
+        return [[f"  {name}", *(_count(result, cell) for cell in cells), *difference]]
+
+    title = _title(result, line.column)
+    rows = [[f"{title}, mean (SD)", *(_mean(result, cell) for cell in cells), *difference]]
+    if line.has_median:
+        no_difference = [""] if has_total else []
+        rows.append([f"{title}, {_quartiles_title(cells)}", *map(_quartiles, cells), *no_difference])
+    return rows
+
+
+def _baseline_footnotes(result: TableResult, rows: Sequence[Sequence[str]]) -> Iterator[str]:
+    """Explain the marks and the rounding that occur in the table."""
+    texts = " ".join(text for row in rows for text in row[1:])
+    if HIDDEN in texts.replace("(", " ").replace(")", " ").split():
         yield f"{HIDDEN} is unknown, or would reveal a count below {result.min_count}"
-    if any("≈" in text for row in rows for text in row[1:]):
+    if "≈" in texts:
         yield "≈ is rounded, so that no small count follows from it"
-    if any(cell.percent_most or cell.mean_most is not None for line in result.characteristics for cell in line.cells):
+    cells = [cell for line in result.characteristics for cell in line.cells]
+    if any(cell.percent_most or cell.mean_most is not None for cell in cells):
         yield "a range in place of a mean, percentage or SMD contains the true value, which could reveal a small count"
     if any(line.has_median for line in result.characteristics):
         yield "medians and quartiles are rounded, by about a twentieth of their distance at most"
-    if has_total:
-        yield "SMD: the largest standardised mean difference between two groups"
 
 
 def _difference(digits: Digits, line: Characteristic) -> str:
@@ -242,11 +310,12 @@ def _difference(digits: Digits, line: Characteristic) -> str:
         return range_text(line.difference_least, line.difference_most, 2)
     # If nothing is hidden, groups differ without variance, which is the largest imbalance.
     shown = [cell for cell in line.cells if cell.percent is not None or cell.deviation is not None]
-    return "∞" if shown[1:] and all(cell in shown or cell.count == 0 for cell in line.cells) else HIDDEN
+    nothing_is_hidden = all(cell in shown or cell.count == 0 for cell in line.cells)
+    return "∞" if len(shown) > 1 and nothing_is_hidden else HIDDEN
 
 
 def _quartiles_title(cells: Sequence[Cell]) -> str:
-    """Names a step of 10 or more, because the zeros that it leaves would look like known digits."""
+    """Return the title for quartiles. It names a step of 10 or more, whose zeros would look like known digits."""
     step = max((cell.quartile_step or 0 for cell in cells), default=0)
     if step < 10:
         return "median (Q1 to Q3)"
@@ -279,7 +348,8 @@ def _count(result: TableResult, cell: Cell) -> str:
 
 
 def _survival(result: SurvivalResult) -> Iterator[str]:
-    group, time = _title(result, result.by) if result.by else "group", _title(result, result.time)
+    group = _title(result, result.by) if result.by else "group"
+    time = _title(result, result.time)
     by = f"; by {group}" if result.by else ""
     yield _heading_of_groups(
         f"Kaplan-Meier estimate{_weighted(result)}; event {_event(result.event, result)}{by}", result
@@ -289,38 +359,62 @@ def _survival(result: SurvivalResult) -> Iterator[str]:
         for curve in result.curves
     ]
     yield from _table([group, "rows", "events", f"median {time} (95 % CI)"], groups)
-    if any(curve.median is not None or curve.median_lower is not None for curve in result.curves):
-        if result.median_step and result.for_publication:
-            yield "each median is within its range, and its interval is rounded outwards"
-        elif result.median_step:
-            yield f"medians are rounded up, and their intervals outwards, by at most {known(result.median_step)}"
-        elif result.median_step is None and result.min_count > 1:
-            yield "medians are rounded up"
+    yield from _median_footnote(result)
     for name, test in (("log-rank test", result.log_rank), ("stratified by site", result.stratified_log_rank)):
         if test is not None:
             yield f"{name}: {_test(digits_of(result), test)}"
     titles = [group, time, "survival (95 % CI)", "at risk" if _counts_before(result) else "at risk after it"]
-    if chosen := [_survival_at(result, curve, each) for curve in result.curves for each in _chosen_and_last(curve)]:
-        yield from _table(titles, chosen)
-        texts = [text for row in chosen for text in row[2:]]
-        if any(text == HIDDEN or text.startswith("between") for text in texts):
-            yield f"{HIDDEN} or a range: unknown, or would reveal a count below {result.min_count}"
-        if any(text.startswith("≈") for text in texts):
-            yield "≈ is a count that is rounded to 5, so that no small count follows from it"
-        yield "the report and the CSV files have the curves"
+    if any(curve.at_times for curve in result.curves):
+        yield from _survival_at_chosen_times(result, titles)
+    else:
+        yield from _survival_at_steps(result, titles)
+
+
+def _median_footnote(result: SurvivalResult) -> Iterator[str]:
+    if all(curve.median is None and curve.median_lower is None for curve in result.curves):
         return
-    points = [
-        _survival_at(result, curve, point)
-        for curve in result.curves
-        for point in curve.points[::-1][:: -(-len(curve.points) // _MAX_POINTS) or 1][::-1]
-    ]
-    yield from _table(titles, points)
-    if len(points) < (count := sum(len(curve.points) for curve in result.curves)):
-        yield f"{len(points)} of {count} steps; the report and the CSV files have all"
+    if result.median_step and result.for_publication:
+        yield "each median is within its range, and its interval is rounded outwards"
+    elif result.median_step:
+        yield f"medians are rounded up, and their intervals outwards, by at most {known(result.median_step)}"
+    elif result.median_step is None and result.min_count > 1:
+        yield "medians are rounded up"
+
+
+def _survival_at_chosen_times(result: SurvivalResult, titles: Sequence[str]) -> Iterator[str]:
+    rows = [_survival_at(result, curve, point) for curve in result.curves for point in _chosen_and_last(curve)]
+    yield from _table(titles, rows)
+    texts = [text for row in rows for text in row[2:]]
+    if any(text == HIDDEN or text.startswith("between") for text in texts):
+        yield f"{HIDDEN} or a range: unknown, or would reveal a count below {result.min_count}"
+    if any(text.startswith("≈") for text in texts):
+        yield "≈ is a count that is rounded to 5, so that no small count follows from it"
+    yield "the report and the CSV files have the curves"
+
+
+def _survival_at_steps(result: SurvivalResult, titles: Sequence[str]) -> Iterator[str]:
+    rows = []
+    for curve in result.curves:
+        for point in _evenly_spaced(curve.points, _MAX_POINTS):
+            rows.append(_survival_at(result, curve, point))
+    yield from _table(titles, rows)
+    steps = sum(len(curve.points) for curve in result.curves)
+    if len(rows) < steps:
+        yield f"{len(rows)} of {steps} steps; the report and the CSV files have all"
+
+
+def _evenly_spaced(points: Sequence[CurvePoint], most: int) -> Sequence[CurvePoint]:
+    """Return at most `most` of the points, always including the last one."""
+    step = max(1, math.ceil(len(points) / most))
+    first = (len(points) - 1) % step
+    return points[first::step]
 
 
 def _chosen_and_last(curve: Curve) -> list[CurvePoint | SurvivalAt]:
-    """The last point is often the end of the follow-up, which is the trial's main result."""
+    """Return the curve's values at the chosen times and, if there are any, its last point.
+
+    The last point is often the end of the follow-up, which is the trial's main result.
+    """
     chosen: dict[float, CurvePoint | SurvivalAt] = {each.time: each for each in curve.at_times}
     if chosen and curve.points:
         chosen.setdefault(curve.points[-1].time, curve.points[-1])
@@ -334,7 +428,7 @@ def _events(curve: Curve) -> str:
 
 
 def _counts_before(result: SurvivalResult) -> bool:
-    """Results of releases before 0.5.0 only have the numbers at risk after each time."""
+    """Whether the result has the numbers at risk before each time. Releases before 0.5.0 only stored those after it."""
     return any(at.at_risk_before is not None for curve in result.curves for at in curve.at_times)
 
 
@@ -383,15 +477,17 @@ def _trees(result: TreesResult) -> Iterator[str]:
 
 
 def _feature(result: RegressionResult | TreesResult, name: str) -> str:
-    """`name`: a column, or column=value. Both may contain an equals sign."""
-    column = max((each for each in result.labels if f"{name}=".startswith(f"{each}=")), key=len, default=name)
+    """Return the title of a feature. `name` is a column or column=value, and both may contain an equals sign."""
+    candidates = [column for column in result.labels if name == column or name.startswith(f"{column}=")]
+    column = max(candidates, key=len, default=name)
     if column == name:
         return _title(result, column)
-    return f"{_title(result, column)}={_value(result, column, name[len(column) + 1 :])}"
+    value = name.removeprefix(f"{column}=")
+    return f"{_title(result, column)}={_value(result, column, value)}"
 
 
 def _term_title(result: RegressionResult, name: str) -> str:
-    """The name of an interaction joins its features with colons."""
+    """Return the title of a term. The name of an interaction joins its features with colons."""
     if name in result.labels:
         return _title(result, name)
     return ":".join(_feature(result, part) for part in name.split(":"))
@@ -407,15 +503,16 @@ def _event(column: str, result: RegressionResult | SurvivalResult | TreesResult)
 
 
 def _title(result: RegressionResult | TableResult | SurvivalResult | TreesResult, column: str) -> str:
-    """What a paper calls the column."""
+    """Return the column's label and unit, as a paper would print them."""
     declared = result.labels.get(column, ColumnLabel())
-    return (declared.label or column) + (f" ({declared.unit})" if declared.unit else "")
+    label = declared.label or column
+    return f"{label} ({declared.unit})" if declared.unit else label
 
 
 def _value(
     result: RegressionResult | TableResult | SurvivalResult | TreesResult, column: str | None, value: str
 ) -> str:
-    """What a paper calls a value of the column."""
+    """Return the label of a value of the column, or the value itself if it has none."""
     return result.labels.get(column or "", ColumnLabel()).value_labels.get(value, value)
 
 
@@ -431,6 +528,8 @@ def _heading_of_groups(what: str, result: TableResult | SurvivalResult) -> str:
 
 
 def _table(titles: Sequence[str], rows: Sequence[Sequence[str]]) -> list[str]:
-    """Nothing without rows. The first column is aligned to the left, and the others to the right."""
-    lines = [list(map(printable, row)) for row in (titles, *rows)] if rows else []
+    """Return a table's lines, or none if it has no rows. Only the first column is aligned to the left."""
+    if not rows:
+        return []
+    lines = [list(map(printable, row)) for row in (titles, *rows)]
     return in_columns(lines, right=range(1, len(titles)))

@@ -11,9 +11,11 @@ from metisfl_driver.display.plain import PlainDisplay, QuietDisplay
 
 
 def display_for(console: Console, *, quiet: bool = False) -> Display:
-    """`quiet`: only show warnings."""
+    """Return the display for a notebook, a terminal or a pipe. With `quiet`, it only shows warnings."""
     if quiet:
         return QuietDisplay(console)
     if console.is_jupyter:
         return NotebookDisplay()
-    return LiveDisplay(console) if console.is_terminal and not console.is_dumb_terminal else PlainDisplay(console)
+    if console.is_terminal and not console.is_dumb_terminal:
+        return LiveDisplay(console)
+    return PlainDisplay(console)

@@ -18,4 +18,8 @@ def in_columns(rows: Sequence[Sequence[str]], right: Container[int] = ()) -> lis
         gap = " " * (widths[column] - cell_len(cell))
         return gap + cell if column in right else cell + gap
 
-    return ["  ".join(padded(*each) for each in enumerate(row)).rstrip() for row in rows]
+    lines = []
+    for row in rows:
+        cells = [padded(column, cell) for column, cell in enumerate(row)]
+        lines.append("  ".join(cells).rstrip())
+    return lines

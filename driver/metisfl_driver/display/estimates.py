@@ -16,13 +16,14 @@ class Digits:
     """Prints the exact numbers of the team's results."""
 
     def estimate(self, value: float | None) -> str:
-        """Two decimals, or two significant digits for small values."""
+        """Format an estimate with two decimals, or with two significant digits if it is small."""
         if value is None:
             return HIDDEN
         if _needs_exponent(value):
             return f"{value:.1e}"
         if 0 < abs(value) < 0.1:
-            return f"{float(Context(prec=2, rounding=ROUND_HALF_UP).create_decimal(value)):#.2g}"
+            rounded = Context(prec=2, rounding=ROUND_HALF_UP).create_decimal(value)
+            return f"{float(rounded):#.2g}"
         return fixed(value, 2 if abs(value) < 1000 else 0)
 
     def interval(self, value: float | None, lower: float | None, upper: float | None) -> str:
@@ -48,10 +49,12 @@ class Digits:
         return fixed(value, 2)
 
     def p(self, p: float | None) -> str:
-        """With three decimals below 0.1, so that 0.046 and 0.054 differ."""
+        """Format a p-value. Below 0.1 it has three decimals, so that 0.046 and 0.054 differ."""
         if p is None:
             return ""
-        return "<0.001" if p < 0.001 else fixed(p, 3 if p < 0.1 else 2)
+        if p < 0.001:
+            return "<0.001"
+        return fixed(p, 3 if p < 0.1 else 2)
 
     def marked(self, text: str, is_rounded: bool | None) -> str:
         """Marks a rounded number among exact ones."""
@@ -65,8 +68,10 @@ class PublishedDigits(Digits):
         return HIDDEN if value is None else _own_digits(value, 3)
 
     def interval(self, value: float | None, lower: float | None, upper: float | None) -> str:
-        """The limits of a narrow interval have more than three digits, and all three numbers then have their decimals.
-        A float has lost its last zeros, which are restored: 1.030 (1.017 to 1.042)."""
+        """Format an estimate with its limits, and restore the last zeros that floats lose: 1.030 (1.017 to 1.042).
+
+        The limits of a narrow interval have more than three digits. All three numbers then get that many decimals.
+        """
         numbers = (value, lower, upper)
         places = max(_further_decimals(lower), _further_decimals(upper))
         return _interval(*(self._with_decimals(each, places) for each in numbers))
@@ -93,7 +98,7 @@ class PublishedDigits(Digits):
         return super().p(p) if p is None or p < 0.001 else _own_digits(p, 2)
 
     def marked(self, text: str, is_rounded: bool | None) -> str:
-        """All counts are rounded, and a footnote says so."""
+        """Return the text without a mark, because all published counts are rounded, and a footnote says so."""
         return text
 
 
@@ -102,12 +107,15 @@ def digits_of(result: RegressionResult | TableResult | SurvivalResult | TreesRes
 
 
 def known(value: float | None) -> str:
-    """A value that was rounded before, with the digits that it has."""
+    """Format a value that was rounded before, with the digits that it has."""
     return HIDDEN if value is None else f"{value:.12g}"
 
 
 def fixed(value: float, decimals: int) -> str:
-    """A half is rounded away from 0, as on the web page and in spreadsheets: 50 of 160 are 31.3 %."""
+    """Format a value with so many decimals.
+
+    A half is rounded away from 0, as on the web page and in spreadsheets: 50 of 160 are 31.3 %.
+    """
     with localcontext(rounding=ROUND_HALF_UP):
         return f"{Decimal(value):.{decimals}f}"
 
@@ -128,7 +136,7 @@ def _needs_exponent(value: float) -> bool:
 
 
 def _own_digits(value: float, least: int) -> str:
-    """The value was rounded to at least so many significant digits, so zeros up to that number are true."""
+    """Format a value that was rounded to at least `least` significant digits, with zeros up to that number."""
     if not value:
         return "0"
     shortest = Decimal(repr(value)).normalize()

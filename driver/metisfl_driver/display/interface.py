@@ -25,16 +25,16 @@ class Display(Protocol):
     """Shows the progress of a run."""
 
     def open(self, federation: Federation, output: str) -> None:
-        """The run begins."""
+        """Begin to show a run. `output` is its folder, or empty if it has none."""
 
     def show_address(self, address: str) -> None:
-        """The web page that follows the run."""
+        """Show the address of the web page that follows the run."""
 
     def update(self, snapshot: Snapshot) -> None:
-        """Called regularly with the current state."""
+        """Show the current state. This is called regularly."""
 
     def note(self, text: str) -> None:
         """Show a line that the user must not miss, such as a restart."""
 
     def close(self) -> None:
-        """The run has ended. Can be called twice."""
+        """Stop showing the run. This can be called twice."""

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
+from collections.abc import Mapping, Sequence
 
 from rich.console import Console, Group, RenderableType
 from rich.live import Live
@@ -33,8 +34,10 @@ _MOST_ROWS = 16
 _MOST_ERRORS = 3
 _BAR_WIDTH = 12
 _TREND_WIDTH = 24
+_FIXED_LINES = 8
+"""The number of lines that a frame needs for everything whose height does not vary."""
 
-# Columns that terminals with fewer characters do without.
+# The terminal widths below which a column is left out.
 _WIDTH_FOR_ROUNDS = 50
 _WIDTH_FOR_BARS = 70
 _WIDTH_FOR_EXAMPLES = 90
@@ -92,13 +95,17 @@ def opening(federation: Federation) -> RenderableType:
 
 def frame(federation: Federation, snapshot: Snapshot, width: int, height: int) -> RenderableType:
     """Everything on the screen at one moment, for a terminal with `width` columns and `height` lines."""
-    header, errors = _header(federation), _errors(snapshot.document)
+    header = _header(federation)
+    errors = _errors(snapshot.document)
     metrics = _metrics(snapshot, width, most=max(4, height // 3))
-    absent = ", ".join(snapshot.document.not_joined)
-    waiting_for = [Text(f"not yet joined: {absent}", style="dim", no_wrap=True, overflow="ellipsis")] if absent else []
-    other_lines = (
-        8 + len(waiting_for) + len(header) // width + len(metrics.rows) + len(errors) + (width < _WIDTH_FOR_BARS)
-    )
+    waiting_for = []
+    if absent := ", ".join(snapshot.document.not_joined):
+        waiting_for.append(Text(f"not yet joined: {absent}", style="dim", no_wrap=True, overflow="ellipsis"))
+
+    wrapped_lines = len(header) // width
+    if width < _WIDTH_FOR_BARS:
+        wrapped_lines += 1  # The times are below the bar.
+    other_lines = _FIXED_LINES + wrapped_lines + len(waiting_for) + len(errors) + len(metrics.rows)
     return Group(
         header,
         _rounds(snapshot, federation, width),
@@ -120,7 +127,8 @@ def _header(federation: Federation) -> Text:
 
 def _rounds(snapshot: Snapshot, federation: Federation, width: int) -> RenderableType:
     """The bar with the times beside it, or below it on a narrow terminal."""
-    document, termination = snapshot.document, federation.spec.termination
+    document = snapshot.document
+    termination = federation.spec.termination
     if not federation.spec.kind.facts.has_rounds:
         return Text(document.message, style="red" if document.state is FederationState.FAILED else "cyan")
     left = time_left(document, snapshot.rounds, termination.max_duration_seconds, snapshot.now)
@@ -143,51 +151,64 @@ def _rounds(snapshot: Snapshot, federation: Federation, width: int) -> Renderabl
         cells.append(Text(times, style="dim", no_wrap=True))
     bar.add_row(*cells)
     below.append(": ".join(filter(None, [document.reason, document.message])))
-    below.append(compiling(document.compiling) if document.compiling else "")
+    if document.compiling:
+        below.append(compiling(document.compiling))
     return Group(bar, *(Text(text, style="dim") for text in below if text))
 
 
 def _reached(document: FederationDocument, unit: str) -> str:
-    done, total = document.committed_rounds, document.max_rounds
+    done = document.committed_rounds
+    total = document.max_rounds
     return f"{done}/{plural(total, unit)}" if total else plural(done, unit)
 
 
 def _learners(snapshot: Snapshot, width: int, most: int) -> RenderableType:
     """A line for each learner."""
     document = snapshot.document
-    # Who is in trouble comes first when not all fit.
+    # If not all learners fit, those with problems are shown.
     ordered = sorted(
         [*document.learners, *document.evaluators],
         key=lambda learner: (not has_problem(learner), learner.connected, learner.id),
     )
     shown = ordered[:most] if len(ordered) > most else sorted(ordered, key=lambda learner: learner.id)
-    table = Table(box=None, padding=(0, 2, 0, 0), header_style="dim")
-    table.add_column("learner", no_wrap=True)
-    table.add_column("activity", no_wrap=True)
-    if width >= _WIDTH_FOR_BARS:
-        table.add_column("progress", width=_BAR_WIDTH)
-    if width >= _WIDTH_FOR_ROUNDS:
-        table.add_column("rounds", justify="right")
-    if width >= _WIDTH_FOR_EXAMPLES:
-        table.add_column("examples", justify="right", no_wrap=True)
-    restarted = any(snapshot.restarts.get(learner.id) for learner in shown)
-    if restarted and width >= _WIDTH_FOR_BARS:
-        table.add_column("restarts", justify="right")
-    for learner in shown:
-        rounds = learner.evaluations if isinstance(learner, EvaluatorDocument) else learner.contributions
-        cells = [
-            Text(learner.id),
-            _activity(learner, with_progress=width < _WIDTH_FOR_BARS),
-            *([_progress(learner)] if width >= _WIDTH_FOR_BARS else []),
-            str(rounds),
-            *([_examples(learner)] if width >= _WIDTH_FOR_EXAMPLES else []),
-            str(snapshot.restarts.get(learner.id) or ""),
-        ]
-        table.add_row(*cells[: len(table.columns)])
+    table = _learner_table(shown, snapshot.restarts, width)
     if rest := ordered[len(shown) :]:
         counts = Counter(state_name(learner) for learner in rest)
         summary = ", ".join(f"{count} {activity}" for activity, count in counts.most_common())
         return Group(table, Text(f"and {len(rest)} more: {summary}", style="dim"))
+    return table
+
+
+def _learner_table(learners: Sequence[LearnerDocument], restarts: Mapping[str, int], width: int) -> Table:
+    """Return a table with the columns that fit into `width`."""
+    has_bars = width >= _WIDTH_FOR_BARS
+    has_rounds = width >= _WIDTH_FOR_ROUNDS
+    has_examples = width >= _WIDTH_FOR_EXAMPLES
+    has_restarts = has_bars and any(restarts.get(learner.id) for learner in learners)
+
+    table = Table(box=None, padding=(0, 2, 0, 0), header_style="dim")
+    table.add_column("learner", no_wrap=True)
+    table.add_column("activity", no_wrap=True)
+    if has_bars:
+        table.add_column("progress", width=_BAR_WIDTH)
+    if has_rounds:
+        table.add_column("rounds", justify="right")
+    if has_examples:
+        table.add_column("examples", justify="right", no_wrap=True)
+    if has_restarts:
+        table.add_column("restarts", justify="right")
+
+    for learner in learners:
+        cells: list[RenderableType] = [Text(learner.id), _activity(learner, with_progress=not has_bars)]
+        if has_bars:
+            cells.append(_progress(learner))
+        if has_rounds:
+            cells.append(str(learner.evaluations if isinstance(learner, EvaluatorDocument) else learner.contributions))
+        if has_examples:
+            cells.append(_examples(learner))
+        if has_restarts:
+            cells.append(str(restarts.get(learner.id) or ""))
+        table.add_row(*cells)
     return table
 
 
@@ -214,13 +235,13 @@ def _examples(learner: LearnerDocument) -> str:
 
 def _errors(document: FederationDocument) -> list[Text]:
     """The last error of the first learners that have one, each on a line."""
-    told = [learner for learner in (*document.learners, *document.evaluators) if learner.message]
+    failed = [learner for learner in (*document.learners, *document.evaluators) if learner.message]
     lines = [
         Text(f"{learner.id}: {' '.join(learner.message.split())}", style="red", no_wrap=True, overflow="ellipsis")
-        for learner in told[:_MOST_ERRORS]
+        for learner in failed[:_MOST_ERRORS]
     ]
-    if len(told) > _MOST_ERRORS:
-        lines.append(Text(f"and {plural(len(told) - _MOST_ERRORS, 'more error')}", style="red"))
+    if len(failed) > _MOST_ERRORS:
+        lines.append(Text(f"and {plural(len(failed) - _MOST_ERRORS, 'more error')}", style="red"))
     return lines
 
 
@@ -230,9 +251,11 @@ def _metrics(snapshot: Snapshot, width: int, most: int) -> Table:
         (name, number(trend.values[-1]), f"version {trend.version}", trend.values)
         for name, trend in trends(snapshot.document, snapshot.rounds).items()
     ][:most]
-    taken = sum(max((len(row[column]) for row in rows), default=0) + 2 for column in range(3))
+    room = width
+    for column in range(3):
+        room -= max((len(row[column]) for row in rows), default=0) + 2
     for name, value, version, values in rows:
-        bars = sparkline(values, min(_TREND_WIDTH, width - taken)) if width - taken >= 4 else ""
+        bars = sparkline(values, min(_TREND_WIDTH, room)) if room >= 4 else ""
         table.add_row(
             Text(name, no_wrap=True),
             Text(value, style="bold", no_wrap=True),

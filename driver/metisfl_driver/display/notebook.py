@@ -44,7 +44,8 @@ class NotebookDisplay:
         """The last state stays in the notebook."""
 
     def _add(self, note: Text) -> None:
-        note.no_wrap, note.overflow = True, "ignore"
+        note.no_wrap = True
+        note.overflow = "ignore"
         self._notes.append(note)
         self._show(self._shown)
 

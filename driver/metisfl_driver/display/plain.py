@@ -91,29 +91,31 @@ class PlainDisplay(QuietDisplay):
             _print(self._console, compiling(document.compiling))
         super().update(snapshot)
         self._show_sites(document)
-        fresh = snapshot.rounds[self._rounds_shown :]
-        if fresh and self._state in _BEFORE_ROUNDS:
+        self._show_new_rounds(snapshot)
+        self._show_state(document)
+
+    def _show_new_rounds(self, snapshot: Snapshot) -> None:
+        new_rounds = snapshot.rounds[self._rounds_shown :]
+        if new_rounds and self._state in _BEFORE_ROUNDS:
             # Several rounds may have been committed since the last update.
             self._state = FederationState.TRAINING
             _print(self._console, _TRAINING)
-        # Without participants, a version is a model that the parent of an aggregator's group has sent.
-        for entry in filter(lambda entry: entry.participants, fresh):
-            _print(self._console, _round_line(entry, snapshot, self._max_seconds, self._unit))
+        for entry in new_rounds:
+            # Without participants, a version is a model that the parent of an aggregator's group has sent.
+            if entry.participants:
+                _print(self._console, _round_line(entry, snapshot, self._max_seconds, self._unit))
         self._rounds_shown = len(snapshot.rounds)
-        # The line of the round names its merger.
-        merging = document.round is not None and document.round.merger is not None
-        remark = document.message if document.state is FederationState.TRAINING and not merging else ""
-        if document.reason == RunReason.ANALYSING:
-            remark = re.sub(r", step \d+", "", remark)  # One line for each analysis, of which a step may be short.
-        if document.state is FederationState.WAITING_FOR_LEARNERS and (
-            document.awaited or any(map(_is_paused, document.learners))
-        ):
-            remark = document.message
-        if document.state is not self._state or remark not in ("", self._remark):
-            self._state, self._remark = document.state, remark or self._remark
-            # The caller prints the result.
-            if not document.state.final:
-                _print(self._console, _state_line(document))
+
+    def _show_state(self, document: FederationDocument) -> None:
+        """Print a line if the state has changed, or if the controller has something new to say about it."""
+        remark = _remark(document)
+        if document.state is self._state and remark in ("", self._remark):
+            return
+        self._state = document.state
+        self._remark = remark or self._remark
+        # The caller prints the result.
+        if not document.state.final:
+            _print(self._console, _state_line(document))
 
     def _show_sites(self, document: FederationDocument) -> None:
         for learner in self._sites(document):
@@ -123,13 +125,28 @@ class PlainDisplay(QuietDisplay):
         self._not_joined = document.not_joined
 
     def _show_site_state(self, learner: LearnerDocument, document: FederationDocument) -> None:
-        """At the end, all sites leave. Problems have their own lines."""
+        """Print a site's new state, except at the end, when all sites leave, and for problems, which have own lines."""
         if document.completion_time is not None or not learner.state or learner.message:
             return
         state = "joined" if learner.connected or learner.state == LearnerState.PREPARING else state_name(learner)
         if state != self._site_states.get(learner.id):
             self._site_states[learner.id] = state
             _print(self._console, f"{learner.id}: {state}")
+
+
+def _remark(document: FederationDocument) -> str:
+    """Return the part of the controller's message whose change deserves a new line; empty if there is none."""
+    if document.state is FederationState.WAITING_FOR_LEARNERS:
+        is_held_up = document.awaited or any(map(_is_paused, document.learners))
+        return document.message if is_held_up else ""
+    # The line of the round names its merger.
+    is_merging = document.round is not None and document.round.merger is not None
+    if document.state is not FederationState.TRAINING or is_merging:
+        return ""
+    if document.reason == RunReason.ANALYSING:
+        # Steps can be short, so each analysis gets only one line.
+        return re.sub(r", step \d+", "", document.message)
+    return document.message
 
 
 def _is_paused(learner: LearnerDocument) -> bool:
@@ -140,9 +157,13 @@ def _round_line(entry: RoundDocument, snapshot: Snapshot, max_seconds: int | Non
     document = snapshot.document
     total = f"/{document.max_rounds}" if document.max_rounds else ""
     took = entry.ended_at - entry.started_at
-    work = f"{len(entry.contributors)} of {plural(len(entry.participants), 'learner')} in {duration(took)}"
-    parts = [f"{unit} {entry.number}{total}: {work if took or entry.participants else 'participants are secret'}"]
-    parts += [f"merged by {entry.merger}"] if entry.merger else []
+    if took or entry.participants:
+        work = f"{len(entry.contributors)} of {plural(len(entry.participants), 'learner')} in {duration(took)}"
+    else:
+        work = "participants are secret"
+    parts = [f"{unit} {entry.number}{total}: {work}"]
+    if entry.merger:
+        parts.append(f"merged by {entry.merger}")
     parts += [f"{training_name(name)} {number(value)}" for name, value in entry.train_metrics.items()]
     version = _shown_version(entry, document)
     metrics = _metrics_of(version, snapshot)
@@ -156,7 +177,10 @@ def _round_line(entry: RoundDocument, snapshot: Snapshot, max_seconds: int | Non
 
 
 def _shown_version(entry: RoundDocument, document: FederationDocument) -> int:
-    """Learners evaluate a version in the round after it. Until then, the line shows the newest that they have."""
+    """Return the version whose metrics the line of a round shows.
+
+    Learners evaluate a version in the round after it. Until then, the line shows the newest that they have evaluated.
+    """
     if entry.metrics or not document.metrics:
         return entry.version
     return min(entry.version, document.metrics[0].version)
@@ -175,11 +199,10 @@ def _metrics_of(version: int, snapshot: Snapshot) -> list[str]:
 
 
 def _state_line(document: FederationDocument) -> str:
+    has_only_evaluators = document.desired_evaluators and not document.desired_learners
+    if document.reason == RunReason.ANALYSING or (has_only_evaluators and not document.state.final):
+        return document.message
     match document.state:
-        case _ if document.reason == RunReason.ANALYSING:
-            return document.message
-        case _ if document.desired_evaluators and not (document.desired_learners or document.state.final):
-            return document.message  # There are only evaluators.
         case FederationState.WAITING_FOR_LEARNERS:
             text = f"waiting for {plural(document.desired_learners, 'learner')}"
         case FederationState.INITIALISING:
@@ -201,4 +224,5 @@ def _print(console: Console, text: str) -> None:
 
 
 def _metric(metric: MetricValue) -> str:
-    return f"{metric.name} {number(metric.value)}" + (f" ± {metric.error:.2g}" if metric.error else "")
+    text = f"{metric.name} {number(metric.value)}"
+    return f"{text} ± {metric.error:.2g}" if metric.error else text

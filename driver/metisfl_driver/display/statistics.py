@@ -26,11 +26,15 @@ def statistics_lines(document: StatisticsDocument) -> Iterator[str]:
         f"counts below {document.min_count} are merged with others"
     )
     yield from map(printable, excluded_lines(document.excluded))
-    if numbers := [column for column in document.columns if column.mean is not None]:
+    numbers = [column for column in document.columns if column.mean is not None]
+    if numbers:
         heading = ["column", "missing", "mean", "deviation", *(f"{percent} %" for percent in _PERCENTS), "histogram"]
-        yield from ("", *_aligned([heading, *(_number_row(column, document) for column in numbers)]))
+        rows = [_number_row(column, document) for column in numbers]
+        yield ""
+        yield from _aligned([heading, *rows])
     yield from _category_lines(document)
-    if rounded := [printable(column.name) for column in document.columns if column.rounded]:
+    rounded = [printable(column.name) for column in document.columns if column.rounded]
+    if rounded:
         yield f"mean and deviation are rounded, to hide a small count: {', '.join(rounded)}"
     for column in document.columns:
         if not column.learners:
@@ -42,19 +46,17 @@ def statistics_lines(document: StatisticsDocument) -> Iterator[str]:
 def _private_lines(document: StatisticsDocument, count_error: float) -> Iterator[str]:
     units = plural(document.rows, "person" if document.unit == "Person" else "training row")
     yield f"{units} of {plural(document.learners, 'learner')}, with noise: each count below is ± {count_error:.0f}"
-    rows = [
-        [
-            printable(column.name),
-            str(column.missing),
-            f"{column.mean:.4g} ± {float(f'{column.mean_error:.2g}'):g}",
-            "too few rows" if column.too_few_rows else f"{column.deviation:.3g}",
-        ]
-        for column in document.columns
-        if column.mean is not None
-    ]
+    rows = [_private_number_row(column) for column in document.columns if column.mean is not None]
     if rows:
-        yield from ("", *_aligned([["column", "missing", "mean", "deviation"], *rows]))
+        yield ""
+        yield from _aligned([["column", "missing", "mean", "deviation"], *rows])
     yield from _category_lines(document)
+
+
+def _private_number_row(column: ColumnStatistics) -> list[str]:
+    error = float(f"{column.mean_error:.2g}")  # Two digits, which are then printed without an exponent.
+    deviation = "too few rows" if column.too_few_rows else f"{column.deviation:.3g}"
+    return [printable(column.name), str(column.missing), f"{column.mean:.4g} ± {error:g}", deviation]
 
 
 def _category_lines(document: StatisticsDocument) -> Iterator[str]:
@@ -62,15 +64,20 @@ def _category_lines(document: StatisticsDocument) -> Iterator[str]:
         if column.categories:
             largest = max(each.count for each in column.categories) or 1
             rows = [[f"  {_label(each)}", str(each.count), _bar(each.count / largest)] for each in column.categories]
-            yield from ("", f"{printable(column.name)} (missing: {_missing(column, document)})", *_aligned(rows))
+            yield ""
+            yield f"{printable(column.name)} (missing: {_missing(column, document)})"
+            yield from _aligned(rows)
 
 
 def _number_row(column: ColumnStatistics, document: StatisticsDocument) -> list[str]:
     values = [column.mean, column.deviation, *map(column.quantiles.get, _PERCENTS)]
-    shown = [
-        "-" if value is None else f"{value:.0f}" if 1e4 <= abs(value) < 1e12 else f"{value:.4g}" for value in values
-    ]
-    return [printable(column.name), _missing(column, document), *shown, _sparkline(column.histogram)]
+    return [printable(column.name), _missing(column, document), *map(_number, values), _sparkline(column.histogram)]
+
+
+def _number(value: float | None) -> str:
+    if value is None:
+        return "-"
+    return f"{value:.0f}" if 1e4 <= abs(value) < 1e12 else f"{value:.4g}"
 
 
 def _missing(column: ColumnStatistics, document: StatisticsDocument) -> str:
@@ -78,15 +85,17 @@ def _missing(column: ColumnStatistics, document: StatisticsDocument) -> str:
 
 
 def _sparkline(bins: Sequence[Bin]) -> str:
-    """The density. As on the web page, the open bins at the ends have the mean width of the others."""
+    """Draw a histogram's density. As on the web page, the open bins at the ends have the mean width of the others."""
     edges = np.array([each.upper for each in bins[:-1]], np.float64)
     if len(edges) < 2:
         return ""
-    usual = (edges[-1] - edges[0]) / (len(edges) - 1)
-    edges = np.array([edges[0] - usual, *edges, edges[-1] + usual])
-    below = np.cumsum([0, *(each.count for each in bins)])
-    heights = np.diff(np.interp(np.linspace(edges[0], edges[-1], _WIDTH + 1), edges, below))
-    return "".join(_BARS[int(np.ceil(8 * height / (heights.max() or 1) - 1e-9))] for height in heights)
+    mean_width = (edges[-1] - edges[0]) / (len(edges) - 1)
+    edges = np.array([edges[0] - mean_width, *edges, edges[-1] + mean_width])
+    counts_below = np.cumsum([0, *(each.count for each in bins)])
+    bar_edges = np.linspace(edges[0], edges[-1], _WIDTH + 1)
+    heights = np.diff(np.interp(bar_edges, edges, counts_below))
+    highest = heights.max() or 1
+    return "".join(_BARS[int(np.ceil(8 * height / highest - 1e-9))] for height in heights)
 
 
 def _bar(fraction: float) -> str:
@@ -94,9 +103,12 @@ def _bar(fraction: float) -> str:
 
 
 def _label(category: CategoryCount) -> str:
-    return printable(" or ".join([*category.values, *["missing"] * category.includes_missing]))
+    values = list(category.values)
+    if category.includes_missing:
+        values.append("missing")
+    return printable(" or ".join(values))
 
 
 def _aligned(rows: Sequence[Sequence[str]]) -> list[str]:
-    """The first and the last column are aligned to the left."""
+    """Return a table's lines, with the first and the last column aligned to the left."""
     return in_columns(rows, right=range(1, len(rows[0]) - 1))

@@ -53,7 +53,13 @@ def sparkline(values: Sequence[float], width: int) -> str:
     # Halved, because the difference of the largest floats would overflow.
     low = min(finite) / 2
     span = max(finite) / 2 - low
-    return "".join(_bar((value / 2 - low) / span if span else 0.5) if math.isfinite(value) else " " for value in shown)
+
+    def bar_of(value: float) -> str:
+        if not math.isfinite(value):
+            return " "
+        return _bar((value / 2 - low) / span if span else 0.5)
+
+    return "".join(map(bar_of, shown))
 
 
 def _bar(share: float) -> str:
