@@ -16,7 +16,7 @@ def open_page(address: str) -> str:
 
 
 def _has_desktop(environment: Mapping[str, str], platform: str) -> bool:
-    """Without a desktop, Python would start a browser in this terminal, which shows the progress."""
-    return not platform.startswith("linux") or any(
-        environment.get(name) for name in ("DISPLAY", "WAYLAND_DISPLAY", "BROWSER")
-    )
+    """Whether a browser can open a window. Otherwise, Python would start one in the terminal with the progress."""
+    if not platform.startswith("linux"):
+        return True
+    return any(environment.get(name) for name in ("DISPLAY", "WAYLAND_DISPLAY", "BROWSER"))

@@ -63,10 +63,11 @@ class Definition:
 
     @classmethod
     def read(cls, file: Path, overrides: Iterable[str] = ()) -> Definition:
-        """`file`: a Federation file, or a folder with federation.yaml. Raises DefinitionError."""
+        """Read a Federation file, or federation.yaml in a folder. Raises DefinitionError."""
         try:
             file = federation_file(file)
-            return replace(cls.of(FederationFile.read(file), file.absolute().parent, overrides), file=file.absolute())
+            definition = cls.of(FederationFile.read(file), file.absolute().parent, overrides)
+            return replace(definition, file=file.absolute())
         except SpecError as error:
             raise DefinitionError("\n".join(f"{file}: {problem}" for problem in error.problems)) from error
         except OSError as error:
@@ -74,14 +75,15 @@ class Definition:
 
     @classmethod
     def of(cls, file: FederationFile, beside: Path, overrides: Iterable[str] = ()) -> Definition:
-        """Raises SpecError."""
+        """Return the definition in a file whose relative paths start in the folder `beside`. Raises SpecError."""
         federation = file.federation(overrides)
         if federation.spec.parent is not None:
             raise SpecError(["spec.parent: this is the federation of an aggregator's group; run its parent"])
         source = _source(file, federation)
         _refuse_file_name(federation.spec.learner.entrypoint, beside, source)
-        federation = with_initial_model(with_data_paths(federation, beside), beside, RUNS)
-        return cls(federation, source, beside, file.misread_keys())
+        federation = with_data_paths(federation, beside)
+        federation = with_initial_model(federation, beside, RUNS)
+        return cls(federation=federation, source=source, beside=beside, objections=file.misread_keys())
 
     @classmethod
     def stored_in(cls, folder: RunFolder, project: Path, overrides: Iterable[str] = ()) -> Definition:
@@ -91,10 +93,11 @@ class Definition:
         except SpecError as error:
             raise DefinitionError("\n".join(error.problems)) from error
         source = {file.name: file.read_bytes() for file in folder.source.glob("*") if file.is_file()}
-        return cls(with_data_paths(federation, project), source, project, (), is_stored=True)
+        federation = with_data_paths(federation, project)
+        return cls(federation=federation, source=source, beside=project, objections=(), is_stored=True)
 
     def as_mock(self, output: Path) -> Definition:
-        """For a run on invented rows in the absolute folder `output`. Raises DefinitionError."""
+        """Return the definition for a run on invented rows in the absolute folder `output`. Raises DefinitionError."""
         from metisfl_driver.local.inputs import mock  # It imports NumPy, which would delay the start of other runs.
 
         try:
@@ -149,17 +152,12 @@ class Definition:
         with disk_errors(folder.root), TemporaryDirectory(prefix="metisfl-fingerprints-") as fingerprints:
             if not self.is_stored:
                 origin.save(folder)
-            if self.federation.is_mock:
-                from metisfl_driver.local.inputs import mock
-
-                mock.write_tables(self.federation, folder.root)
-            if self.source:
-                folder.write_source(self.source)
+            self._write_inputs(folder)
             code = [folder.source, self.beside] if self.source else [self.beside]
             host = HostSettings(
-                dict(os.environ),
-                usable_processors(),
-                [*code, *import_paths],
+                environment=dict(os.environ),
+                processors=usable_processors(),
+                import_paths=[*code, *import_paths],
                 listen=address.listen,
                 endpoint=address.endpoint,
                 # The learners of a mock run may share invented rows.
@@ -169,21 +167,44 @@ class Definition:
             )
             if startup_timeout is None:
                 startup_timeout = SITES_SECONDS if address.is_for_other_machines else Limits.startup
-            limits = Limits(startup=startup_timeout)
-            return run_federation(self.federation, folder, uid, host, display, write_report, limits, show_address)
+            return run_federation(
+                federation=self.federation,
+                folder=folder,
+                uid=uid,
+                host=host,
+                display=display,
+                write_report=write_report,
+                limits=Limits(startup=startup_timeout),
+                show_address=show_address,
+            )
+
+    def _write_inputs(self, folder: RunFolder) -> None:
+        """Write the invented rows of a mock run, and the code that the Federation file contains."""
+        if self.federation.is_mock:
+            from metisfl_driver.local.inputs import mock
+
+            mock.write_tables(self.federation, folder.root)
+        if self.source:
+            folder.write_source(self.source)
 
 
 def _source(file: FederationFile, federation: Federation) -> dict[str, str]:
-    """The code of learners and controller, which share one folder here. Raises SpecError."""
-    references = (federation.spec.learner.source_ref, federation.spec.controller.source_ref)
-    learner, controller = (file.source(reference.name) if reference else {} for reference in references)
-    if differing := [name for name, text in controller.items() if learner.get(name, text) != text]:
-        raise SpecError([f"spec.controller.sourceRef: learner.sourceRef has another file {differing[0]}; rename one"])
-    return learner | controller
+    """Return the code of the learners and the controller, which share one folder here. Raises SpecError."""
+    of_learner = federation.spec.learner.source_ref
+    of_controller = federation.spec.controller.source_ref
+    learner_files = file.source(of_learner.name) if of_learner else {}
+    controller_files = file.source(of_controller.name) if of_controller else {}
+    for name, text in controller_files.items():
+        if learner_files.get(name, text) != text:
+            raise SpecError([f"spec.controller.sourceRef: learner.sourceRef has another file {name}; rename one"])
+    return learner_files | controller_files
 
 
 def _refuse_file_name(entrypoint: str, beside: Path, source: Container[str]) -> None:
-    """`learner.py:MyLearner` can mean a module `py` in a package `learner`, but not if there is a file `learner.py`."""
+    """Raise SpecError if the entrypoint names a file instead of a module.
+
+    `learner.py:MyLearner` can mean a module `py` in a package `learner`, but not if there is a file `learner.py`.
+    """
     file = entrypoint.partition(":")[0]
     if (meant := suggest_entrypoint(entrypoint)) and (file in source or (beside / file).is_file()):
         raise SpecError([f"spec.learner.entrypoint: '{entrypoint}' names a file; did you mean '{meant}'?"])

@@ -79,9 +79,11 @@ def controller_launch(
     endpoints: Endpoints | None,
     name: str = CONTROLLER,
 ) -> Launch:
-    """The controller, on free ports, or on the same ports as before a restart. `name` is another one for the controller
-    of an aggregator."""
-    settings = {
+    """Return how to start a controller: on free ports, or on the `endpoints` that it had before a restart.
+
+    The controller of an aggregator has another `name`.
+    """
+    settings: dict[str, str] = {
         ControllerVariable.FEDERATION_FILE: str(folder.federation),
         ControllerVariable.FEDERATION_UID: uid,
         ControllerVariable.STATE_DIR: str(folder.root),
@@ -108,18 +110,13 @@ def controller_launch(
         settings[ControllerVariable.CODE_SHA256] = sha256
         settings[ControllerVariable.CODE_FOLDERS] = os.pathsep.join(str(each.absolute()) for each in host.import_paths)
     if entrypoints := federation.spec.controller_entrypoints:
-        path = python_path(host.import_paths, host.environment.get("PYTHONPATH"), entrypoints[0])
-        return Launch(name, _module("metisfl_controller"), _base(host) | settings | {"PYTHONPATH": path})
+        settings["PYTHONPATH"] = python_path(host.import_paths, host.environment.get("PYTHONPATH"), entrypoints[0])
     return Launch(name, _module("metisfl_controller"), _base(host) | settings)
 
 
 def learners_environment(federation: Federation, host: HostSettings) -> dict[str, str]:
     """Environment variables that all learners have in common, except the controller's address."""
-    # An aggregator itself has hardly anything to compute.
-    count = sum(
-        group.pods * (group.aggregator.learners if group.aggregator else 1) for group in federation.spec.learner_groups
-    )
-    threads = str(max(1, host.processors // max(1, count)))
+    threads = str(_threads_per_learner(federation, host.processors))
     base = _base(host)
     limits = {name: base.get(name, threads) for name in THREAD_VARIABLES}
     entrypoint = federation.spec.learner.entrypoint
@@ -140,6 +137,15 @@ def learners_environment(federation: Federation, host: HostSettings) -> dict[str
     }
 
 
+def _threads_per_learner(federation: Federation, processors: int) -> int:
+    learners = 0
+    for group in federation.spec.learner_groups:
+        # An aggregator itself has hardly anything to compute, so only the learners behind it count.
+        per_pod = group.aggregator.learners if group.aggregator else 1
+        learners += group.pods * per_pod
+    return max(1, processors // max(1, learners))
+
+
 def learner_launches(
     federation: Federation,
     folder: RunFolder,
@@ -148,8 +154,11 @@ def learner_launches(
     prefix: str = "",
     started: int = 0,
 ) -> list[Launch]:
-    """One process for each learner that would have a pod, with the pod's name without the federation's name. `prefix`:
-    added to the names of learners behind an aggregator. `started`: the number of learners that the run already has."""
+    """Return a launch for each learner that would have a pod, named as the pod without the federation's name.
+
+    `prefix` is added to the names of learners behind an aggregator. `started` is the number of learners that the run
+    already has.
+    """
     launches: list[Launch] = []
     for group in federation.spec.learner_groups:
         variables = group_variables(group, host.environment)
@@ -218,6 +227,8 @@ def _module(name: str) -> tuple[str, ...]:
 
 
 def _base(host: HostSettings) -> dict[str, str]:
+    """Return the environment that all processes of a run start from."""
+
     kept = inherited(host.environment, _KEPT)
     # gRPC would send even loopback traffic to a proxy from the environment.
     own = from_this_machine(host.listen or ANY_PORT).rpartition(":")[0].strip("[]")

@@ -53,22 +53,7 @@ def run(
     Raises RunError when the federation cannot be run or fails. Ctrl-C, or a notebook's stop button, ends all processes
     and raises KeyboardInterrupt; a later call with the same `output` and `resume=True` continues the run.
     """
-    if problem := lacking("local", *LOCAL, "cloudpickle"):
-        raise RunError(f"metisfl.run() {problem}")
-    if os.environ.get(LearnerVariable.CONTROLLER):
-        raise RunError(
-            "metisfl.run() was called by the module that holds the learner's class, while a learner imported it; put "
-            'the call under `if __name__ == "__main__":`'
-        )
-    if os.environ.get(ControllerVariable.FEDERATION_FILE):
-        raise RunError(
-            "metisfl.run() was called by the module that holds your rule or selection, while the controller imported "
-            'it; put the call under `if __name__ == "__main__":`'
-        )
-    if resume and output is None:
-        raise RunError("resume=True requires output, the folder of the run to continue")
-    if resume and archive is not None:
-        raise RunError("resume=True continues the run in output, and archive starts another one: choose one")
+    _check_call(resume=resume, has_output=output is not None, has_archive=archive is not None)
     source = federation if isinstance(federation, Mapping) else Path(federation)
     try:
         definition = definition_of(source, learner, overrides or {})
@@ -88,9 +73,8 @@ def run(
         raise RunError(f"the run cannot continue: {error}") from error
     # The summary is also read apart from the progress, so it has all warnings.
     outcome = replace(outcome, shown_warnings=())
-    summary = "\n".join(
-        result_lines(outcome, folder, f"metisfl.run(…, output={shown_path(folder.root)!r}, resume=True)")
-    )
+    resume_call = f"metisfl.run(…, output={shown_path(folder.root)!r}, resume=True)"
+    summary = "\n".join(result_lines(outcome, folder, resume_call))
     if outcome.interrupted:
         raise KeyboardInterrupt(summary)
     if not outcome.complete or (outcome.model or outcome.results) is None or outcome.report is None:
@@ -98,10 +82,32 @@ def run(
     return result_of(outcome, folder, summary)
 
 
+def _check_call(*, resume: bool, has_output: bool, has_archive: bool) -> None:
+    """Raise RunError if `run` cannot work in this process, or with these arguments."""
+    if problem := lacking("local", *LOCAL, "cloudpickle"):
+        raise RunError(f"metisfl.run() {problem}")
+    if os.environ.get(LearnerVariable.CONTROLLER):
+        raise RunError(
+            "metisfl.run() was called by the module that holds the learner's class, while a learner imported it; put "
+            'the call under `if __name__ == "__main__":`'
+        )
+    if os.environ.get(ControllerVariable.FEDERATION_FILE):
+        raise RunError(
+            "metisfl.run() was called by the module that holds your rule or selection, while the controller imported "
+            'it; put the call under `if __name__ == "__main__":`'
+        )
+    if resume and not has_output:
+        raise RunError("resume=True requires output, the folder of the run to continue")
+    if resume and has_archive:
+        raise RunError("resume=True continues the run in output, and archive starts another one: choose one")
+
+
 def result_of(outcome: Outcome, folder: RunFolder, summary: str) -> RunResult:
     """The result of a federation that is complete."""
     record = RunRecord.model_validate_json(folder.summary.read_bytes())
-    best, file = outcome.best, outcome.best_model
+    best = None
+    if outcome.best and outcome.best_model:
+        best = BestModel(outcome.best.version, outcome.best.metric, outcome.best.value, outcome.best_model)
     return RunResult(
         metrics=as_data_frame(metrics_table(record)),
         rounds=outcome.rounds,
@@ -112,14 +118,14 @@ def result_of(outcome: Outcome, folder: RunFolder, summary: str) -> RunResult:
         summary=summary,
         warnings=list(outcome.warnings),
         analyses=record.analyses.root if record.analyses else {},
-        best=BestModel(best.version, best.metric, best.value, file) if best and file else None,
+        best=best,
     )
 
 
 def definition_of(
     federation: Path | Mapping[str, Any], learner: type | None, overrides: Mapping[str, object]
 ) -> Definition:
-    """Raises DefinitionError and LearnerCodeError."""
+    """Return the definition for the arguments of `run`. Raises DefinitionError and LearnerCodeError."""
     changes = as_changes(overrides)
     if learner is None:
         definition = _read(federation, changes)
@@ -144,5 +150,9 @@ def _read(federation: Path | Mapping[str, Any], changes: list[str]) -> Definitio
 
 
 def as_changes(overrides: Mapping[str, object]) -> list[str]:
-    """The same as values of the option --set."""
-    return [f"{path}={value if isinstance(value, str) else json.dumps(value)}" for path, value in overrides.items()]
+    """Return the overrides as values of the option --set."""
+    changes = []
+    for path, value in overrides.items():
+        text = value if isinstance(value, str) else json.dumps(value)
+        changes.append(f"{path}={text}")
+    return changes

@@ -41,6 +41,17 @@ class Failure:
     """The federation has ended, but a script has not finished."""
 
 
+@dataclass(frozen=True)
+class _Ending:
+    """The fields of an `Outcome` that say how the run has ended."""
+
+    reason: str
+    message: str
+    complete: bool = False
+    final: bool = False
+    failed_process: FailedProcess | None = None
+
+
 def run_federation(
     federation: Federation,
     folder: RunFolder,
@@ -79,11 +90,8 @@ def run_federation(
                     if failure is not None:
                         # If the disk fails, the processes that write to it fail first.
                         folder.check_room()
-                    findings, refused_by = session.collect(), _refusing(supervisor)
-                    if findings is not None and federation.is_mock:
-                        from metisfl_driver.local.inputs import mock
-
-                        findings = replace(findings, document=mock.marked(findings.document))
+                    findings = _collect(session, federation)
+                    refused_by = _refusing(supervisor)
                 finally:
                     session.close()
                     restarts = supervisor.restarts()
@@ -92,16 +100,30 @@ def run_federation(
             failed = outcome.failed_process or _failed_learner(findings, supervisor)
             return replace(outcome, failed_process=failed, refused_by=refused_by, shown_warnings=session.warnings.shown)
         except Interrupted as interrupt:
-            latest = session.latest if session else None
-            outcome = interrupted(latest, f"stopped by {interrupt}", time.monotonic() - began)
-            if session is None or session.latest is None:
-                return outcome
-            write_text(folder.last_status, session.latest.model_dump_json(by_alias=True))
-            return replace(outcome, shown_warnings=session.warnings.shown)
+            return _conclude_interrupted(session, folder, f"stopped by {interrupt}", time.monotonic() - began)
+
+
+def _collect(session: Session, federation: Federation) -> Findings | None:
+    """Return the controller's documents. Those of a mock run get a warning that says so."""
+    findings = session.collect()
+    if findings is None or not federation.is_mock:
+        return findings
+    from metisfl_driver.local.inputs import mock
+
+    return replace(findings, document=mock.marked(findings.document))
+
+
+def _conclude_interrupted(session: Session | None, folder: RunFolder, message: str, seconds: float) -> Outcome:
+    """Store the last status of an interrupted run, if it has seen one, and return its outcome."""
+    if session is None or session.latest is None:
+        return interrupted(None, message, seconds)
+    outcome = interrupted(session.latest, message, seconds)
+    write_text(folder.last_status, session.latest.model_dump_json(by_alias=True))
+    return replace(outcome, shown_warnings=session.warnings.shown)
 
 
 def interrupted(latest: FederationDocument | None, message: str, seconds: float) -> Outcome:
-    """`latest`: the last status that the run has seen."""
+    """Return the outcome of an interrupted run. `latest` is the last status that the run has seen."""
     outcome = Outcome(
         complete=False, final=False, reason="Interrupted", message=message, rounds=0, seconds=seconds, interrupted=True
     )
@@ -116,11 +138,13 @@ def _drive(session: Session, supervisor: Supervisor) -> Failure | None:
     except ProcessFailedError as error:
         return Failure(str(error), FailedProcess(error.name, error.log, tuple(error.lines)))
     except RunFailedError as error:
-        log, lines = supervisor.log(error.process), supervisor.log_end(error.process)
-        return Failure(
-            str(error), FailedProcess(error.process, log, tuple(lines)), isinstance(error, ScriptUnfinishedError)
-        )
+        process = _with_log(error.process, supervisor)
+        return Failure(str(error), process, of_script=isinstance(error, ScriptUnfinishedError))
     return None
+
+
+def _with_log(name: str, supervisor: Supervisor) -> FailedProcess:
+    return FailedProcess(name, supervisor.log(name), tuple(supervisor.log_end(name)))
 
 
 def _failed_learner(findings: Findings | None, supervisor: Supervisor) -> FailedProcess | None:
@@ -128,14 +152,14 @@ def _failed_learner(findings: Findings | None, supervisor: Supervisor) -> Failed
     if findings is not None and findings.document.state is FederationState.FAILED:
         for name in supervisor.restarts():
             if f" {name}: " in f" {findings.document.message}":
-                return FailedProcess(name, supervisor.log(name), tuple(supervisor.log_end(name)))
+                return _with_log(name, supervisor)
     return None
 
 
 def _refusing(supervisor: Supervisor) -> FailedProcess | None:
-    for name in supervisor.ended_with(LearnerExit.POLICY):
-        return FailedProcess(name, supervisor.log(name), tuple(supervisor.log_end(name)))
-    return None
+    """Return the first learner that has exited because its site's policy refused something."""
+    names = supervisor.ended_with(LearnerExit.POLICY)
+    return _with_log(names[0], supervisor) if names else None
 
 
 def conclude(
@@ -147,7 +171,7 @@ def conclude(
     write_report: ReportWriter,
     simulated_clients: int | None = None,
 ) -> Outcome:
-    """Write the report and the summary. Raises OSError."""
+    """Write the results, the report and the summary, and return the run's outcome. Raises OSError."""
     if findings is None:
         return Outcome(
             complete=False,
@@ -160,18 +184,10 @@ def conclude(
         )
     warnings = [*findings.document.warnings, *folder.changes.warnings()]
     document = findings.document.model_copy(update={"warnings": warnings})
-    failed = failure if not document.state.final else None
-    complete, final = document.state is FederationState.COMPLETE, document.state.final
-    reason, message = ("ProcessFailed", failed.message) if failed else (document.reason, document.message)
-    if failure is not None and failure.of_script:
-        # Resuming the run starts the scripts again, and gives them the published model.
-        complete, final, reason, message, failed = False, False, SCRIPT_UNFINISHED, failure.message, failure
-    if document.state is FederationState.COMPLETE and findings.unsaved:
-        # The run has not ended, so that resuming it saves the model.
-        complete, final, reason, message = False, False, "ModelNotSaved", findings.unsaved
+    ending = _ending(findings, failure)
     record = RunRecord(
-        final=final,
-        ending=message or reason,
+        final=ending.final,
+        ending=ending.message or ending.reason,
         federation_yaml=folder.federation.read_text(encoding="utf-8"),
         warnings=document.warnings,
         document=document,
@@ -187,18 +203,12 @@ def conclude(
         created_at=datetime.now(UTC),
         versions=installed_versions(),
     )
-    if findings.analyses is not None:
-        write_text(folder.results, findings.analyses.to_json(indent=2))
-    if findings.analyses is not None or findings.statistics is not None:
-        write_publication(publication_of_run(record), folder.publication)
-    write_report(record, folder.report)
-    # Written last, because a run with a final summary counts as ended.
-    write_text(folder.summary, record.model_dump_json(by_alias=True, indent=2, exclude={"activities"}))
+    _write_results(folder, record, findings, write_report)
     outcome = Outcome(
-        complete=complete,
-        final=final,
-        reason=reason,
-        message=message,
+        complete=ending.complete,
+        final=ending.final,
+        reason=ending.reason,
+        message=ending.message,
         rounds=document.committed_rounds,
         seconds=seconds,
         model=findings.model,
@@ -211,9 +221,36 @@ def conclude(
         analyses=findings.analyses,
         results=None if findings.analyses is None else folder.results,
         report=folder.report,
-        failed_process=failed.process if failed else None,
+        failed_process=ending.failed_process,
     )
     return _with_status(outcome, document, record.created_at)
+
+
+def _ending(findings: Findings, failure: Failure | None) -> _Ending:
+    """Decide how the run has ended. It can be unfinished although its federation is complete."""
+    document = findings.document
+    if failure is not None and failure.of_script:
+        # Resuming the run starts the scripts again, and gives them the published model.
+        ending = _Ending(SCRIPT_UNFINISHED, failure.message, failed_process=failure.process)
+    elif failure is not None and not document.state.final:
+        ending = _Ending("ProcessFailed", failure.message, failed_process=failure.process)
+    else:
+        is_complete = document.state is FederationState.COMPLETE
+        ending = _Ending(document.reason, document.message, complete=is_complete, final=document.state.final)
+    if document.state is FederationState.COMPLETE and findings.unsaved:
+        # The run has not ended, so that resuming it saves the model.
+        return _Ending("ModelNotSaved", findings.unsaved, failed_process=ending.failed_process)
+    return ending
+
+
+def _write_results(folder: RunFolder, record: RunRecord, findings: Findings, write_report: ReportWriter) -> None:
+    if findings.analyses is not None:
+        write_text(folder.results, findings.analyses.to_json(indent=2))
+    if findings.analyses is not None or findings.statistics is not None:
+        write_publication(publication_of_run(record), folder.publication)
+    write_report(record, folder.report)
+    # Written last, because a run with a final summary counts as ended.
+    write_text(folder.summary, record.model_dump_json(by_alias=True, indent=2, exclude={"activities"}))
 
 
 def _with_status(outcome: Outcome, document: FederationDocument, now: datetime) -> Outcome:

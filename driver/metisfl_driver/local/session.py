@@ -6,7 +6,7 @@ import importlib
 import json
 import shlex
 import time
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import ExitStack
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime
@@ -55,21 +55,22 @@ class Limits:
     """Time limits in seconds."""
 
     startup: float = 300
-    """For the controller to listen, and again for enough learners to be ready."""
+    """How long the controller may take to listen, and again how long it may take until enough learners are ready."""
 
     silence: float = 60
-    """For a running controller that does not respond."""
+    """How long a running controller may fail to respond."""
 
     response: float = 5
-    """For each part of a response of the controller."""
+    """How long each part of a response of the controller may take."""
 
     learners_end: float = 30
-    """For the learners to exit after the federation has ended. Scripts also get the time that their parameters say."""
+    """How long learners may take to exit after the federation's end. Scripts also get the time in their parameters."""
 
     stop: float = 10
-    """For a process to end after SIGTERM."""
+    """How long a process may take to end after SIGTERM."""
 
     poll: float = 0.5
+    """The interval at which the controller is asked for its status."""
 
 
 class RunFailedError(Exception):
@@ -130,7 +131,7 @@ class Session:
         self._connections = ExitStack()
         self._learners: list[str] = []
         self._direct: list[str] = []
-        """Those of the controller itself, and not of aggregators."""
+        """The learners of the controller itself, without those behind aggregators."""
         self._undelivered = ""
         self._unsaved = ""
         self.latest: FederationDocument | None = None
@@ -153,13 +154,19 @@ class Session:
         self._direct = self._learners.copy()
         self._start_groups()
         self._start_learners(self._beside)
+        self._invite_sites(endpoints)
+
+    def _invite_sites(self, endpoints: Endpoints) -> None:
+        """Write the bundles of external groups, and say what sites need to join."""
         bundles = write_bundles(self._federation, self._folder, self._uid, self._host.endpoint or endpoints.grpc)
         if bundles:
             SiteAddress(endpoints.grpc, self._host.endpoint).save(self._folder)
         if key := self._host.model_key:
             self._display.note(f"models are encrypted with the model key in {shown_path(key)}")
         for group, file in bundles.items():
-            command = ["metisfl", "join", shown_path(file), *(["--key", shown_path(key)] if key else [])]
+            command = ["metisfl", "join", shown_path(file)]
+            if key:
+                command += ["--key", shown_path(key)]
             self._display.note(f"group {group} runs elsewhere: {shlex.join(command)}")
         if bundles and self._federation.spec.learner.dataset:
             command = ["metisfl", "offer", shown_path(self._folder.root)]
@@ -172,7 +179,7 @@ class Session:
             self._learners.append(launch.name)
 
     def _start_groups(self) -> None:
-        """The controllers and learners behind aggregators, on all levels."""
+        """Start the controllers and learners behind aggregators, on all levels."""
         groups = prepare_groups(self._folder, self._federation)
         host = replace(self._host, listen=None, processors=self._host.processors // max(1, len(groups)))
 
@@ -185,7 +192,9 @@ class Session:
         for aggregator, (federation, folder, _) in groups.items():
             endpoints = self._await_endpoints(folder.endpoints)
             self._supervisor.replace(controller(aggregator, endpoints))
-            launches = learner_launches(federation, folder, host, endpoints, f"{aggregator}-", len(self._learners))
+            launches = learner_launches(
+                federation, folder, host, endpoints, prefix=f"{aggregator}-", started=len(self._learners)
+            )
             self._start_learners(launches)
 
     def follow(self) -> None:
@@ -194,7 +203,7 @@ class Session:
         Raises ProcessFailedError or RunFailedError if it cannot continue.
         """
         waiting_since: float | None = time.monotonic()
-        heard = time.monotonic()
+        last_answer = time.monotonic()
         log = RoundLog()
         changes = self._folder.changes.warnings()
         while True:
@@ -203,7 +212,7 @@ class Session:
             ended = self._supervisor.ended()
             document = self._document()
             if document is not None:
-                heard = time.monotonic()
+                last_answer = time.monotonic()
                 rounds = self._rounds(document, log)
                 self._display.update(Snapshot(document, rounds, self._supervisor.restarts(), datetime.now(UTC)))
                 self._report_deliveries(document)
@@ -218,7 +227,7 @@ class Session:
             needs_learners = document is not None and document.state is not FederationState.DELIVERING
             self._supervisor.judge(name for name in ended if needs_learners or name == CONTROLLER)
             self._supervisor.restart_due()
-            if time.monotonic() - heard > self._limits.silence:
+            if time.monotonic() - last_answer > self._limits.silence:
                 raise RunFailedError(
                     f"the controller has not answered for {plural(round(self._limits.silence), 'second')}", CONTROLLER
                 )
@@ -242,10 +251,13 @@ class Session:
         """Wait for the learners to exit after the federation has ended. Raises ScriptUnfinishedError if it is
         complete, and a script has not run to its end."""
         self._supervisor.release(self._learners)
-        codes, spec = self._exit_codes(self._limits.learners_end), self._federation.spec
-        saving = bool(spec.learner.command and self.latest and self.latest.state is FederationState.COMPLETE)
-        if saving and None in codes.values():
-            seconds = max(ending_seconds({**spec.learner.parameters, **g.parameters}) for g in spec.learner_groups)
+        codes = self._exit_codes(self._limits.learners_end)
+        spec = self._federation.spec
+        is_complete = self.latest is not None and self.latest.state is FederationState.COMPLETE
+        scripts_save = bool(spec.learner.command) and is_complete
+        if scripts_save and None in codes.values():
+            parameters = [{**spec.learner.parameters, **group.parameters} for group in spec.learner_groups]
+            seconds = max(map(ending_seconds, parameters))
             self._display.note(f"waiting up to {seconds:.0f} s for the scripts to finish")
             codes = self._exit_codes(seconds)
         for name, code in codes.items():
@@ -253,37 +265,57 @@ class Session:
                 self._display.note(f"{name} did not exit and is being stopped")
             elif code != 0:
                 self._display.note(f"{name} ended with exit status {code}; see {self._supervisor.log(name)}")
+        if scripts_save:
+            self._check_scripts(codes)
+
+    def _check_scripts(self, codes: Mapping[str, int | None]) -> None:
+        """Raise ScriptUnfinishedError if an exit code shows that a script has not run to its end."""
         for name, code in codes.items():
             # An aggregator has no script, and the run does not need an evaluator that has ended earlier.
             needed = name in self._direct and not self._evaluates(name)
-            if saving and code != 0 and (needed or code == LearnerExit.SCRIPT_UNFINISHED):
+            if code != 0 and (needed or code == LearnerExit.SCRIPT_UNFINISHED):
                 message = f"the final model is saved, but the script of {name} failed after its loop or was stopped"
                 raise ScriptUnfinishedError(f"{message}, so what it saves may be missing or incomplete", name)
 
     def _exit_codes(self, seconds: float) -> dict[str, int | None]:
-        """Of the learners, when all have exited or after this time."""
+        """Wait at most `seconds` for all learners to exit, and return their exit codes."""
         deadline = time.monotonic() + seconds
-        while None in (codes := self._supervisor.exit_codes(self._learners)).values() and time.monotonic() < deadline:
+        while True:
+            codes = self._supervisor.exit_codes(self._learners)
+            if None not in codes.values() or time.monotonic() >= deadline:
+                return codes
             time.sleep(self._limits.poll / 50)
-        return codes
 
     def collect(self) -> Findings | None:
-        """All documents of the controller, and the newest and the best model; None if the controller does not
-        respond. Raises DiskError."""
+        """Read all documents of the controller, and save the newest and the best model.
+
+        Returns None if the controller does not respond. Raises DiskError.
+        """
         if self._client is None:
             return None
         try:
-            document, models = self._client.federation(), self._client.models()
-            rounds, activities = read_rounds(self._client.rounds), self._client.activities()
+            document = self._client.federation()
+            models = self._client.models()
+            rounds = read_rounds(self._client.rounds)
+            activities = self._client.activities()
             evaluations = self._client.evaluations(evaluated_version(document), 1)
             analyses = self._client.analyses() if self._federation.spec.analyses else None
         except ControllerApiError:
             return None
         model = self._save_model(self._folder.model, document.global_model.version) if document.global_model else None
-        self._folder.best.unlink(missing_ok=True)  # of a run that was resumed
+        self._folder.best.unlink(missing_ok=True)  # A resumed run may have an earlier one.
         best = self._save_model(self._folder.best, document.best.version) if document.best else None
         return Findings(
-            document, rounds, models, activities, evaluations, model, best, self._statistics(), self._unsaved, analyses
+            document=document,
+            rounds=rounds,
+            models=models,
+            activities=activities,
+            evaluations=evaluations,
+            model=model,
+            best=best,
+            statistics=self._statistics(),
+            unsaved=self._unsaved,
+            analyses=analyses,
         )
 
     def close(self) -> None:
@@ -338,7 +370,8 @@ class Session:
     def _evaluates(self, learner: str) -> bool:
         """Whether this learner is an evaluator beside learners that train, so that the run can do without it."""
         spec = self._federation.spec
-        return not spec.evaluates_only and learner.rpartition("-")[0] in {group.name for group in spec.evaluator_groups}
+        group_name = learner.rpartition("-")[0]
+        return not spec.evaluates_only and any(group.name == group_name for group in spec.evaluator_groups)
 
     def _rounds(self, document: FederationDocument, log: RoundLog) -> Sequence[RoundDocument]:
         assert self._client is not None
@@ -348,14 +381,16 @@ class Session:
             return log.known
 
     def _judge_waiting(self, document: FederationDocument, since: float | None) -> None:
+        """Raise RunFailedError if the run has waited too long for its first learners."""
         if since is None or time.monotonic() - since <= self._limits.startup:
             return
         connected = [learner for learner in (*document.learners, *document.evaluators) if learner.connected]
         ready = {learner.id for learner in connected}
         missing = [name for name in self._direct if name not in ready and not self._evaluates(name)]
-        there = {learner.group for learner in connected}
-        absent = [g.name for g in self._federation.spec.learner_groups if g.external and g.name not in there]
-        missing += [f"all learners of {name}" for name in absent]
+        present_groups = {learner.group for learner in connected}
+        for group in self._federation.spec.learner_groups:
+            if group.external and group.name not in present_groups:
+                missing.append(f"all learners of {group.name}")
         raise RunFailedError(
             f"not enough learners were ready within {plural(round(self._limits.startup), 'second')}; "
             f"missing: {', '.join(missing) or 'none; see the log of the controller'}",
@@ -364,7 +399,7 @@ class Session:
 
 
 def _endpoints(file: Path) -> Endpoints | None:
-    """What a controller has written, if it has."""
+    """Return the addresses that a controller has written to the file; None if it has not written them yet."""
     try:
         document = json.loads(file.read_text(encoding="utf-8"))
         return Endpoints(grpc=document["grpc"], http=document["http"])

@@ -49,21 +49,30 @@ class TermsError(Exception):
 
 @dataclass(frozen=True)
 class SiteGroup:
-    """`learners`: on this machine. `others`: maximum number on other machines, which connect to `listen`, as host:port.
-    `import_path`: folder with the learners' code."""
+    """The learners behind a site's aggregator."""
 
     entrypoint: str
     learners: int
+    """The number of learners on this machine."""
+
     others: int
+    """The maximum number of learners on other machines of the site."""
+
     listen: str | None
+    """The host:port to which the learners on other machines connect."""
+
     import_path: Path
+    """The folder with the learners' code."""
 
     @property
     def members(self) -> list[LearnerGroup]:
-        """Not validated here: the group's Federation is, with messages for users."""
-        here = LearnerGroup.model_construct(name=LEARNERS, replicas=self.learners)
-        elsewhere = LearnerGroup.model_construct(name=OTHERS, external=True, max_learners=self.others)
-        return [group for group, size in ((here, self.learners), (elsewhere, self.others)) if size]
+        """The learner groups. They are only validated as part of the group's Federation, with messages for users."""
+        groups = []
+        if self.learners:
+            groups.append(LearnerGroup.model_construct(name=LEARNERS, replicas=self.learners))
+        if self.others:
+            groups.append(LearnerGroup.model_construct(name=OTHERS, external=True, max_learners=self.others))
+        return groups
 
 
 def run_site_group(site: SiteGroup, variables: Mapping[str, str], display: Display) -> Outcome:
@@ -81,38 +90,30 @@ def run_site_group(site: SiteGroup, variables: Mapping[str, str], display: Displ
     uid = prepare_folder(folder, federation, terms)
     if command:
         # The link of an earlier run would end the scripts with another federation's model.
-        (link := state / "group-model").unlink(missing_ok=True)
+        link = state / "group-model"
+        link.unlink(missing_ok=True)
         variables = {**variables, LearnerVariable.GROUP_MODEL: str(link)}
     for message in terms.warnings.values():
         display.note(f"warning: {message}")
     if LearnerVariable.POLICY in variables and federation.spec.table is None and site.learners + site.others > 1:
         display.note(_UNCHECKED_ROWS)
-    aggregator = Launch(
-        f"{terms.parent.group}-{terms.parent.ordinal}",
-        (sys.executable, "-P", "-m", "metisfl_learner"),
-        {
-            **variables,
-            LearnerVariable.ENTRYPOINT: ENTRYPOINT,
-            LearnerVariable.ENDPOINT_FILE: str(folder.endpoints),
-            LearnerVariable.API_TOKEN_FILE: str(folder.token),
-            LearnerVariable.PARK_AFTER_STOP: "false",
-        },
+    aggregator = _aggregator_launch(terms, folder, variables)
+    host = HostSettings(
+        environment=variables,
+        processors=usable_processors(),
+        import_paths=[site.import_path],
+        listen=site.listen,
+        learner_settings=_member_settings(variables) | _prepare_rows(folder, site),
     )
     outcome = run_federation(
-        federation,
-        folder,
-        uid,
-        HostSettings(
-            variables,
-            usable_processors(),
-            [site.import_path],
-            listen=site.listen,
-            learner_settings=_member_settings(variables) | _prepare_rows(folder, site),
-        ),
-        display,
-        lambda record, path: None,
-        Limits(startup=float(variables[LearnerVariable.CONNECT_DEADLINE_SECONDS])),
-        lambda address: None,
+        federation=federation,
+        folder=folder,
+        uid=uid,
+        host=host,
+        display=display,
+        write_report=lambda record, path: None,
+        limits=Limits(startup=float(variables[LearnerVariable.CONNECT_DEADLINE_SECONDS])),
+        show_address=lambda address: None,
         beside=[aggregator],
     )
     if (refusing := outcome.refused_by) is None:
@@ -124,8 +125,20 @@ def run_site_group(site: SiteGroup, variables: Mapping[str, str], display: Displ
     return replace(outcome, message=message)
 
 
+def _aggregator_launch(terms: GroupTerms, folder: RunFolder, variables: Mapping[str, str]) -> Launch:
+    environment = {
+        **variables,
+        LearnerVariable.ENTRYPOINT: ENTRYPOINT,
+        LearnerVariable.ENDPOINT_FILE: str(folder.endpoints),
+        LearnerVariable.API_TOKEN_FILE: str(folder.token),
+        LearnerVariable.PARK_AFTER_STOP: "false",
+    }
+    name = f"{terms.parent.group}-{terms.parent.ordinal}"
+    return Launch(name, (sys.executable, "-P", "-m", "metisfl_learner"), environment)
+
+
 def _refusal_of(process: FailedProcess) -> str:
-    """The message in the end of its log, which is text or JSON."""
+    """Return the policy's refusal from the end of a learner's log, which is text or JSON."""
     found = re.findall(f'{POLICY_REFUSAL}[^"\n]*', "\n".join(process.lines))
     return str(found[-1]) if found else POLICY_REFUSAL
 
@@ -146,7 +159,7 @@ def _member_settings(variables: Mapping[str, str]) -> dict[str, str]:
 
 
 def _prepare_rows(folder: RunFolder, site: SiteGroup) -> dict[str, str]:
-    """The settings of `metisfl_learner.tables.group_rows`. Tables may have changed since the last start."""
+    """Empty the folder of `metisfl_learner.tables.group_rows`, as tables may have changed, and return its settings."""
     rows = folder.root / "rows"
     shutil.rmtree(rows, ignore_errors=True)
     rows.mkdir()
@@ -161,7 +174,8 @@ def prepare_folder(folder: RunFolder, federation: Federation, terms: GroupTerms)
     learners keep their state directories, like a learner without an aggregator.
     """
     state = folder.root.parent
-    before, run = GroupTerms.saved(state), RunIdentity.of(folder.root)
+    before = GroupTerms.saved(state)
+    run = RunIdentity.of(folder.root)
     earlier = None
     if run is not None and before is not None and before.federation_uid != terms.federation_uid:
         if before.federation_uid in terms.earlier_uids:

@@ -20,37 +20,42 @@ _EVERYWHERE = {"0.0.0.0": "127.0.0.1", "[::]": "[::1]"}
 
 @dataclass(frozen=True)
 class SiteAddress:
-    """As host:port. `listen`: where the controller listens for gRPC; by default, on a free port of this machine only.
-    `endpoint`: what sites connect to; by default, the same."""
+    """Where sites reach the controller. Both addresses have the form host:port."""
 
     listen: str | None = None
+    """Where the controller listens for gRPC. By default, on a free port that only this machine can reach."""
+
     endpoint: str | None = None
+    """What sites connect to. By default, the same as `listen`."""
 
     @property
     def is_for_other_machines(self) -> bool:
-        return self.endpoint is not None or not _is_loopback((self.listen or "localhost:0").rpartition(":")[0])
+        if self.endpoint is not None:
+            return True
+        return not _is_loopback(_host_of(self.listen or "localhost:0"))
 
     def checked(self, spec: FederationSpec, folder: RunFolder, *, resume: bool) -> SiteAddress:
-        """The address for a run. What is not given is as before if it is resumed. Raises RunFolderError."""
+        """Return the address for a run. A resumed run keeps the parts that are not given. Raises RunFolderError."""
         if not any(group.external for group in spec.learner_groups):
             if self.listen or self.endpoint:
                 raise RunFolderError("--listen and --endpoint are for sites, and no learner group has external: true")
             return self
         before = _stored(folder) if resume else SiteAddress()
-        listen, endpoint = self.listen or before.listen, self.endpoint or before.endpoint
+        listen = self.listen or before.listen
+        endpoint = self.endpoint or before.endpoint
         if listen is None:
             if endpoint is not None:
                 raise RunFolderError("--endpoint requires --listen, the address of this machine that it leads to")
             return self
         host, port = _split("--listen", listen)
         if endpoint is not None:
-            name, number = _split("--endpoint", endpoint)
-            if name in _EVERYWHERE or not number or not port:
+            endpoint_host, endpoint_port = _split("--endpoint", endpoint)
+            if endpoint_host in _EVERYWHERE or not endpoint_port or not port:
                 raise RunFolderError("--endpoint needs a host that sites can reach, and both options a port above 0")
         elif host in _EVERYWHERE:
             raise RunFolderError(f"sites cannot connect to {listen}: name this machine with --endpoint HOST:PORT")
-        hosts = [address.rpartition(":")[0] for address in (listen, endpoint or listen)]
-        if not spec.security.tls.enabled and not all(map(_is_loopback, hosts)):
+        is_local = _is_loopback(_host_of(listen)) and _is_loopback(_host_of(endpoint or listen))
+        if not spec.security.tls.enabled and not is_local:
             raise RunFolderError(
                 "with security.tls.mode Disabled, anyone who reaches this address could join and read the model: "
                 "remove that setting, or use a loopback address"
@@ -59,7 +64,7 @@ class SiteAddress:
         return SiteAddress(listen, endpoint)
 
     def save(self, folder: RunFolder) -> None:
-        """Raises OSError."""
+        """Store the address in the folder of a run. Raises OSError."""
         write_text(folder.root / _FILE, json.dumps(asdict(self)))
 
 
@@ -77,7 +82,9 @@ def _stored(folder: RunFolder) -> SiteAddress:
             return SiteAddress(str(document["listen"]), document["endpoint"] and str(document["endpoint"]))
         # Earlier releases only have the controller's own file.
         file = folder.endpoints
-        return SiteAddress(str(json.loads(file.read_text(encoding="utf-8"))["grpc"]) if file.exists() else None)
+        if not file.exists():
+            return SiteAddress()
+        return SiteAddress(listen=str(json.loads(file.read_text(encoding="utf-8"))["grpc"]))
     except (OSError, ValueError, KeyError, TypeError) as error:
         raise RunFolderError(f"{file} cannot be read; remove it, and give the address with --listen") from error
 
@@ -87,6 +94,10 @@ def _split(option: str, address: str) -> tuple[str, int]:
     if found is None or int(found[2]) > 65_535:
         raise RunFolderError(f"{option} {address!r} is not HOST:PORT, such as 10.0.0.5:50051 or [fd00::5]:50051")
     return found[1], int(found[2])
+
+
+def _host_of(address: str) -> str:
+    return address.rpartition(":")[0]
 
 
 def _is_loopback(host: str) -> bool:

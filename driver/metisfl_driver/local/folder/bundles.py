@@ -14,7 +14,8 @@ from metisfl_driver.local.folder.run_folder import RunFolder
 def write_bundles(federation: Federation, folder: RunFolder, uid: str, endpoint: str) -> dict[str, Path]:
     """Write a bundle for each external group to the run's folder. Returns the files by group. `endpoint`: the
     controller's address."""
-    files, tls = {}, federation.spec.security.tls
+    tls = federation.spec.security.tls
+    files = {}
     for group in federation.spec.learner_groups:
         if not group.external or group.max_learners is None:
             continue
@@ -26,9 +27,10 @@ def write_bundles(federation: Federation, folder: RunFolder, uid: str, endpoint:
             entrypoint=federation.spec.learner.entrypoint,
             tls=_tls(folder.certificates, group.name, tls.server_name(uid)) if tls.enabled else None,
         )
-        files[group.name] = folder.bundle(group.name)
-        files[group.name].parent.mkdir(exist_ok=True)
-        write_bundle(files[group.name], make_bundle(spec))
+        file = folder.bundle(group.name)
+        file.parent.mkdir(exist_ok=True)
+        write_bundle(file, make_bundle(spec))
+        files[group.name] = file
     return files
 
 

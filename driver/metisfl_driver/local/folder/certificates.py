@@ -29,7 +29,7 @@ LIFETIMES = Lifetimes(server=timedelta(days=365), bootstrap=timedelta(days=365))
 
 @dataclass(frozen=True)
 class CertificateFolder:
-    """`prepare` creates missing certificates. A resumed run keeps the existing ones."""
+    """The folder with a run's certificates. `prepare` creates the missing ones, so a resumed run keeps its own."""
 
     root: Path
 
@@ -51,7 +51,9 @@ class CertificateFolder:
         lifetimes: Lifetimes = LIFETIMES,
         server_names: Iterable[str] = (),
     ) -> None:
-        """`federation`: its UID. `server_names`: additional names for the controller's certificate.
+        """Write the certificates of the federation whose UID is `federation`.
+
+        `server_names` are additional names for the controller's certificate.
 
         Raises PemError if the root is damaged, and OSError if files cannot be written.
         """
@@ -66,11 +68,13 @@ class CertificateFolder:
     def _layout(self, certificates: CompleteCertificateSet) -> dict[Path, Mapping[str, bytes]]:
         ca = {CA_FILE: certificates.root.certificate}
         issuer = {ISSUER_CERTIFICATE_FILE: certificates.issuer.certificate, ISSUER_KEY_FILE: certificates.issuer.key}
-        return {
+        layout: dict[Path, Mapping[str, bytes]] = {
             self.root / "root": _files(certificates.root),
             self.controller: {**ca, **_files(certificates.server), **issuer},
-            **{self.learners(group): {**ca, **_files(held)} for group, held in certificates.bootstraps.items()},
         }
+        for group, bootstrap in certificates.bootstraps.items():
+            layout[self.learners(group)] = {**ca, **_files(bootstrap)}
+        return layout
 
     def _held(self, groups: Iterable[str]) -> CertificateSet:
         bootstraps = {group: _read(self.learners(group)) for group in groups}

@@ -18,7 +18,7 @@ _AFFECTS_ROUNDS = re.compile(
     r"(training|protocol|selection|evaluation)\.|learner\.(parameters|command)"
     r"|learnerGroups\.[^.]+\.(parameters|env|replicas|role)\b"
 )
-"""Other fields are fixed, or decide only where and for how long the federation runs."""
+"""The fields whose changes are recorded. Others are fixed, or decide only where and how long the federation runs."""
 
 
 @dataclass(frozen=True)
@@ -48,7 +48,8 @@ class SettingChanges:
 
 
 def _differences(earlier: FederationSpec, current: FederationSpec) -> list[str]:
-    before, after = flat_fields(earlier), flat_fields(current)
+    before = flat_fields(earlier)
+    after = flat_fields(current)
     earlier_groups = {group.name for group in earlier.learner_groups}
     current_groups = {group.name for group in current.learner_groups}
     changes = [f"group {name} is removed" for name in sorted(earlier_groups - current_groups)]
@@ -56,12 +57,13 @@ def _differences(earlier: FederationSpec, current: FederationSpec) -> list[str]:
         # A study is expected to gain sites, and the table of learners shows them.
         if group.name not in earlier_groups and not group.external:
             changes.append(f"group {group.name} is added")
-    of_one_spec = tuple(f"learnerGroups.{name}." for name in earlier_groups ^ current_groups)
+    added_or_removed = tuple(f"learnerGroups.{name}." for name in earlier_groups ^ current_groups)
     for path in before | after:
-        if path.startswith(of_one_spec):
+        if path.startswith(added_or_removed):
             continue
         if _AFFECTS_ROUNDS.match(path) and before.get(path) != after.get(path):
-            old, new = (shown_value(path, fields.get(path, "unset")) for fields in (before, after))
+            old = shown_value(path, before.get(path, "unset"))
+            new = shown_value(path, after.get(path, "unset"))
             changes.append(f"{path} is {new} instead of {old}")
     return changes
 

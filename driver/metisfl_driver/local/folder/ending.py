@@ -22,7 +22,7 @@ class Ending:
 
     @classmethod
     def read(cls, summary: Path) -> Ending:
-        """From the summary of a run that has ended. Raises OSError, ValueError and KeyError."""
+        """Read the summary of a run that has ended. Raises OSError, ValueError and KeyError."""
         record = json.loads(summary.read_text(encoding="utf-8"))
         federation = FederationFile(record["federationYaml"]).federation()
         return cls(FederationDocument.model_validate(record["document"]), federation.spec.termination)
@@ -32,7 +32,11 @@ class Ending:
         # The parent decides when a group ends.
         if self.document.state is FederationState.FAILED or federation.spec.parent is not None:
             return None
-        reason, rounds, wanted = self.document.reason, self.document.committed_rounds, federation.spec.termination
+        reason = self.document.reason
+        rounds = self.document.committed_rounds
+        wanted = federation.spec.termination
         if reason == RunReason.STATISTICS_COLLECTED and federation.spec.kind.facts.has_rounds:
             reason = ""  # The table of a run without a model may change, so the run can go on to train.
-        return None if continues(reason, rounds, self.termination, wanted) else how_to_continue(reason, rounds, wanted)
+        if continues(reason, rounds, self.termination, wanted):
+            return None
+        return how_to_continue(reason, rounds, wanted)

@@ -19,7 +19,7 @@ class RunIdentity:
     uid: str
 
     def mark(self, folder: Path) -> None:
-        """Raises FileExistsError if the folder already belongs to a run, and OSError if it cannot be written."""
+        """Create the marker. Raises FileExistsError if the folder already belongs to a run, and other OSErrors."""
         with (folder / MARKER).open("x", encoding="utf-8") as file:
             try:
                 json.dump(asdict(self), file)
@@ -38,7 +38,10 @@ class RunIdentity:
 
 
 def _of_first_release(folder: Path) -> RunIdentity | None:
-    """Release 0.1.0 wrote no marker. A user's own folder may contain a federation.yaml, but no token or history."""
+    """Recognise a run of release 0.1.0, which wrote no marker.
+
+    A user's own folder may contain a federation.yaml, too, but no token or history.
+    """
     if not any((folder / name).is_file() for name in ("api-token", "history.sqlite")):
         return None
     try:

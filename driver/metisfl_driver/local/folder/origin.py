@@ -29,7 +29,7 @@ class Origin(BaseModel, frozen=True):
 
     @classmethod
     def read(cls, folder: RunFolder) -> Self | None:
-        """Returns None for a run of release 0.4.0 or earlier. Raises RunFolderError."""
+        """Read a run's origin. Returns None for a run of release 0.4.0 or earlier. Raises RunFolderError."""
         try:
             return cls.model_validate_json(folder.origin.read_bytes())
         except FileNotFoundError:
@@ -38,5 +38,5 @@ class Origin(BaseModel, frozen=True):
             raise RunFolderError(f"{folder.origin} cannot be read; continue with `metisfl run --resume`") from error
 
     def save(self, folder: RunFolder) -> None:
-        """Raises OSError."""
+        """Store the origin in the folder of a run. Raises OSError."""
         write_text(folder.origin, self.model_dump_json(indent=2))

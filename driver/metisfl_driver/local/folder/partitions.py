@@ -25,8 +25,10 @@ class StoredPartitions:
 
     @property
     def for_controller(self) -> Path:
-        """Exists only if the plan is not the one that follows from the spec. It does not say which partitions are
-        free."""
+        """The file with the plan for the controller, which does not say which partitions are free.
+
+        It exists only if the plan is not the one that follows from the spec.
+        """
         return self.root / "partition-plan.json"
 
     def resumed(self, spec: FederationSpec, earlier_specs: Iterable[Path]) -> PartitionPlan:
@@ -41,9 +43,12 @@ class StoredPartitions:
             return PartitionPlan.of(spec)
         if not self.file.exists():
             write_text(self.root / EARLIER_PLAN, before.text())
-        fresh, kept = PartitionPlan.of(spec), before.extended(spec.training_groups)
+        fresh = PartitionPlan.of(spec)
+        kept = before.extended(spec.training_groups)
         short = [
-            each.name for each in spec.training_groups if kept.room(each.name) < min(each.size, fresh.room(each.name))
+            group.name
+            for group in spec.training_groups
+            if kept.room(group.name) < min(group.size, fresh.room(group.name))
         ]
         if spec.parent is not None:
             # A group's partitions follow from those of its aggregator.

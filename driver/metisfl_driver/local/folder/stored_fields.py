@@ -14,7 +14,10 @@ from metisfl.spec import SpecError, load_federation
 
 
 def in_history(history: Path, uid: str) -> FixedValues:
-    """What the controller of this federation has recorded; empty if nothing. The controller reports damage."""
+    """Return the fixed fields that this federation's controller has recorded.
+
+    The result is empty if there are none, or if the history is damaged, which the controller reports.
+    """
     uri = f"{history.absolute().as_uri()}?mode=ro"
     with suppress(sqlite3.Error, ValueError), closing(sqlite3.connect(uri, uri=True)) as database:
         if database.execute("SELECT 1 FROM federation WHERE uid = ?", (uid,)).fetchone():
@@ -23,7 +26,7 @@ def in_history(history: Path, uid: str) -> FixedValues:
 
 
 def in_files(*files: Path) -> FixedValues:
-    """Those of the first valid Federation file, for runs whose controller has recorded nothing."""
+    """Return the fixed fields of the first valid Federation file, for runs whose controller has recorded none."""
     for file in files:
         with suppress(OSError, SpecError):
             return fixed_values(load_federation(file))

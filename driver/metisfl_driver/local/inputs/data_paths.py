@@ -32,9 +32,8 @@ def with_data_paths(federation: Federation, folder: Path) -> Federation:
 def _located(part: _WithParameters, folder: Path) -> _WithParameters:
     if not part.parameters:
         return part
-    return part.model_copy(
-        update={"parameters": {key: _absolute(value, folder) for key, value in part.parameters.items()}}
-    )
+    parameters = {key: _absolute(value, folder) for key, value in part.parameters.items()}
+    return part.model_copy(update={"parameters": parameters})
 
 
 def _absolute(value: str, folder: Path) -> str:

@@ -14,7 +14,7 @@ from metisfl_driver.local.folder.run_folder import RunFolder
 
 
 def with_initial_model(federation: Federation, folder: Path, runs: Path) -> Federation:
-    """`federation` with the absolute path of its initial model, if it names a file or an earlier run.
+    """Return `federation` with the absolute path of its initial model, if it names a file or an earlier run.
 
     `folder`: the folder of the Federation file. `runs`: the folder with the folders of earlier runs, NAME-TIME. Raises
     SpecError.
@@ -27,7 +27,8 @@ def with_initial_model(federation: Federation, folder: Path, runs: Path) -> Fede
     else:
         return federation
     located = InitialModelSpec(from_=InitialModelSource.FILE, file=str(found), sha256=initial.sha256)
-    return federation.model_copy(update={"spec": federation.spec.model_copy(update={"initial_model": located})})
+    spec = federation.spec.model_copy(update={"initial_model": located})
+    return federation.model_copy(update={"spec": spec})
 
 
 def _beside(file: Path, folder: Path) -> Path:
@@ -60,7 +61,9 @@ def _last_model(federation: str, runs: Path) -> Path:
 
 
 class _Progress(IntEnum):
-    UNTRAINED, TRAINED, COMPLETE = range(3)
+    UNTRAINED = 0
+    TRAINED = 1
+    COMPLETE = 2
 
 
 def _progress(run: Path) -> _Progress:

@@ -48,8 +48,11 @@ class LearnerCode:
 
 
 def code_of(learner: type) -> LearnerCode:
-    """Learners import the class from its module, if possible. A class that the program itself defines is pickled, with
-    the functions and variables of the program that it uses. Raises LearnerCodeError."""
+    """Return the code with which learner processes load the class. Raises LearnerCodeError.
+
+    Learners import the class from its module, if possible. A class that the program itself defines is pickled, with the
+    functions and variables of the program that it uses.
+    """
     module = sys.modules.get(learner.__module__)
     if learner.__module__ != "__main__" and getattr(module, learner.__qualname__, None) is learner:
         return LearnerCode(f"{learner.__module__}:{learner.__qualname__}")
@@ -71,19 +74,21 @@ def learner_of_program(entrypoint: str) -> type | None:
     program = sys.modules["__main__"]
     file = getattr(program, "__file__", None)
     found = getattr(program, name, None)
-    return found if file and Path(file).stem == module and isinstance(found, type) else None
+    is_this_program = file and Path(file).stem == module
+    return found if is_this_program and isinstance(found, type) else None
 
 
 def program_paths() -> list[Path]:
-    """`sys.path` without the standard library and installed packages."""
-    library = {sysconfig.get_path(name) for name in ("stdlib", "platstdlib")}
-    return [
-        folder
-        for folder in (Path(entry).absolute() for entry in sys.path)
-        if folder.is_dir()
-        and folder.name not in ("site-packages", "dist-packages")
-        and not any(folder.is_relative_to(path) for path in library)
-    ]
+    """Return the folders of `sys.path`, except those of the standard library and of installed packages."""
+    standard_library = {sysconfig.get_path(name) for name in ("stdlib", "platstdlib")}
+    paths = []
+    for entry in sys.path:
+        folder = Path(entry).absolute()
+        has_packages = folder.name in ("site-packages", "dist-packages")
+        is_standard = any(folder.is_relative_to(path) for path in standard_library)
+        if folder.is_dir() and not has_packages and not is_standard:
+            paths.append(folder)
+    return paths
 
 
 def _pickled(learner: type) -> bytes:
@@ -98,7 +103,8 @@ def _pickled(learner: type) -> bytes:
                 defined.append(value)
             return super().reducer_override(value)
 
-    pickler = Pickler(file := io.BytesIO())
+    file = io.BytesIO()
+    pickler = Pickler(file)
     pickler.dump(learner)
     pickler.dump(defined)
     return file.getvalue()
@@ -115,4 +121,5 @@ def _is_global_of_program(value: type | FunctionType) -> bool:
 def _loader(learner: type, name: str) -> str:
     # Learners are forked from a process that has already imported the modules that this module imports.
     bases = {base.__module__ for base in learner.__mro__} - {"builtins", "abc", "__main__"}
-    return _LOADER.format(imports="".join(f"import {module}\n" for module in sorted(bases)), name=name, file=_PICKLE)
+    imports = "".join(f"import {module}\n" for module in sorted(bases))
+    return _LOADER.format(imports=imports, name=name, file=_PICKLE)

@@ -29,11 +29,14 @@ NOTICE = "this is a mock run on invented rows; its results say nothing about any
 PREFIX = "mock-"
 
 _TABLES = "mock-data"
-_FEWEST_ROWS, _MOST_ROWS = 600, 20_000
+_FEWEST_ROWS = 600
+_MOST_ROWS = 20_000
 _SPARE = 4
 """With expressions, so many times more rows are drawn, because some are not valid and others are excluded."""
 
-_FIRST_DATE, _DAYS = np.datetime64("2000-01-01"), 10_000
+_MAX_ANALYSIS_NAME = 63
+_FIRST_DATE = np.datetime64("2000-01-01")
+_DAYS = 10_000
 _SHARED = 0.5
 """The weight of one hidden value of each row in all of its columns, so that models have something to learn."""
 
@@ -44,62 +47,96 @@ def mocked(federation: Federation, root: Path) -> Federation:
     if spec.table is None:
         raise SpecError(["spec.table: --mock invents rows from it, and it is not set"])
     document = federation.model_dump(mode="json", by_alias=True, exclude_unset=True)
-    metadata, fields = document["metadata"], document["spec"]
+    metadata = document["metadata"]
+    fields = document["spec"]
     metadata["name"] = _marked(metadata["name"], MAX_NAME_LENGTH)
     metadata["annotations"] = {**(metadata.get("annotations") or {}), MOCK_ANNOTATION: NOTICE}
     # Nothing invented may arrive where real results are expected.
     for name in ("output", "tracking"):
         fields.pop(name, None)
     for analysis in fields.get("analyses") or ():
-        analysis["name"] = _marked(analysis["name"], 63)
+        analysis["name"] = _marked(analysis["name"], _MAX_ANALYSIS_NAME)
         if weights := analysis.get("weights"):
-            weights["from"] = _marked(weights["from"], 63)
-    masks = spec.secure_aggregation
-    needed = max(spec.selection.min_learners or 1, masks.min_contributors if masks else 1)
+            weights["from"] = _marked(weights["from"], _MAX_ANALYSIS_NAME)
+    _use_invented_tables(fields, root)
+    _run_sites_here(fields["learnerGroups"], spec)
+    return parse_federation(document)
+
+
+def _use_invented_tables(fields: dict[str, Any], root: Path) -> None:
+    """Replace the parameters in a spec's `fields` that say where real tables are and how they are read."""
     for part in (fields.setdefault("learner", {}), *fields["learnerGroups"]):
         given = part.get("parameters", {}).items()
         part["parameters"] = {name: value for name, value in given if name != "data" and not name.startswith("table.")}
     for group in fields["learnerGroups"]:
         group["parameters"]["data"] = str(root / _TABLES / f"{group['name']}.csv")
+
+
+def _run_sites_here(groups: list[dict[str, Any]], spec: FederationSpec) -> None:
+    """Turn each external group into a local one, with no more learners than a round needs."""
+    masks = spec.secure_aggregation
+    needed = max(spec.selection.min_learners or 1, masks.min_contributors if masks else 1)
+    for group in groups:
         if group.pop("external", False):
             group["replicas"] = min(group.pop("maxLearners"), needed)
-    return parse_federation(document)
 
 
 def named_files(federation: Federation) -> list[str]:
     """The parameters of a mock run that still name real files."""
-    parts = (federation.spec.learner.parameters, *(group.parameters for group in federation.spec.learner_groups))
-    values = ((name, value) for part in parts for name, value in part.items() if name != "data")
-    return sorted({name for name, value in values if {"/", "."} & set(value) and os.path.exists(value)})  # noqa: PTH110
+    names = set()
+    for part in (federation.spec.learner, *federation.spec.learner_groups):
+        for name, value in part.parameters.items():
+            looks_like_path = "/" in value or "." in value
+            if name != "data" and looks_like_path and os.path.exists(value):  # noqa: PTH110
+                names.add(name)
+    return sorted(names)
 
 
 def write_tables(federation: Federation, root: Path) -> None:
-    """The same federation always gets the same rows. Raises OSError."""
+    """Write a table for each group. The same federation always gets the same rows. Raises OSError."""
     (root / _TABLES).mkdir(exist_ok=True)
     write_text(root / "MOCK.txt", f"{NOTICE.capitalize()}.\n")
     for seed, group in enumerate(federation.spec.learner_groups):
-        columns, text = invented(federation.spec, seed), io.StringIO()
-        csv.writer(text).writerows([list(columns), *zip(*columns.values(), strict=True)])
+        columns = invented(federation.spec, seed)
+        text = io.StringIO()
+        writer = csv.writer(text)
+        writer.writerow(list(columns))
+        writer.writerows(zip(*columns.values(), strict=True))
         write_text(root / _TABLES / f"{group.name}.csv", text.getvalue())
 
 
 def invented(spec: FederationSpec, seed: int) -> dict[str, list[Any]]:
-    """The columns of one site. Each value of a category is about equally frequent."""
-    recipe, chance = spec.recipe, np.random.default_rng(seed)
+    """Return the invented columns of one site. Each value of a category is about equally frequent."""
+    recipe = spec.recipe
     assert recipe is not None
-    table, widths = recipe.table, [len(column.values or [0]) for column in recipe.columns.values()]
-    rows = min(_MOST_ROWS, max(_FEWEST_ROWS, 20 * sum(widths), 8 * table.min_count * max(widths)))
-    criteria = [*recipe.criteria, *(part for each in spec.analyses or () for part in recipe.criteria_of(each.where))]
-    nodes = [node for each in (*recipe.formulas.values(), *criteria) for node in each.walk()]
-    rows *= _SPARE if nodes else 1
-    hidden, kinds, columns = chance.normal(size=rows), _kinds(spec, recipe, nodes), {}
-    for column in table.columns:
-        normal = _SHARED * hidden + (1 - _SHARED**2) ** 0.5 * chance.normal(size=rows)
+    criteria = list(recipe.criteria)
+    for analysis in spec.analyses or ():
+        criteria += recipe.criteria_of(analysis.where)
+    nodes = [node for expression in (*recipe.formulas.values(), *criteria) for node in expression.walk()]
+    kinds = _kinds(spec, recipe, nodes)
+    rows = _needed_rows(recipe)
+    if nodes:
+        rows *= _SPARE
+
+    generator = np.random.default_rng(seed)
+    hidden = generator.normal(size=rows)
+    columns = {}
+    for column in recipe.table.columns:
+        normal = _SHARED * hidden + (1 - _SHARED**2) ** 0.5 * generator.normal(size=rows)
         uniform = np.array([NormalDist().cdf(each) for each in normal]).clip(1e-9, 1 - 1e-9)
         columns[column.name] = _values(column, kinds.get(column.name), uniform)
     valid = _valid(recipe, criteria, kinds, columns)
-    columns |= {table.person: [f"mock-{seed}-{row}" for row in range(rows)]} if table.person else {}
+    if recipe.table.person:
+        columns[recipe.table.person] = [f"mock-{seed}-{row}" for row in range(rows)]
     return {name: list(compress(values, valid)) for name, values in columns.items()}
+
+
+def _needed_rows(recipe: Recipe) -> int:
+    """Return a number of rows that is enough to fit a model, and to count each value of a category."""
+    widths = [len(column.values) if column.values else 1 for column in recipe.columns.values()]
+    for_models = 20 * sum(widths)
+    for_counts = 8 * recipe.table.min_count * max(widths)
+    return min(_MOST_ROWS, max(_FEWEST_ROWS, for_models, for_counts))
 
 
 def _valid(
@@ -107,9 +144,11 @@ def _valid(
 ) -> NDArray[np.bool_]:
     """The rows in which all expressions have a value, and no derived time is negative."""
     read = {column.name: _as_read(column, columns[column.name]) for column in recipe.table.columns}
-    evaluation = Evaluation(recipe, read, len(next(iter(read.values()))))
+    evaluation = Evaluation(recipe, read, len(columns[recipe.table.columns[0].name]))
     valid = np.ones(evaluation.size, np.bool_)
-    for trace in (evaluation.trace(recipe.formulas, valid), *(evaluation.select([each]).trace for each in criteria)):
+    traces = [evaluation.trace(recipe.formulas, valid)]
+    traces += [evaluation.select([criterion]).trace for criterion in criteria]
+    for trace in traces:
         for rows in trace.faults.values():
             valid &= ~rows
     for name in recipe.formulas:
@@ -126,22 +165,36 @@ def _as_read(column: ColumnSpec, values: list[Any]) -> NDArray[Any]:
 
 
 def _kinds(spec: FederationSpec, recipe: Recipe, nodes: list[Node]) -> dict[str | None, str]:
-    """What the study takes numbers for, beyond their declaration. `nodes`: all parts of its expressions."""
-    table, analyses = recipe.table, spec.analyses or ()
-    durations = [table.event and table.target, *(name for each in analyses for name in (each.time, each.exposure))]
-    counts = [each.outcome for each in analyses if each.family is Family.POISSON]
-    binary = [table.event, *(each.event for each in analyses)]
-    binary += [each.outcome for each in analyses if each.family is Family.BINOMIAL]
+    """Return, by column, which numbers the study uses as durations ("positive"), counts or binary values.
+
+    `nodes` are all parts of the study's expressions.
+    """
+    table = recipe.table
+    durations = [table.event and table.target]
+    counts = []
+    binary = [table.event]
+    for analysis in spec.analyses or ():
+        durations += [analysis.time, analysis.exposure]
+        binary.append(analysis.event)
+        if analysis.family is Family.POISSON:
+            counts.append(analysis.outcome)
+        elif analysis.family is Family.BINOMIAL:
+            binary.append(analysis.outcome)
     for node in nodes:
         sources = [name for each in node.arguments for name in _sources(each)]
         codes = {*node.constants, *(value for each in node.arguments for value in each.constants)}
         if node.operation == "truth":
             binary += sources
         elif node.operation in ("==", "!=", "in") and codes:
-            (binary if codes <= {0, 1} else counts).extend(sources)
+            if codes <= {0, 1}:
+                binary += sources
+            else:
+                counts += sources
+    # The sources of a derived column are of the same kind.
     for name, formula in reversed(recipe.formulas.items()):
         for names in (durations, counts, binary):
-            names.extend(_sources(formula) if name in names else ())
+            if name in names:
+                names.extend(_sources(formula))
     return dict.fromkeys(durations, "positive") | dict.fromkeys(counts, "count") | dict.fromkeys(binary, "binary")
 
 
@@ -161,17 +214,29 @@ def _values(column: ColumnSpec, kind: str | None, uniform: NDArray[np.float64]) 
         return [str(_FIRST_DATE + days) for days in (uniform * _DAYS).astype(int)]
     if kind == "binary":
         return [int(each > 0.6) for each in uniform]
-    width = 10 if kind == "count" else 100
-    high = float(column.max) if column.max is not None else max(0.0, float(column.min or 0)) + width
-    low = float(column.min) if column.min is not None else 0.0 if high > 0 else high - width
-    low = max(low, 0.0) if kind and high > 0 else low
+    low, high = _range_of(column, kind)
     if kind == "count":
         return [int(each) for each in np.floor(np.ceil(low) + uniform * (np.floor(high) - np.ceil(low) + 1))]
     return [float(each) for each in (low + uniform * (high - low)).clip(low, high)]
 
 
+def _range_of(column: ColumnSpec, kind: str | None) -> tuple[float, float]:
+    """Return the lowest and the highest value to invent for a numeric column."""
+    width = 10 if kind == "count" else 100
+    high = float(column.max) if column.max is not None else max(0.0, float(column.min or 0)) + width
+    if column.min is not None:
+        low = float(column.min)
+    elif high > 0:
+        low = 0.0
+    else:
+        low = high - width
+    if kind and high > 0:
+        low = max(low, 0.0)  # Counts and durations are not negative.
+    return low, high
+
+
 def marked(document: FederationDocument) -> FederationDocument:
-    """The terminal, the summary and the report all show its warnings."""
+    """Add the warning that this is a mock run. The terminal, the summary and the report all show it."""
     warning = WarningDocument(reason=WarningReason.MOCK_RUN, message=NOTICE)
     return document.model_copy(update={"warnings": [warning, *document.warnings]})
 

@@ -46,7 +46,10 @@ def _stored_key(folder: RunFolder) -> str | None:
     """The fingerprint of the key that the folder's versions need; None if there is no encrypted version."""
     from metisfl.encryption.files import needed_key  # It imports NumPy, which would delay the start of each run.
 
-    return next(filter(None, map(needed_key, folder.versions.glob("v*.safetensors"))), None)
+    for version in folder.versions.glob("v*.safetensors"):
+        if fingerprint := needed_key(version):
+            return fingerprint
+    return None
 
 
 def create_key(file: Path) -> None:

@@ -33,10 +33,16 @@ class ForkServer:
     """The server process, in the run's process group. It starts importing immediately."""
 
     def __init__(self, environment: Mapping[str, str], group: int, *, tables: bool) -> None:
-        """`environment`: variables that all learners have in common. `tables`: they read tables. Raises OSError."""
+        """Start the server. Raises OSError.
+
+        `environment` has the variables that all learners have in common. `tables` says whether they read tables.
+        """
+        # -P: the user's current folder must not shadow modules.
+        command = [sys.executable, "-P", "-m", "metisfl_learner.fork_server"]
+        if tables:
+            command.append("tables")
         self._process = subprocess.Popen(
-            # -P: the folder the user happens to be in must not shadow modules.
-            [sys.executable, "-P", "-m", "metisfl_learner.fork_server", *(["tables"] if tables else [])],
+            command,
             env={**environment, **_WITHOUT_THREADS},
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
@@ -69,7 +75,7 @@ class ForkServer:
         return self._process.poll() is None
 
     def exit_code(self, pid: int) -> int | None:
-        """None while the process is running. Negative if a signal ended it."""
+        """Return a learner's exit code. It is None while the process runs, and negative if a signal ended it."""
         while self._read(0.0):
             pass
         if pid not in self._ended and self._process.poll() is not None and not _runs(pid):
@@ -87,7 +93,8 @@ class ForkServer:
         """Read responses that arrive in time. Returns False if there are none."""
         assert self._process.stdout is not None
         output = self._process.stdout.fileno()
-        if not select.select([output], [], [], max(0.0, seconds))[0]:
+        readable, _, _ = select.select([output], [], [], max(0.0, seconds))
+        if not readable:
             return False
         data = os.read(output, 1 << 16)
         *lines, self._unread = (self._unread + data).split(b"\n")

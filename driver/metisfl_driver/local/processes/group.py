@@ -43,7 +43,7 @@ class RunningProcess(Protocol):
     def pid(self) -> int: ...
 
     def exit_code(self) -> int | None:
-        """None while it runs; negative: the signal that ended it."""
+        """Return the exit code. It is None while the process runs, and negative if a signal ended it."""
 
     def terminate(self) -> None: ...
 
@@ -107,8 +107,7 @@ class ChildProcess:
 
 
 class ProcessGroup:
-    """Context manager. All processes that were started with it are ended on exit, and also if this process is
-    killed."""
+    """A context manager that ends all processes that it has started, on exit and also if this process is killed."""
 
     def __init__(self, logs: Path) -> None:
         self._logs = logs

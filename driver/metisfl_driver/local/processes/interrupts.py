@@ -15,7 +15,7 @@ class Interrupted(BaseException):
 
 
 class Interrupts:
-    """Context manager. The first signal raises Interrupted, and later ones only set `impatient`.
+    """A context manager in which the first signal raises Interrupted, and later ones only set `impatient`.
 
     Only a program's main thread receives signals. In other threads, this has no effect.
     """

@@ -38,22 +38,24 @@ Verdict = Restart | Fatal | Abandon
 
 
 def decide_learner(exit_code: int, restarts: int) -> Restart | Fatal:
-    """A learner has exited before the end of the federation: because of a signal, or with an exit code that gives the
-    reason."""
+    """Decide about a learner that has exited before the end of the federation."""
     if exit_code > 0 and not LearnerExit(exit_code).temporary:
         return Fatal(_why(exit_code, LearnerExit))
-    return _restart(_why(exit_code, LearnerExit) if exit_code else LearnerExit.FINISHED.meaning, restarts)
+    why = _why(exit_code, LearnerExit) if exit_code else LearnerExit.FINISHED.meaning
+    return _restart(why, restarts)
 
 
 def decide_evaluator(exit_code: int, restarts: int) -> Restart | Abandon:
-    """Like a learner, but the run can continue without it."""
+    """Decide about an evaluator as about a learner, except that the run can continue without it."""
     verdict = decide_learner(exit_code, restarts)
     return Abandon(verdict.why) if isinstance(verdict, Fatal) else verdict
 
 
 def decide_controller(exit_code: int, restarts: int) -> Restart | Fatal:
-    """The controller has exited before the end of the run. If it was killed by a signal, it continues from its last
-    commit."""
+    """Decide about a controller that has exited before the end of the run.
+
+    It is only restarted if a signal has killed it, and then continues from its last commit.
+    """
     why = _why(exit_code, ControllerExit)
     return _restart(why, restarts) if exit_code < 0 else Fatal(why)
 

@@ -42,7 +42,7 @@ class Member:
 
 
 class Supervisor:
-    """Manages the members. `note` receives messages for the user, one line each."""
+    """Starts processes, and restarts those that exit. `note` receives messages for the user, one line each."""
 
     def __init__(self, group: ProcessGroup, note: Callable[[str], None]) -> None:
         self._group = group
@@ -94,13 +94,13 @@ class Supervisor:
                 self._restart(member)
 
     def release(self, names: Iterable[str]) -> None:
-        """These processes are expected to exit, and are not restarted."""
+        """Let these processes exit from now on without being restarted."""
         for name in names:
             self._members[name].released = True
             self._members[name].restart_at = None
 
     def exit_codes(self, names: Iterable[str]) -> dict[str, int | None]:
-        """None for processes that are still running."""
+        """Return the exit code of each process, or None for one that is still running."""
         return {name: self._members[name].process.exit_code() for name in names}
 
     def ended_with(self, exit_code: int) -> list[str]:

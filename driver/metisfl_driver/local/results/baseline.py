@@ -29,7 +29,7 @@ def trivial_baseline(record: RunRecord) -> TrivialBaseline | None:
 
 
 def _of_mean(record: RunRecord) -> TrivialBaseline | None:
-    """R² is 1 − MSE / variance, and the variance is the MSE of the mean."""
+    """Return the RMSE of always answering the mean. It follows from R² = 1 − MSE / variance."""
     pooled = {metric.name: metric.value for metric in record.result.metrics if metric.pooled}
     if "rmse" not in pooled or pooled.get("r2", 1) >= 1:
         return None
@@ -48,7 +48,10 @@ def _of_held_out_classes(record: RunRecord) -> TrivialBaseline | None:
 
 
 def _of_training_classes(statistics: StatisticsDocument, target: ColumnSpec) -> TrivialBaseline | None:
-    """For a confusion matrix with hidden cells, which the sizes of its classes could reveal."""
+    """Return the share of the most frequent class among the training rows.
+
+    This is for a confusion matrix with hidden cells, which the sizes of its classes could reveal.
+    """
     column = next((each for each in statistics.columns if each.name == target.name), None)
     if column is None or not column.categories or statistics.count_error is not None:
         return None

@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 from collections.abc import Mapping, Sequence
 from pathlib import Path
+from typing import TypeVar
 
 from metisfl.display.formatting import best_text, duration, number, size, training_time
 from metisfl.page.comparison import Comparison, Point
@@ -12,6 +13,8 @@ from metisfl.spec.flat import flat_fields, shown_value
 from metisfl_driver.display.columns import in_columns
 from metisfl_driver.local.results.metrics import by_shown_name, metrics_by_round
 from metisfl_driver.local.results.record import RunRecord
+
+T = TypeVar("T")
 
 _NONE = "–"
 
@@ -24,49 +27,68 @@ def run_names(folders: Sequence[Path]) -> list[str]:
 
 
 def compare(names: Sequence[str], records: Sequence[RunRecord]) -> Comparison:
-    """Raises SpecError if a run's Federation cannot be read."""
-    fields = _columns([flat_fields(record.federation.spec) for record in records])
-    curves = [_curves(record) for record in records]
-    return Comparison(
-        runs=list(names),
-        settings={
-            _printable(path): [value if value == _NONE else _printable(shown_value(path, value)) for value in values]
-            for path, values in sorted(fields.items())
-            if len(set(values)) > 1
-        },
-        results=_columns([_totals(each) for each in records]) | _columns([_metrics(each) for each in records]),
-        curves={name: [each.get(name, []) for each in curves] for of_run in curves for name in of_run},
-    )
+    """Return the settings that differ between the runs, their results and their curves. Raises SpecError."""
+    settings = _differing_settings(records)
+    curves = _by_name([_curves(record) for record in records], missing=[])
+    totals = _by_name([_totals(record) for record in records], missing=_NONE)
+    metrics = _by_name([_metrics(record) for record in records], missing=_NONE)
+    return Comparison(runs=list(names), settings=settings, results=totals | metrics, curves=curves)
 
 
 def comparison_lines(comparison: Comparison) -> list[str]:
     """A table with a column for each run."""
-    rows = [("", comparison.runs), *comparison.settings.items(), ("", []), *comparison.results.items()]
-    table = [[name, *(cells or [""] * len(comparison.runs))] for name, cells in rows]
-    lines = in_columns(table)
-    return lines if comparison.settings else [lines[0], "all fields of spec are the same", *lines[1:]]
+    rows = [["", *comparison.runs]]
+    rows += [[name, *cells] for name, cells in comparison.settings.items()]
+    rows.append([""] * len(rows[0]))
+    rows += [[name, *cells] for name, cells in comparison.results.items()]
+    lines = in_columns(rows)
+    if not comparison.settings:
+        lines.insert(1, "all fields of spec are the same")
+    return lines
 
 
-def _columns(runs: Sequence[Mapping[str, str]]) -> dict[str, list[str]]:
-    return {name: [each.get(name, _NONE) for each in runs] for run in runs for name in run}
+def _by_name(runs: Sequence[Mapping[str, T]], missing: T) -> dict[str, list[T]]:
+    """Return the value of each run for each name that any run has. A run that lacks the name gets `missing`."""
+    names = dict.fromkeys(name for run in runs for name in run)
+    table = {}
+    for name in names:
+        table[name] = [run.get(name, missing) for run in runs]
+    return table
+
+
+def _differing_settings(records: Sequence[RunRecord]) -> dict[str, list[str]]:
+    fields = _by_name([flat_fields(record.federation.spec) for record in records], missing=_NONE)
+    settings = {}
+    for path, values in sorted(fields.items()):
+        if len(set(values)) > 1:
+            settings[_printable(path)] = [_setting_text(path, value) for value in values]
+    return settings
+
+
+def _setting_text(path: str, value: str) -> str:
+    return value if value == _NONE else _printable(shown_value(path, value))
 
 
 def _totals(record: RunRecord) -> dict[str, str]:
-    document, clients = record.document, record.simulated_clients
-    return {
+    document = record.document
+    totals = {
         "ending": f"{document.state}: {document.reason}" if record.final else "Unfinished",
         "rounds": str(document.committed_rounds),
-        "time": duration(training_time(document, record.created_at)) + (", simulated" if clients else ""),
-        **({"simulated clients": f"{clients:,}"} if clients else {}),
-        # The document only counts since the last start of the controller.
-        "traffic in rounds": size(sum(entry.bytes_sent + entry.bytes_received for entry in record.rounds)),
-        "warnings": ", ".join(sorted({warning.reason for warning in record.warnings})) or "none",
-        **({"best": best_text(document.best)} if document.best else {}),
+        "time": duration(training_time(document, record.created_at)),
     }
+    if record.simulated_clients:
+        totals["time"] += ", simulated"
+        totals["simulated clients"] = f"{record.simulated_clients:,}"
+    # The document only counts since the last start of the controller.
+    totals["traffic in rounds"] = size(sum(entry.bytes_sent + entry.bytes_received for entry in record.rounds))
+    totals["warnings"] = ", ".join(sorted({warning.reason for warning in record.warnings})) or "none"
+    if document.best:
+        totals["best"] = best_text(document.best)
+    return totals
 
 
 def _metrics(record: RunRecord) -> dict[str, str]:
-    """Means and pooled metrics of the same name cannot be compared, so they get separate rows."""
+    """Return the result's metrics. Means and pooled metrics of the same name cannot be compared, so both get a row."""
     last = record.document.global_model
     cells = {}
     for name, metric in by_shown_name(record.result).items():
@@ -77,24 +99,38 @@ def _metrics(record: RunRecord) -> dict[str, str]:
 
 
 def _curves(record: RunRecord) -> dict[str, list[Point]]:
+    spent = _spent_until_each_round(record)
+    pooled = {metric.name for metric in record.document.metrics if metric.pooled}
+    pooled |= {f"evaluators_{metric.name}" for metric in record.document.evaluator_metrics if metric.pooled}
+    curves = {}
+    for name, values in metrics_by_round(record).items():
+        points = []
+        for round_number, value in sorted(values.items()):
+            if round_number in spent:
+                seconds, traffic = spent[round_number]
+                points.append(Point(round=round_number, seconds=seconds, bytes=traffic, value=value))
+        title = f"{name} (pooled)" if name in pooled else name
+        curves[title] = points
+    return curves
+
+
+def _spent_until_each_round(record: RunRecord) -> dict[int, tuple[float, int]]:
+    """Return the seconds and the bytes that the run had used at the end of each round, from round 0."""
     start = record.document.start_time
-    spent, traffic = {0: (0.0, 0)}, 0
+    spent = {0: (0.0, 0)}
+    traffic = 0
     for entry in record.rounds:
         traffic += entry.bytes_sent + entry.bytes_received
         # Rounds from an archive ended before this run began.
-        spent[entry.number] = max(0.0, (entry.ended_at - start).total_seconds()) if start else 0.0, traffic
-    pooled = {metric.name for metric in record.document.metrics if metric.pooled}
-    pooled |= {f"evaluators_{metric.name}" for metric in record.document.evaluator_metrics if metric.pooled}
-    return {
-        f"{name} (pooled)" if name in pooled else name: [
-            Point(round=at, seconds=spent[at][0], bytes=spent[at][1], value=value)
-            for at, value in sorted(values.items())
-            if at in spent
-        ]
-        for name, values in metrics_by_round(record).items()
-    }
+        seconds = max(0.0, (entry.ended_at - start).total_seconds()) if start else 0.0
+        spent[entry.number] = (seconds, traffic)
+    return spent
 
 
 def _printable(text: str) -> str:
-    """One line without control characters, and without the surrogates of file names that are not UTF-8."""
-    return "".join(each if each.isprintable() else ascii(each)[1:-1] for each in text)
+    """Return the text as one line, with control characters and the surrogates of file names escaped."""
+    return "".join(map(_escaped, text))
+
+
+def _escaped(character: str) -> str:
+    return character if character.isprintable() else ascii(character).strip("'")

@@ -37,7 +37,7 @@ def _by_version(lists: Iterable[Iterable[MetricValue]]) -> Iterator[tuple[str, i
 
 
 def _columns(prefix: str, values: Iterable[tuple[str, int, float]]) -> dict[str, dict[int, float]]:
-    """Of several values for a round, the last one counts."""
+    """Group finite values by name and round, with losses last. If a round has several values, the last one counts."""
     found: dict[str, dict[int, float]] = {}
     for name, number, value in values:
         if math.isfinite(value):

@@ -38,10 +38,12 @@ class FailedProcess:
 
 @dataclass(frozen=True)
 class Outcome:
-    """`final`: the federation itself has ended, and not only its processes."""
+    """How a run has ended, and what it has produced."""
 
     complete: bool
     final: bool
+    """Whether the federation itself has ended, and not only its processes."""
+
     reason: str
     message: str
     rounds: int
@@ -85,7 +87,7 @@ class Outcome:
 
     warnings: Sequence[WarningDocument] = ()
     shown_warnings: Sequence[WarningDocument] = ()
-    """Those that were printed during the run."""
+    """The warnings that were printed during the run."""
 
     privacy: PrivacyDocument | None = None
     errors: Mapping[str, float] = field(default_factory=dict)
@@ -99,7 +101,7 @@ class Outcome:
 
     def as_json(self) -> dict[str, object]:
         """The summary that `--json` prints."""
-        return {
+        summary: dict[str, object] = {
             "complete": self.complete,
             "rounds": self.rounds,
             "metrics": self.metrics,
@@ -112,12 +114,17 @@ class Outcome:
             "reason": self.reason,
             "message": self.message,
             "report": str(self.report) if self.report else None,
-            **({"trainedOn": self.trained_on.model_dump()} if self.trained_on else {}),
-            **({"results": str(self.results)} if self.results else {}),
-            **({"metricErrors": dict(self.errors)} if self.errors else {}),
-            **({"privacy": self.privacy.model_dump(by_alias=True)} if self.privacy else {}),
-            "warnings": [warning.model_dump(by_alias=True) for warning in self.warnings],
         }
+        if self.trained_on:
+            summary["trainedOn"] = self.trained_on.model_dump()
+        if self.results:
+            summary["results"] = str(self.results)
+        if self.errors:
+            summary["metricErrors"] = dict(self.errors)
+        if self.privacy:
+            summary["privacy"] = self.privacy.model_dump(by_alias=True)
+        summary["warnings"] = [warning.model_dump(by_alias=True) for warning in self.warnings]
+        return summary
 
     def _best_as_json(self) -> dict[str, object] | None:
         if self.best is None:
@@ -129,38 +136,68 @@ class Outcome:
 
 def result_lines(outcome: Outcome, folder: RunFolder, resume_command: str) -> list[str]:
     """The result, and where the files are, as lines for a terminal."""
-    why = ": ".join(filter(None, [outcome.reason, outcome.message]))
-    word = "complete" if outcome.complete else "interrupted" if outcome.interrupted else "failed"
-    if outcome.complete and outcome.analyses and outcome.analyses.without_estimates():
-        word = "finished with missing results"
-    spent = duration(
-        timedelta(seconds=outcome.seconds if outcome.training_seconds is None else outcome.training_seconds)
-    )
-    rounds = f" after {plural(outcome.rounds, outcome.unit)}" if outcome.rounds else ""
     lines = list(analyses_lines(outcome.analyses.root)) if outcome.analyses else []
-    lines.append(f"{word}{rounds} in {spent}{f' ({why})' if why else ''}")
+    lines.append(_ending_line(outcome))
     if outcome.failed_process:
         lines.append(f"the last lines of {shown_path(outcome.failed_process.log)}:")
         lines += [f"  {line}" for line in outcome.failed_process.lines] or ["  (empty)"]
     lines += _metric_lines(outcome)
     if outcome.trained_on:
         lines.append(f"  data     {outcome.trained_on}")
-    lines += [f"  privacy  {outcome.privacy}"] if outcome.privacy else []
-    lines += [f"           {outcome.privacy.scope}"] if outcome.privacy and outcome.privacy.scope else []
-    paths = {
+    if outcome.privacy:
+        lines.append(f"  privacy  {outcome.privacy}")
+        if outcome.privacy.scope:
+            lines.append(f"           {outcome.privacy.scope}")
+    lines += _file_lines(outcome, folder)
+    lines += closing_lines(outcome.warnings, outcome.shown_warnings)
+    lines += _next_steps(outcome, folder, resume_command)
+    return lines
+
+
+def _ending_line(outcome: Outcome) -> str:
+    line = _ending_word(outcome)
+    if outcome.rounds:
+        line += f" after {plural(outcome.rounds, outcome.unit)}"
+    seconds = outcome.seconds if outcome.training_seconds is None else outcome.training_seconds
+    line += f" in {duration(timedelta(seconds=seconds))}"
+    if why := ": ".join(filter(None, [outcome.reason, outcome.message])):
+        line += f" ({why})"
+    return line
+
+
+def _ending_word(outcome: Outcome) -> str:
+    if not outcome.complete:
+        return "interrupted" if outcome.interrupted else "failed"
+    if outcome.analyses and outcome.analyses.without_estimates():
+        return "finished with missing results"
+    return "complete"
+
+
+def _file_lines(outcome: Outcome, folder: RunFolder) -> list[str]:
+    """Say where the run's files are."""
+    files = {
         **_model_files(outcome),
         "results": (outcome.results, ""),
         "report": (outcome.report, ""),
         "logs": (folder.logs, "" if outcome.analyses else " (with what the learners print)"),
         "history": (folder.history, ""),
     }
-    lines += [f"  {name:<8} {shown_path(path)}{text}" for name, (path, text) in paths.items() if path and path.exists()]
-    lines += [f"  output   {outcome.output}"] if outcome.output else []
+    lines = []
+    for label, (path, remark) in files.items():
+        if path and path.exists():
+            lines.append(f"  {label:<8} {shown_path(path)}{remark}")
+    if outcome.output:
+        lines.append(f"  output   {outcome.output}")
     if outcome.has_personal_tensors and outcome.model:
         lines += _personal_lines(folder)
     if outcome.report and folder.publication.exists():
         lines.append(f"these results are for the study's team; rounded ones are in {shown_path(folder.publication)}")
-    lines += closing_lines(outcome.warnings, outcome.shown_warnings)
+    return lines
+
+
+def _next_steps(outcome: Outcome, folder: RunFolder, resume_command: str) -> list[str]:
+    """Name the commands that complete what the run has left undone."""
+    lines = []
     if outcome.final and any(warning.reason == WarningReason.TRACKING_FAILED for warning in outcome.warnings):
         lines.append(f"send the missing metrics with: metisfl track {shlex.quote(shown_path(folder.root))}")
     if not outcome.complete:
@@ -199,7 +236,8 @@ def _metric_text(value: float, error: float | None, version: int | None, pooled:
     if version is not None:
         text += f" (version {version})"
     if pooled is not None:
-        text += ", pooled" if pooled else ", mean over sites"
+        kind = "pooled" if pooled else "mean over sites"
+        text += f", {kind}"
     return text
 
 
@@ -234,7 +272,7 @@ def _personal_lines(folder: RunFolder) -> list[str]:
 
 
 def shown_path(path: Path) -> str:
-    """Relative to the current folder if that is shorter."""
+    """Return a path relative to the current folder if it is inside that folder, and otherwise unchanged."""
     try:
         return str(path.relative_to(Path.cwd()))
     except ValueError:

@@ -12,7 +12,10 @@ from metisfl_driver.local.results.record import RunRecord
 
 
 def publication_of_run(record: RunRecord) -> Publication:
-    """A publication is passed on without the run, so it repeats the warnings that put all of its numbers in doubt."""
+    """Return the rounded results of a run.
+
+    A publication is passed on without the run, so it repeats the warnings that put all of its numbers in doubt.
+    """
     expected = [entry.name for entry in record.federation.spec.analyses or ()]
     publication = publication_of(record.analyses, record.statistics, expected)
     reasons = (WarningReason.MOCK_RUN, WarningReason.STATISTICS_INCOMPLETE, WarningReason.DISCLOSURE_NOT_CHECKED)
@@ -31,7 +34,7 @@ def check_folder(publication: Publication, folder: Path) -> None:
 
 
 def write_publication(publication: Publication, folder: Path) -> list[Path]:
-    """Returns the files. Raises OSError, and ValueError for a name that no spec allows."""
+    """Write the publication and return its files. Raises OSError, and ValueError for a name that no spec allows."""
     files = publication_files(publication)
     for file in _earlier_tables(publication, folder):
         file.unlink()
@@ -41,4 +44,9 @@ def write_publication(publication: Publication, folder: Path) -> list[Path]:
 def _earlier_tables(publication: Publication, folder: Path) -> list[Path]:
     """Return the published tables of the same analyses. An earlier release may have written some that are now empty."""
     files = [file for file in folder.glob("*.csv") if file.stem.partition("_")[0] in publication.analyses.root]
-    return [file for file in files if f',"{ROUNDED_MARK}"'.encode() in file.read_bytes().partition(b"\n")[0]]
+    return [file for file in files if _is_marked_as_rounded(file)]
+
+
+def _is_marked_as_rounded(table: Path) -> bool:
+    header = table.read_bytes().partition(b"\n")[0]
+    return f',"{ROUNDED_MARK}"'.encode() in header

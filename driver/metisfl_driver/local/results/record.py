@@ -65,7 +65,9 @@ class RunRecord(BaseModel):
     def best_model(self) -> ModelDocument | None:
         """The best version with its metrics, if one is kept."""
         best = self.document.best
-        return next((each for each in self.models if best and each.version == best.version), None)
+        if best is None:
+            return None
+        return next((model for model in self.models if model.version == best.version), None)
 
     @property
     def result(self) -> FederationDocument:
@@ -89,7 +91,7 @@ class RunRecord(BaseModel):
 
     @property
     def federation(self) -> Federation:
-        """Raises SpecError."""
+        """The Federation that was run. Raises SpecError."""
         return parse_federation(yaml.safe_load(self.federation_yaml))
 
 
@@ -98,7 +100,7 @@ class RecordError(Exception):
 
 
 def read_record(summary: Path) -> RunRecord:
-    """Raises RecordError."""
+    """Read the summary of a run, and check that its Federation is valid. Raises RecordError."""
     try:
         record = RunRecord.model_validate_json(summary.read_bytes().removeprefix(BOM_UTF8))
         _ = record.federation

@@ -5,7 +5,7 @@ from __future__ import annotations
 import html
 import io
 import math
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import cached_property
 from pathlib import Path
@@ -41,13 +41,19 @@ class MetricsTable(dict[str, NDArray[Any]]):
 
     def _repr_html_(self) -> str:
         head = "".join(f"<th>{html.escape(name)}</th>" for name in self)
-        rows = "".join(f"<tr>{''.join(f'<td>{cell}</td>' for cell in row)}</tr>" for row in self._rows())
-        return f"<table><thead><tr>{head}</tr></thead><tbody>{rows}</tbody></table>"
+        body = ""
+        for row in self._rows():
+            cells = "".join(f"<td>{cell}</td>" for cell in row)
+            body += f"<tr>{cells}</tr>"
+        return f"<table><thead><tr>{head}</tr></thead><tbody>{body}</tbody></table>"
 
     def _rows(self) -> Iterator[list[str]]:
-        for row in zip(*self.values(), strict=True):
-            at, *metrics = row
-            yield [str(at), *("" if math.isnan(value) else number(value) for value in metrics)]
+        for round_number, *metrics in zip(*self.values(), strict=True):
+            yield [str(round_number), *map(_cell, metrics)]
+
+
+def _cell(value: float) -> str:
+    return "" if math.isnan(value) else number(value)
 
 
 def metrics_table(record: RunRecord) -> MetricsTable:
@@ -57,9 +63,13 @@ def metrics_table(record: RunRecord) -> MetricsTable:
     evaluators as `evaluators_…`. Missing values are nan. Without rounds, the metrics of the initial model are round 0.
     """
     metrics = metrics_by_round(record)
-    rounds = sorted(entry.number for entry in record.rounds) or ([0] if metrics else [])
-    values = {name: np.array([of.get(at, math.nan) for at in rounds]) for name, of in metrics.items()}
-    return MetricsTable({"round": np.array(rounds, np.int64)} | values)
+    rounds = sorted(entry.number for entry in record.rounds)
+    if metrics and not rounds:
+        rounds = [0]
+    table = MetricsTable({"round": np.array(rounds, np.int64)})
+    for name, by_round in metrics.items():
+        table[name] = np.array([by_round.get(round_number, math.nan) for round_number in rounds])
+    return table
 
 
 def as_data_frame(table: Mapping[str, Any]) -> Any:
@@ -73,10 +83,14 @@ def as_data_frame(table: Mapping[str, Any]) -> Any:
 
 def analysis_frames(results: AnalysesDocument) -> dict[str, Any]:
     """The tables of `metisfl results`, each as `as_data_frame` returns it."""
-    return {
-        name: as_data_frame({column: [row[column] for row in rows] for column in rows[0]})
-        for name, rows in tables_of(results.root).items()
-    }
+    return {name: as_data_frame(_by_column(rows)) for name, rows in tables_of(results.root).items()}
+
+
+def _by_column(rows: Sequence[Mapping[str, Any]]) -> dict[str, list[Any]]:
+    columns = {}
+    for column in rows[0]:
+        columns[column] = [row[column] for row in rows]
+    return columns
 
 
 @dataclass(frozen=True)
