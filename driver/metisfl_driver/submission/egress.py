@@ -25,8 +25,10 @@ def restriction(cluster: Cluster, federation: Federation) -> str | None:
 
 
 def restricted_by(policies: Mapping[str, Json], federation: Federation) -> str | None:
-    """`policies`: specs of NetworkPolicies, by their descriptions. A pod may do what any policy that selects it
-    allows."""
+    """Return the names of the policies that keep a group's pods from using HTTPS; None if there are none.
+
+    `policies` has the specs of NetworkPolicies by their names. A pod may do what any policy that selects it allows.
+    """
     for group in federation.spec.learner_groups:
         labels = {
             **group.pod_labels,
@@ -72,20 +74,27 @@ def _listed(cluster: Cluster, path: str, query: Mapping[str, str] | None = None)
 
 
 def _selects(selector: Json, labels: Mapping[str, str]) -> bool:
-    expressions = selector.get("matchExpressions", ())
-    return selector.get("matchLabels", {}).items() <= labels.items() and all(
-        _holds(each, labels) for each in expressions
-    )
+    has_labels = selector.get("matchLabels", {}).items() <= labels.items()
+    return has_labels and all(_holds(expression, labels) for expression in selector.get("matchExpressions", ()))
 
 
 def _holds(expression: Json, labels: Mapping[str, str]) -> bool:
-    key, operator = expression["key"], expression["operator"]
-    found = labels.get(key) in expression.get("values", ()) if operator in ("In", "NotIn") else key in labels
-    return found == (operator in ("In", "Exists"))
+    """Whether the labels satisfy one entry of a selector's matchExpressions."""
+    key = expression["key"]
+    match expression["operator"]:
+        case "In":
+            return labels.get(key) in expression.get("values", ())
+        case "NotIn":
+            return labels.get(key) not in expression.get("values", ())
+        case "Exists":
+            return key in labels
+        case _:
+            return key not in labels
 
 
 def _allows_https(rule: Json) -> bool:
-    peers, ports = rule.get("to"), rule.get("ports")
+    peers = rule.get("to")
+    ports = rule.get("ports")
     anywhere = not peers or any(peer.get("ipBlock", {}).get("cidr") in _EVERYWHERE for peer in peers)
     return anywhere and (not ports or any(map(_covers_https, ports)))
 

@@ -52,7 +52,7 @@ _PASSWORD_IN_SETTINGS = re.compile(_PASSWORD_IS + rb"['\"]?[^\s'\",${<]{6}")
 
 _SEARCHED_BYTES = 1 << 20
 _PARSED_BYTES = 10_000_000
-"""As much as an offer can hold, because a document that is cut off cannot be parsed."""
+"""How much of a file is checked for records: all that an offer can hold, as a cut document cannot be parsed."""
 
 
 class Reason(StrEnum):
@@ -70,38 +70,35 @@ class Reason(StrEnum):
 
 @dataclass
 class Selection:
-    """Paths are relative to the project, with slashes. Those of folders end with one."""
+    """The files that are sent, and those left out, by their paths in the project. Those of folders end with a slash."""
 
     sent: dict[str, Path] = field(default_factory=dict)
     left_out: dict[str, Reason] = field(default_factory=dict)
 
+
+_Reasons = dict[Path, Reason | None]
+"""Why each file or folder is left out. Files that are sent have None."""
 
 _Ignores = Sequence[tuple[Path, GitIgnoreSpec]]
 """The patterns of .gitignore files with their folders, outermost first."""
 
 
 def select(folder: Path, include: Sequence[str] = (), data: Sequence[str] = (), *, records: bool = True) -> Selection:
-    """`include`: paths or glob patterns relative to `folder`, which are also sent; keys and hidden files only by their
-    own paths. `data`: relative paths of files and folders that are known to hold data. `records`: whether
-    files that look like records are sent without their own paths. Raises SubmissionError and OSError."""
-    folder, selection = folder.resolve(), Selection()
+    """Divide the files in `folder` into those that are sent and those that are left out.
+
+    `include` has paths or glob patterns relative to `folder`, which are also sent; keys and hidden files only by their
+    own paths. `data` has the relative paths of files and folders that are known to hold data. `records` says whether
+    files that look like records are sent without their own paths. Raises SubmissionError and OSError.
+    """
+    folder = folder.resolve()
     reasons = dict(_walk(folder, folder, _ignores_above(folder)))
-    for path, reason in reasons.items():
-        if reason is None and path.suffix != ".py" and any(path.is_relative_to(folder / each) for each in data):
-            reasons[path] = Reason.DATA
-    for path, reason in reasons.items():
-        if reason is None and path.is_symlink():
-            reasons[path] = reasons.get(path.resolve(), Reason.LINK)
-    named = [each for pattern in include for each in _named(folder, pattern)]
-    # Those that are sent come last, because a key that is named is sent even if its folder is named, too.
-    for path, reason in sorted(named, key=lambda each: each[1] is None):
-        _list_folders_above(path, reasons)
-        reasons[path] = reason
-    own_paths = {_relative(folder, pattern) for pattern in include}
-    for path, reason in reasons.items():
-        is_checked = not (records or reason or path.suffix == ".py" or path.relative_to(folder) in own_paths)
-        if is_checked and has_records(path):
-            reasons[path] = Reason.RECORDS
+    _leave_out_data(reasons, [folder / each for each in data])
+    _treat_links_as_targets(reasons)
+    _add_included(reasons, folder, include)
+    if not records:
+        _leave_out_records(reasons, folder, include)
+
+    selection = Selection()
     for path, reason in reasons.items():
         name = path.relative_to(folder).as_posix()
         if reason is None:
@@ -111,8 +108,37 @@ def select(folder: Path, include: Sequence[str] = (), data: Sequence[str] = (), 
     return selection
 
 
+def _leave_out_data(reasons: _Reasons, data: Sequence[Path]) -> None:
+    for path, reason in reasons.items():
+        if reason is None and path.suffix != ".py" and any(path.is_relative_to(each) for each in data):
+            reasons[path] = Reason.DATA
+
+
+def _treat_links_as_targets(reasons: _Reasons) -> None:
+    """Send a link only if the file that it leads to is sent."""
+    for path, reason in reasons.items():
+        if reason is None and path.is_symlink():
+            reasons[path] = reasons.get(path.resolve(), Reason.LINK)
+
+
+def _add_included(reasons: _Reasons, folder: Path, include: Sequence[str]) -> None:
+    named = [each for pattern in include for each in _named(folder, pattern)]
+    # Those that are sent come last, because a key that is named is sent even if its folder is named, too.
+    for path, reason in sorted(named, key=lambda each: each[1] is None):
+        _list_folders_above(path, reasons)
+        reasons[path] = reason
+
+
+def _leave_out_records(reasons: _Reasons, folder: Path, include: Sequence[str]) -> None:
+    """Leave out files that look like records, except Python files and those that `include` names by their own paths."""
+    own_paths = {_relative(folder, pattern) for pattern in include}
+    for path, reason in reasons.items():
+        if reason is None and path.suffix != ".py" and path.relative_to(folder) not in own_paths and has_records(path):
+            reasons[path] = Reason.RECORDS
+
+
 def has_records(file: Path) -> bool:
-    """Raises OSError."""
+    """Whether the file looks like the rows of a table. Raises OSError."""
     return looks_like_records(file.name, _beginning(file, _PARSED_BYTES))
 
 
@@ -120,7 +146,7 @@ def _relative(folder: Path, pattern: str) -> Path:
     return Path(pattern).resolve().relative_to(folder) if _is_inside(pattern, folder) else Path(pattern)
 
 
-def _list_folders_above(path: Path, reasons: dict[Path, Reason | None]) -> None:
+def _list_folders_above(path: Path, reasons: _Reasons) -> None:
     """Replaces a folder that is left out by its entries, so that the rest of it remains listed."""
     for parent in reversed(path.parents):
         if reason := reasons.pop(parent, None):
@@ -148,13 +174,13 @@ def _walk(root: Path, folder: Path, ignores: _Ignores) -> Iterator[tuple[Path, R
 
 
 def _is_of_tools(path: Path) -> bool:
-    """Hidden files, caches and environments, which are not even listed."""
+    """Whether the path is a hidden file, a cache or an environment. These are not even listed as left out."""
     environment = (path / "pyvenv.cfg").exists() or (path / "conda-meta").exists()
     return path.name.startswith(".") or bool(_GENERATED_FOLDERS.fullmatch(path.name)) or environment
 
 
 def _is_of_runs(folder: Path) -> bool:
-    """Results that were downloaded from a cluster have no marker."""
+    """Whether the folder holds the output of runs. Results that were downloaded from a cluster have no marker."""
     results = RunFolder(folder)
     has_results = results.summary.exists() and results.report.exists()
     return folder.name == RUNS.name or has_results or RunIdentity.of(folder) is not None
@@ -226,17 +252,21 @@ def _is_among_tools(path: Path, root: Path) -> bool:
 
 
 def _files_in(path: Path) -> Iterator[Path]:
-    """Links to folders are returned like files, and not followed further down."""
-    if not path.is_dir():
-        yield from [path] if path.is_file() else []
-        return
-    for each in sorted(path.iterdir()):
-        if not _is_of_tools(each):
-            yield from [each] if each.is_symlink() else _files_in(each)
+    """Yield a file, or all files below a folder. Links below it are yielded like files, and are not followed."""
+    if path.is_file():
+        yield path
+    elif path.is_dir():
+        for entry in sorted(path.iterdir()):
+            if _is_of_tools(entry):
+                continue
+            if entry.is_symlink():
+                yield entry
+            else:
+                yield from _files_in(entry)
 
 
 def _reason_against_unnamed(path: Path, root: Path) -> Reason | None:
-    """For a file in a folder or a pattern of --include."""
+    """Return why a file is left out although --include names its folder, or a pattern that matches it."""
     if not path.is_file():
         return Reason.LINK
     return Reason.KEY if _has_name_of_key(path, root) or _contains_key(path) else None
@@ -253,21 +283,29 @@ def _ignores_in(folder: Path, name: str = ".gitignore") -> _Ignores:
     file = folder / name
     if not file.is_file():
         return []
-    return [(folder, GitIgnoreSpec.from_lines(file.read_text(encoding="utf-8-sig", errors="replace").splitlines()))]
+    lines = file.read_text(encoding="utf-8-sig", errors="replace").splitlines()
+    return [(folder, GitIgnoreSpec.from_lines(lines))]
 
 
 def _ignores_above(folder: Path) -> _Ignores:
-    """Those of the repository that the project is a part of, unless they ignore the whole project."""
+    """Return the patterns of the repository that contains the project, unless they ignore the whole project."""
     top = next((each for each in (folder, *folder.parents) if (each / ".git").exists()), folder)
-    found = [each for parent in reversed(folder.parents) if parent.is_relative_to(top) for each in _ignores_in(parent)]
-    found = [*_ignores_in(top, ".git/info/exclude"), *found]
-    return [] if folder != top and _is_ignored(folder, found) else found
+    ignores = list(_ignores_in(top, ".git/info/exclude"))
+    for parent in reversed(folder.parents):
+        if parent.is_relative_to(top):
+            ignores += _ignores_in(parent)
+    if folder != top and _is_ignored(folder, ignores):
+        return []
+    return ignores
 
 
 def _is_ignored(path: Path, ignores: _Ignores) -> bool:
-    """The innermost file with a matching pattern decides."""
+    """Whether git ignores the path. The innermost file with a matching pattern decides."""
     for base, patterns in reversed(ignores):
-        ignored = patterns.check_file(path.relative_to(base).as_posix() + ("/" if path.is_dir() else "")).include
+        name = path.relative_to(base).as_posix()
+        if path.is_dir():
+            name += "/"
+        ignored = patterns.check_file(name).include
         if ignored is not None:
             return bool(ignored)
     return False

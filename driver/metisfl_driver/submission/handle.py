@@ -40,7 +40,7 @@ from metisfl_driver.submission import SubmissionError
 
 @contextmanager
 def as_run_error() -> Iterator[None]:
-    """Callers of the Python API only have to know one exception."""
+    """Turn errors into RunError, so that callers of the Python API only have to know one exception."""
     try:
         yield
     except TimeoutError:
@@ -118,16 +118,7 @@ class SubmittedFederation:
             if formatting.holds(found, "Failed"):
                 raise RunError(f"{formatting.main_condition(found)}\nafter fixing this, continue with: retry()")
             if self._earlier_end is not None and found["status"].get("completionTime") == self._earlier_end:
-                more = (
-                    "Raise termination.maxRounds to continue it, or"
-                    if formatting.has_rounds(found)
-                    else "To repeat it,"
-                )
-                warnings.warn(
-                    f"'{self.name}' was complete before this submission and has not run since, so this is the "
-                    f"earlier result. {more} delete() it and submit again",
-                    stacklevel=2,
-                )
+                self._warn_of_earlier_result(found)
             root = Path(output) if output else new_folder(RUNS, f"{self.name}-{datetime.now():%Y%m%d-%H%M%S}")
             return self._download(found, root.absolute(), model_key)
 
@@ -158,11 +149,22 @@ class SubmittedFederation:
         with as_run_error():
             federations.delete(self._cluster, self.name, self.uid)
 
+    def _warn_of_earlier_result(self, found: Json) -> None:
+        advice = "Raise termination.maxRounds to continue it, or" if formatting.has_rounds(found) else "To repeat it,"
+        warnings.warn(
+            f"'{self.name}' was complete before this submission and has not run since, so this is the "
+            f"earlier result. {advice} delete() it and submit again",
+            stacklevel=3,
+        )
+
     def _download(self, found: Json, root: Path, key: ModelKey | None) -> RunResult:
-        cluster, name = self._cluster, self.name
+        """Download the models and documents of a complete federation into `root`, and write its report."""
+        cluster = self._cluster
+        name = self.name
         root.mkdir(parents=True, exist_ok=True)
         # An existing federation.yaml may be the user's own, so it is not replaced.
-        folder = RunFolder(root, given=own if (own := root / "federation.yaml").exists() else None)
+        own_file = root / "federation.yaml"
+        folder = RunFolder(root, given=own_file if own_file.exists() else None)
         federation = parse_federation({**found, "metadata": {"name": name, "namespace": self.namespace}})
         with_controller(cluster, name)
         document = controller.progress(cluster, name)
@@ -170,24 +172,25 @@ class SubmittedFederation:
             controller.fetch_model(cluster, name, None, folder.model, key)
             if is_encrypted(folder.model):
                 warnings.warn(f"{folder.model} is encrypted; to read it, call wait(key='model.key')", stacklevel=3)
-        folder.best.unlink(missing_ok=True)  # of an earlier download
+        folder.best.unlink(missing_ok=True)  # An earlier download may have left one.
         if document.best:
             controller.fetch_model(cluster, name, document.best.version, folder.best, key)
         findings = Findings(
-            document,
-            read_rounds(partial(controller.rounds, cluster, name)),
-            controller.models(cluster, name),
-            controller.activities(cluster, name),
-            controller.evaluations(cluster, name, evaluated_version(document), 1),
-            folder.model if document.global_model else None,
-            folder.best if document.best else None,
-            controller.statistics(cluster, name) if federation.spec.table else None,
+            document=document,
+            rounds=read_rounds(partial(controller.rounds, cluster, name)),
+            models=controller.models(cluster, name),
+            activities=controller.activities(cluster, name),
+            evaluations=controller.evaluations(cluster, name, evaluated_version(document), 1),
+            model=folder.model if document.global_model else None,
+            best=folder.best if document.best else None,
+            statistics=controller.statistics(cluster, name) if federation.spec.table else None,
             analyses=controller.analyses(cluster, name) if federation.spec.analyses else None,
         )
         write_text(folder.federation, yaml_text(federation.model_dump(mode="json", by_alias=True, exclude_unset=True)))
-        began, ended = document.start_time, document.completion_time
-        seconds = (ended - began).total_seconds() if began and ended else 0.0
-        outcome = conclude(folder, findings, None, {}, seconds, write_report)
+        seconds = 0.0
+        if document.start_time and document.completion_time:
+            seconds = (document.completion_time - document.start_time).total_seconds()
+        outcome = conclude(folder, findings, failure=None, restarts={}, seconds=seconds, write_report=write_report)
         summary = "\n".join(result_lines(outcome, folder, "retry()"))
         if not outcome.complete or (outcome.model or outcome.results) is None:
             raise RunError(summary)

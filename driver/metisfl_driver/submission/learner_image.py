@@ -15,7 +15,7 @@ from metisfl_driver.submission import SubmissionError
 OWN = "metisfl-operator"
 PYTHON = "3.11"
 TORCH = "2.13.0"
-"""In its CPU build."""
+"""The version of PyTorch in the image, which has its CPU build."""
 
 EXTRAS = ("learner", "tables", "ckks", "torch", "images", "privacy", "sklearn", "controller")
 _NOT_FOR_LEARNERS = ("cluster", "dev", "local", "operator", "output", "ray")
@@ -28,7 +28,7 @@ def requirements_of_extras(extras: Iterable[str], where: str) -> list[Requiremen
     own = distribution(OWN)
     known = own.metadata.get_all("Provides-Extra") or []
     declared = [each for each in map(Requirement, own.requires or ()) if canonicalize_name(each.name) != OWN]
-    in_image = {each.name for each in declared if any(_is_in(each, extra) for extra in EXTRAS)}
+    in_image = {each.name for extra in EXTRAS for each in declared if _is_in(each, extra)}
     found = []
     for extra in map(canonicalize_name, extras):
         if extra not in known:
@@ -54,7 +54,8 @@ def suits_python(requires_python: str) -> bool:
 def build_problems(wanted: Iterable[Requirement], versions: Mapping[str, str]) -> Iterator[str]:
     """Builds that PyPI lacks, or that do not fit the image's. `versions`: of all packages that pods need."""
     for each in wanted:
-        if "+" in str(each.specifier) and (each.name, str(each.specifier)) != ("torch", f"=={TORCH}+cpu"):
+        is_image_torch = each.name == "torch" and str(each.specifier) == f"=={TORCH}+cpu"
+        if "+" in str(each.specifier) and not is_image_torch:
             yield (
                 f"{each} is a build that PyPI does not have; remove the line or its part after the +, or name the "
                 "package index with --extra-index-url in the file"

@@ -20,17 +20,21 @@ from metisfl_driver.submission.project import Project
 from metisfl_driver.submission.requirements import Pinned, pin
 
 MAX_BYTES = 1_000_000
-"""Of the compressed files and the pins. A ConfigMap holds 1 MiB."""
+"""The size limit for the compressed files and the pins together. A ConfigMap holds 1 MiB."""
 
 _MAX_UNCOMPRESSED_BYTES = 100 * MAX_BYTES
 _SERVER_FIELDS = ("uid", "generation", "resourceVersion", "creationTimestamp", "managedFields", "ownerReferences")
-_SHOWN_FILES, _SHOWN_LEFT_OUT = 40, 8
+_SHOWN_FILES = 40
+_SHOWN_LEFT_OUT = 8
 
 
 @dataclass(frozen=True)
 class Submission:
-    """`source` and `controller_source`: the ConfigMaps with the files, if any are sent. `pinned`: None if pods install
-    nothing."""
+    """The objects that are sent to the cluster for a project.
+
+    `source` and `controller_source` are the ConfigMaps with the files, if any are sent. `pinned` is None if pods
+    install nothing.
+    """
 
     project: Project
     federation: dict[str, Any]
@@ -40,13 +44,13 @@ class Submission:
 
     @classmethod
     def of(cls, project: Project, namespace: str | None, index_url: str | None = None) -> Submission:
-        """The same files and versions always give the same objects. Raises SubmissionError."""
+        """Return the objects for a project. The same files and versions give the same ones. Raises SubmissionError."""
         federation = _federation(project, namespace)
-        default = _has_default_image(project)
-        pinned = pin(project.requirements, index_url, default_image=default) if project.requirements else None
-        pinned = pinned if pinned and pinned.packages else None
-        archive, data = archive_of(project), _pins(pinned) if pinned else {}
-        if (total := len(archive) + sum(map(len, data.values()))) > MAX_BYTES:
+        pinned = _pin_requirements(project, index_url)
+        archive = archive_of(project)
+        data = _pins(pinned) if pinned else {}
+        total = len(archive) + sum(map(len, data.values()))
+        if total > MAX_BYTES:
             raise _too_large(project, f"{size(total)} after compression")
         source = _config_map(federation, data, {workspace.ARCHIVE: base64.b64encode(archive).decode()})
         federation["spec"].setdefault("learner", {})["sourceRef"] = {"name": source["metadata"]["name"]}
@@ -54,7 +58,7 @@ class Submission:
 
     @classmethod
     def from_image(cls, project: Project, namespace: str | None, image: str) -> Submission:
-        """For an image that contains the project."""
+        """Return the objects for a project whose learners run from an image that contains it."""
         federation = _federation(project, namespace)
         federation["spec"].get("learner", {}).pop("sourceRef", None)
         for group in federation["spec"]["learnerGroups"]:
@@ -69,52 +73,79 @@ class Submission:
     def listing(self) -> Iterator[str]:
         """Lines that say what is sent, and what is not."""
         if self.source is not None:
-            names = sorted({*self.project.selection.sent, *self.project.embedded})
-            yield f"{plural(len(names), 'file')} in ConfigMap {self.source['metadata']['name']}:"
-            yield from (f"  {name}" for name in shortened(names, _SHOWN_FILES))
-            by_reason = defaultdict(list)
-            for name, reason in self.project.selection.left_out.items():
-                by_reason[reason].append(name)
-            if by_reason:
-                yield "not sent, unless named with --include:"
-                yield from (
-                    f"  {', '.join(shortened(each, _SHOWN_LEFT_OUT))} ({why})" for why, each in by_reason.items()
-                )
-            if records := [name for name, file in self.project.selection.sent.items() if has_records(file)]:
-                yield (
-                    f"warning: these files look like tables, and all who can read the namespace's ConfigMaps see "
-                    f"them: {listed(records)}; to keep one here, move it to a folder `data`"
-                )
+            yield from _source_lines(self.project, self.source["metadata"]["name"])
         if self.controller_source is not None:
             yield f"the controller gets {', '.join(self.project.controller_files)}, and installs nothing"
         if self.pinned is not None:
-            more = len(self.pinned.dependencies)
-            dependencies = f", with {more} pinned {'dependency' if more == 1 else 'dependencies'}" if more else ""
-            yield f"pods install {', '.join(self.pinned.packages)}{dependencies}"
-            yield from (f"warning: {warning}" for warning in self.pinned.warnings)
+            yield from _installation_lines(self.pinned)
         if self.project.other_objects:
             yield f"warning: apply these objects of the file with kubectl: {', '.join(self.project.other_objects)}"
 
 
+def _source_lines(project: Project, config_map: str) -> Iterator[str]:
+    """List the files that are sent to the learners, and those that are left out."""
+    names = sorted({*project.selection.sent, *project.embedded})
+    yield f"{plural(len(names), 'file')} in ConfigMap {config_map}:"
+    for name in shortened(names, _SHOWN_FILES):
+        yield f"  {name}"
+
+    by_reason = defaultdict(list)
+    for name, reason in project.selection.left_out.items():
+        by_reason[reason].append(name)
+    if by_reason:
+        yield "not sent, unless named with --include:"
+    for reason, left_out in by_reason.items():
+        yield f"  {', '.join(shortened(left_out, _SHOWN_LEFT_OUT))} ({reason})"
+
+    records = [name for name, file in project.selection.sent.items() if has_records(file)]
+    if records:
+        yield (
+            f"warning: these files look like tables, and all who can read the namespace's ConfigMaps see "
+            f"them: {listed(records)}; to keep one here, move it to a folder `data`"
+        )
+
+
+def _installation_lines(pinned: Pinned) -> Iterator[str]:
+    line = f"pods install {', '.join(pinned.packages)}"
+    if pinned.dependencies:
+        noun = "dependency" if len(pinned.dependencies) == 1 else "dependencies"
+        line += f", with {len(pinned.dependencies)} pinned {noun}"
+    yield line
+    for warning in pinned.warnings:
+        yield f"warning: {warning}"
+
+
+def _pin_requirements(project: Project, index_url: str | None) -> Pinned | None:
+    """Return the project's pinned requirements; None if pods have nothing to install."""
+    if not project.requirements:
+        return None
+    pinned = pin(project.requirements, index_url, default_image=_has_default_image(project))
+    return pinned if pinned.packages else None
+
+
 def _has_default_image(project: Project) -> bool:
-    """Whether any group's pods have it, without variables that may give pip another index."""
-    return any(
-        group.pods and not (group.image or group.env_from or any(each.name.startswith("PIP_") for each in group.env))
-        for group in project.federation.spec.learner_groups
-    )
+    """Whether any group's pods have the default image, without variables that may give pip another index."""
+    for group in project.federation.spec.learner_groups:
+        may_configure_pip = group.env_from or any(variable.name.startswith("PIP_") for variable in group.env)
+        if group.pods and not group.image and not may_configure_pip:
+            return True
+    return False
 
 
 def _federation(project: Project, namespace: str | None) -> dict[str, Any]:
     document = project.federation.model_dump(mode="json", by_alias=True, exclude_unset=True, exclude_none=True)
     meta = {key: value for key, value in document["metadata"].items() if key not in _SERVER_FIELDS}
-    return {**document, "metadata": {**meta, **({"namespace": namespace} if namespace else {})}}
+    if namespace:
+        meta["namespace"] = namespace
+    return {**document, "metadata": meta}
 
 
 def _controller_source(project: Project, federation: dict[str, Any]) -> dict[str, Any] | None:
-    """Also names it in `federation`."""
+    """Return the ConfigMap with the controller's files, if it has any, and name it in `federation`."""
     if not project.controller_files:
         return None
-    if (total := sum(len(text.encode()) for text in project.controller_files.values())) > MAX_BYTES:
+    total = sum(len(text.encode()) for text in project.controller_files.values())
+    if total > MAX_BYTES:
         raise SubmissionError(f"the controller's Python files have {size(total)}; put them into spec.controller.image")
     source = _config_map(federation, project.controller_files, {})
     federation["spec"].setdefault("controller", {})["sourceRef"] = {"name": source["metadata"]["name"]}
@@ -129,17 +160,20 @@ def _config_map(federation: dict[str, Any], data: dict[str, str], binary: dict[s
 
 
 def _pins(pinned: Pinned) -> dict[str, str]:
-    own = {workspace.OWN_CONSTRAINTS: "".join(f"{line}\n" for line in pinned.constraints)}
-    return (own if pinned.constraints else {}) | {
-        workspace.REQUIREMENTS: "".join(f"{line}\n" for line in pinned.requirements),
-        workspace.CONSTRAINTS: "".join(f"{name}=={version}\n" for name, version in pinned.dependencies.items()),
-    }
+    """Return the texts of the files that tell pods what to install, by their names."""
+    files = {}
+    if pinned.constraints:
+        files[workspace.OWN_CONSTRAINTS] = "".join(f"{line}\n" for line in pinned.constraints)
+    files[workspace.REQUIREMENTS] = "".join(f"{line}\n" for line in pinned.requirements)
+    files[workspace.CONSTRAINTS] = "".join(f"{name}=={version}\n" for name, version in pinned.dependencies.items())
+    return files
 
 
 def archive_of(project: Project) -> bytes:
     sent = project.selection.sent
     try:
-        if (total := sum(file.stat().st_size for file in sent.values())) > _MAX_UNCOMPRESSED_BYTES:
+        total = sum(file.stat().st_size for file in sent.values())
+        if total > _MAX_UNCOMPRESSED_BYTES:
             raise _too_large(project, size(total))
         files = {name: file.read_bytes() for name, file in sent.items()}
     except OSError as error:
@@ -148,7 +182,7 @@ def archive_of(project: Project) -> bytes:
 
 
 def zipped(files: Mapping[str, bytes]) -> bytes:
-    """Without times and permissions."""
+    """Return a ZIP archive without times and permissions, so that the same files give the same bytes."""
     content = io.BytesIO()
     with zipfile.ZipFile(content, "w") as archive:
         for name in sorted(files):

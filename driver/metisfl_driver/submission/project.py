@@ -22,6 +22,8 @@ from metisfl_driver.submission.files import Reason, Selection, select
 
 @dataclass(frozen=True)
 class Project:
+    """A Federation, and the files that are sent with it."""
+
     folder: Path
     federation: Federation
     selection: Selection
@@ -36,17 +38,19 @@ class Project:
 
     @classmethod
     def read(cls, path: Path, overrides: Sequence[str] = (), include: Sequence[str] = ()) -> Project:
-        """`path`: a Federation file, or a folder with federation.yaml. Raises SubmissionError."""
+        """Read the project of a Federation file, or of a folder with federation.yaml. Raises SubmissionError."""
         file = path
         try:
             file = federation_file(path)
             text = FederationFile.read(file)
             federation = text.federation(overrides)
-            references = (federation.spec.learner.source_ref, federation.spec.controller.source_ref)
-            embedded, for_controller = (text.source(each.name) if each else {} for each in references)
+            learner_source = federation.spec.learner.source_ref
+            controller_source = federation.spec.controller.source_ref
+            embedded = text.source(learner_source.name) if learner_source else {}
+            for_controller = text.source(controller_source.name) if controller_source else {}
             selection = select(file.parent, include, _data_paths(federation))
             modules = _top_level_modules(selection) if _custom_modules(federation) else {}
-            sent = {f"ConfigMap {each.name}" for each in references if each}
+            sent = {f"ConfigMap {source.name}" for source in (learner_source, controller_source) if source}
             others = [each for each in _objects(text) if each not in sent]
         except SpecError as error:
             raise SubmissionError("\n".join(f"{file}: {problem}" for problem in error.problems)) from error
@@ -60,7 +64,14 @@ class Project:
             selection.left_out.pop(file.name, None)
         modules |= embedded | for_controller
         needed = any(f"{module}.py" in modules for module in _custom_modules(federation))
-        project = cls(file.parent, federation, selection, embedded, modules if needed else {}, others)
+        project = cls(
+            folder=file.parent,
+            federation=federation,
+            selection=selection,
+            embedded=embedded,
+            controller_files=modules if needed else {},
+            other_objects=others,
+        )
         if problems := list(project._missing_in_pods()):
             raise SubmissionError("\n".join(f"{file}: {problem}" for problem in problems))
         return project
@@ -75,7 +86,7 @@ class Project:
         for name, file in list(selection.sent.items()):
             if file.suffix in (".yaml", ".yml") and name not in include and b"metisfl.dev/" in file.read_bytes():
                 del selection.sent[name]
-        return cls(folder, federation, selection, embedded, {}, [])
+        return cls(folder, federation, selection, embedded, controller_files={}, other_objects=[])
 
     @property
     def requirements(self) -> Path | None:
@@ -83,26 +94,29 @@ class Project:
         return file if file.is_file() else None
 
     def dockerfile(self, base: str) -> str:
-        """For an image with the same files and requirements, built in the project's folder. `base`: a learner image."""
+        """Return a Dockerfile that adds the project's files and requirements to the learner image `base`."""
         folders = defaultdict(list)
         for name in sorted(self.selection.sent):
             folders[posixpath.dirname(name)].append(name)
-        copies = (json.dumps([*names, f"./{folder}/" if folder else "./"]) for folder, names in folders.items())
-        return "\n".join(
-            [
-                f"FROM {base}",
-                f"WORKDIR {workspace.DIRECTORY}",
-                *(f"COPY --chown=10001:10001 {copy}" for copy in copies),
-                *([f"RUN pip install -r {workspace.REQUIREMENTS}"] if self.requirements else []),
-                f"ENV PYTHONPATH={workspace.DIRECTORY}",
-            ]
-        )
+        lines = [f"FROM {base}", f"WORKDIR {workspace.DIRECTORY}"]
+        for folder, names in folders.items():
+            target = f"./{folder}/" if folder else "./"
+            lines.append(f"COPY --chown=10001:10001 {json.dumps([*names, target])}")
+        if self.requirements:
+            lines.append(f"RUN pip install -r {workspace.REQUIREMENTS}")
+        lines.append(f"ENV PYTHONPATH={workspace.DIRECTORY}")
+        return "\n".join(lines)
 
     def _missing_in_pods(self) -> Iterator[str]:
-        """What the spec names, and a local run would find, but a pod would not."""
-        spec = self.federation.spec
-        if spec.parent is not None:
+        """Describe what the spec names, and a local run would find, but a pod would not."""
+        if self.federation.spec.parent is not None:
             yield "spec.parent: this is the federation of an aggregator's group; submit its parent"
+        yield from self._missing_code()
+        yield from self._missing_for_parameters()
+        yield from self._missing_for_controller()
+
+    def _missing_code(self) -> Iterator[str]:
+        spec = self.federation.spec
         module = spec.learner.entrypoint.partition(":")[0].replace(".", "/")
         for name in (f"{module}.py", f"{module}/__init__.py"):
             if (why := self._why_not_sent(name)) and name not in self.embedded:
@@ -112,11 +126,18 @@ class Project:
                 sent = argument in self.embedded or _is_mounted(argument, group)
                 if group.pods and not sent and (problem := self._lack_of(argument, group)):
                     yield f"spec.learner.command of group {group.name} names {argument}, {problem}"
+
+    def _missing_for_parameters(self) -> Iterator[str]:
+        spec = self.federation.spec
         for group in spec.learner_groups:
             for key, value in {**spec.learner.parameters, **group.parameters}.items():
                 if group.pods and not _is_mounted(value, group) and (problem := self._lack_of(value, group)):
                     yield f"parameter {key} of group {group.name} names {value}, {problem}"
-        for module in _custom_modules(self.federation) if spec.controller.image is None else ():
+
+    def _missing_for_controller(self) -> Iterator[str]:
+        spec = self.federation.spec
+        modules = _custom_modules(self.federation) if spec.controller.image is None else []
+        for module in modules:
             package = module.partition(".")[0]
             if (self.folder / package).is_dir() or self._why_not_sent(f"{package}.py"):
                 yield (
@@ -146,7 +167,7 @@ class Project:
         return None
 
     def _why_not_sent(self, path: str) -> Reason | None:
-        """None if the path is sent at least in part, or is not in the project."""
+        """Return why a path is not sent; None if it is sent at least in part, or is not in the project."""
         name = posixpath.normpath(path)
         if any(PurePosixPath(sent).is_relative_to(name) for sent in self.selection.sent):
             return None
@@ -181,8 +202,10 @@ def _custom_modules(federation: Federation) -> list[str]:
 
 
 def _top_level_modules(selection: Selection) -> dict[str, str]:
-    """Raises TextError and OSError."""
-    return {name: read_text(path) for name, path in selection.sent.items() if re.fullmatch(r"[-\w]+\.py", name, re.A)}
+    """Return the texts of the Python files next to the Federation file. Raises TextError and OSError."""
+    return {
+        name: read_text(path) for name, path in selection.sent.items() if re.fullmatch(r"[-\w]+\.py", name, re.ASCII)
+    }
 
 
 def _is_mounted(path: str, pods: PodOptions) -> bool:

@@ -46,7 +46,14 @@ def submit(
     from metisfl_driver.submission.sending import Request, send
 
     patterns = [include] if isinstance(include, str) else include
-    request = Request(Path(project), as_changes(overrides or {}), patterns, index_url, from_image, queue)
+    request = Request(
+        path=Path(project),
+        overrides=as_changes(overrides or {}),
+        include=patterns,
+        index_url=index_url,
+        from_image=from_image,
+        queue=queue,
+    )
     with as_run_error():
         found = request.project()
         cluster = connect(context, namespace or found.federation.metadata.namespace)

@@ -27,13 +27,13 @@ from metisfl.host.files import TextError, decoded
 
 MIN_RECORDS = 5
 _MIN_IN_CODE = 20
-"""Code often has short tables of constants."""
+"""The fewest rows that count as a table in Python code, which often has short tables of constants."""
 
 _MIN_IN_COLUMN = 20
-"""Settings often have short lists of numbers."""
+"""The fewest numbers in a list that count as a column. Settings often have short lists of numbers."""
 
 _MAX_LINES_OF_FIELD = 3
-"""In XML, a value and its two tags can each have a line. A text with fewer fields is mostly something else."""
+"""The most lines that one field of a record takes. In XML, a value and its two tags can each have a line."""
 
 _FIELD = re.compile(r"""(?:^|[{,])[ \t]*['"]?(\w[\w .-]{0,60})['"]? *[:=](?!=)""", re.MULTILINE)
 _XML_FIELD = re.compile(r"""<(\w[\w:.-]*)|\s([\w:.-]+)=['"]""")
@@ -48,7 +48,7 @@ _NOT_PARSED = (ValueError, TypeError, SyntaxError, RecursionError, MemoryError, 
 
 
 def looks_like_records(name: str, content: bytes) -> bool:
-    """For Python code, the rule applies to each long constant in it."""
+    """Whether a file is mostly a table. For Python code, the rule applies to each long constant in it."""
     try:
         text = decoded(content)
     except TextError:
@@ -68,7 +68,7 @@ def looks_like_records(name: str, content: bytes) -> bool:
 
 
 def _parsed(text: str, suffix: str) -> Any:
-    """Raises one of `_NOT_PARSED`."""
+    """Parse a document in the format that its suffix suggests. Raises one of `_NOT_PARSED`."""
     if suffix in (".yaml", ".yml"):
         documents = list(yaml.safe_load_all(text))
         return documents[0] if len(documents) == 1 else documents
@@ -90,7 +90,8 @@ def _document_is_table(document: Any, *, lists_may_nest: bool = True) -> bool:
 
     `lists_may_nest`: a row without named fields can hold lists and mappings. Settings describe layers in this form.
     """
-    in_rows, elsewhere = 0, 0
+    in_rows = 0
+    elsewhere = 0
     seen = set()  # YAML can name the same list many times.
     pending = [(document, False, True)]
     while pending:
@@ -100,8 +101,10 @@ def _document_is_table(document: Any, *, lists_may_nest: bool = True) -> bool:
         elif isinstance(value, str) and value.count("\n") >= MIN_RECORDS and _text_is_table(value):
             in_rows += value.count("\n")
         elif not _is_container(value):
-            in_rows += is_in_row
-            elsewhere += not is_in_row
+            if is_in_row:
+                in_rows += 1
+            else:
+                elsewhere += 1
         elif id(value) not in seen:
             seen.add(id(value))
             entries = _entries(value)
@@ -158,16 +161,17 @@ def _fields_recur(text: str) -> bool:
     names = Counter(field.findall(text))
     recurring = [count for count in names.values() if count >= MIN_RECORDS]
     lines = sum(bool(line.strip()) for line in text.splitlines())
-    return len(recurring) >= 2 and 2 * sum(recurring) > names.total() and _MAX_LINES_OF_FIELD * names.total() >= lines
+    fields = names.total()
+    is_mostly_fields = _MAX_LINES_OF_FIELD * fields >= lines
+    return len(recurring) >= 2 and 2 * sum(recurring) > fields and is_mostly_fields
 
 
 def _text_is_table(text: str, *, is_query: bool = False) -> bool:
     """Whether most lines have the same number of cells."""
     lines = [line for line in text.splitlines() if line.strip() and not _COMMENT.match(line)]
     if is_query:
-        # A query also lists one column on each line, but only the rows of VALUES are in brackets.
-        return _are_mostly_equal([line.rstrip(",; ").count(",") * line.lstrip().startswith("(") for line in lines])
-    lines = ["setting" if _SETTING.match(line) else line for line in lines]
+        return _are_mostly_equal([_width_in_query(line) for line in lines])
+    lines = [_without_setting(line) for line in lines]
     for separator in ",;\t|":
         with suppress(csv.Error):
             rows = csv.reader(io.StringIO("\n".join(lines)), delimiter=separator)
@@ -176,12 +180,28 @@ def _text_is_table(text: str, *, is_query: bool = False) -> bool:
     return len(lines) >= MIN_RECORDS and _are_mostly_equal([_width_by_spaces(line) for line in lines])
 
 
+def _width_in_query(line: str) -> int:
+    """Count the commas in a row of VALUES. A query also lists one column on each line, but not in brackets."""
+    if not line.lstrip().startswith("("):
+        return 0
+    return line.rstrip(",; ").count(",")
+
+
+def _without_setting(line: str) -> str:
+    """Replace a line that sets a value with one word, so that it does not count as a row."""
+    return "setting" if _SETTING.match(line) else line
+
+
 def _width(cells: list[str]) -> int:
-    return len(cells) if sum(bool(cell.strip()) for cell in cells) >= 2 else 0
+    filled = sum(bool(cell.strip()) for cell in cells)
+    return len(cells) if filled >= 2 else 0
 
 
 def _width_by_spaces(line: str) -> int:
-    """Sentences also have spaces, so a row needs a number. Aligned rows count as equal, as cells may have spaces."""
+    """Count the cells of a line that spaces divide; 0 if it is no row.
+
+    Sentences also have spaces, so a row needs a number. All aligned rows get the width 1, as cells may have spaces.
+    """
     words = line.split()
     if not any(map(_NUMBER.fullmatch, words)):
         return 0
@@ -189,9 +209,11 @@ def _width_by_spaces(line: str) -> int:
 
 
 def _are_mostly_equal(widths: list[int]) -> bool:
-    """`widths`: the number of cells in each line, or 0 if it is no row."""
+    """Whether most lines are rows of one width. `widths` has the number of cells in each line, or 0 if it is no row."""
     rows = max(Counter(filter(None, widths)).values(), default=0)
-    return (rows >= MIN_RECORDS and 2 * rows > len(widths)) or rows == len(widths) > 1
+    if rows > 1 and rows == len(widths):
+        return True
+    return rows >= MIN_RECORDS and 2 * rows > len(widths)
 
 
 def _code_has_table(source: str) -> bool:

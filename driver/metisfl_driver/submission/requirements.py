@@ -12,7 +12,7 @@ from importlib.metadata import PackageNotFoundError, distribution
 from itertools import product
 from pathlib import Path
 from tempfile import TemporaryDirectory
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 from packaging.requirements import Requirement
 from packaging.utils import canonicalize_name
@@ -23,16 +23,22 @@ from metisfl_driver.submission import SubmissionError, learner_image
 from metisfl_driver.submission.requirements_file import RequirementsFile, refuse_credentials
 
 _RESOLVE_SECONDS = 600
+_INDEX_OPTION = re.compile(r"-i|-f|--(index-url|extra-index-url|find-links)")
 
 
 @dataclass(frozen=True)
 class Pinned:
-    """`requirements`: lines for pip. `dependencies`: versions of the packages that these need, by name. `constraints`:
-    the lines of the files that -c names."""
+    """The requirements of a project, with exact versions."""
 
     requirements: list[str]
+    """The lines for pip."""
+
     dependencies: dict[str, str]
+    """The versions of the packages that the requirements need, by name."""
+
     constraints: list[str]
+    """The lines of the files that -c names."""
+
     warnings: list[str]
 
     @property
@@ -51,29 +57,31 @@ class _Release(NamedTuple):
 
 
 def pin(file: Path, index_url: str | None = None, *, default_image: bool = True) -> Pinned:
-    """Packages that are not installed get the versions that pip would install now. `index_url`: the package index for
-    pods, which this machine need not reach. `default_image`: pods have the default learner image and pip's default
-    settings; otherwise, what would not work there is only a warning. Raises SubmissionError."""
+    """Pin the requirements in `file`. Packages that are not installed get the versions that pip would install now.
+
+    `index_url` is the package index for pods, which this machine need not reach. `default_image` says that pods have
+    the default learner image and pip's default settings; otherwise, what would not work there is only a warning. Raises
+    SubmissionError.
+    """
     refuse_credentials("--index-url", index_url or "")
     listed = RequirementsFile.read(file)
     releases, warnings = _releases(file, listed)
     versions = {name: release.version for name, release in releases.items()}
     wanted = [requirement for requirement, _ in listed.wanted]
     named = {str(canonicalize_name(requirement.name)) for requirement in wanted}
-    # For pip, the last of these options applies.
-    options = [*listed.options, *([f"--index-url {index_url}"] if index_url else [])]
+    options = list(listed.options)
+    if index_url:
+        options.append(f"--index-url {index_url}")  # For pip, the last of these options applies.
 
-    has_index = any(re.match(r"-i|-f|--(index-url|extra-index-url|find-links)", option) for option in options)
+    problems = []
     builds = list(learner_image.build_problems(filter(_applies, wanted), versions))
-    problems = [] if has_index else builds
-    if has_index and default_image and not any("cpu" in option for option in options):
+    if not any(_INDEX_OPTION.match(option) for option in options):
+        problems += builds
+    elif default_image and not any("cpu" in option for option in options):
         warnings += [f"unless your package index has other builds than PyPI: {problem}" for problem in builds]
-    unsuited = {name for name, each in releases.items() if not learner_image.suits_python(each.requires_python)}
-    for name in sorted(unsuited):
-        problem = (
-            f"{name} {versions[name]} needs Python {releases[name].requires_python}, and the default learner image has "
-            f"{learner_image.PYTHON}"
-        )
+
+    unsuited = _python_problems(releases)
+    for name, problem in unsuited.items():
         if name in named:
             problems.append(f"{problem}; ask for an earlier version, or use another image")
         else:
@@ -84,29 +92,46 @@ def pin(file: Path, index_url: str | None = None, *, default_image: bool = True)
     if "keras" in versions and not any(name.startswith("tensorflow") for name in versions):
         warnings.append("Keras needs a backend; add tensorflow-cpu, or set KERAS_BACKEND in the groups' env")
 
-    unpinned = {*named, learner_image.OWN, *(unsuited if default_image else ())}
+    unpinned = {*named, learner_image.OWN}
+    if default_image:
+        unpinned.update(unsuited)
     return Pinned(
-        [
-            *options,
-            *([f"-c {workspace.OWN_CONSTRAINTS}"] if listed.constraints else []),
-            *(_pinned_line(requirement, line, versions) for requirement, line in listed.wanted),
-            # These are pinned like dependencies, so that an image that has them keeps its own versions.
-            *dict.fromkeys(str(each) for each in listed.of_extras if canonicalize_name(each.name) not in named),
-        ],
-        {name: version for name, version in sorted(versions.items()) if name not in unpinned},
-        [str(each) for each in listed.constraints],
-        [*warnings, *problems],
+        requirements=[*options, *_requirement_lines(listed, versions, named)],
+        dependencies={name: version for name, version in sorted(versions.items()) if name not in unpinned},
+        constraints=[str(each) for each in listed.constraints],
+        warnings=[*warnings, *problems],
     )
 
 
+def _python_problems(releases: Mapping[str, _Release]) -> dict[str, str]:
+    """Describe the releases that do not support the Python of the default learner image, by their sorted names."""
+    problems = {}
+    for name, release in sorted(releases.items()):
+        if not learner_image.suits_python(release.requires_python):
+            problems[name] = (
+                f"{name} {release.version} needs Python {release.requires_python}, and the default learner image has "
+                f"{learner_image.PYTHON}"
+            )
+    return problems
+
+
+def _requirement_lines(listed: RequirementsFile, versions: Mapping[str, str], named: set[str]) -> list[str]:
+    """Return the lines for pip that follow its options. `named` has the packages that the file names itself."""
+    lines = []
+    if listed.constraints:
+        lines.append(f"-c {workspace.OWN_CONSTRAINTS}")
+    lines += [_pinned_line(requirement, line, versions) for requirement, line in listed.wanted]
+    # These are pinned like dependencies, so that an image that has them keeps its own versions.
+    lines += dict.fromkeys(str(each) for each in listed.of_extras if canonicalize_name(each.name) not in named)
+    return lines
+
+
 def _releases(file: Path, listed: RequirementsFile) -> tuple[dict[str, _Release], list[str]]:
-    """Of the requirements and their dependencies, and warnings."""
+    """Return the releases of the requirements and their dependencies by name, and warnings."""
     here = [requirement for requirement, _ in listed.wanted if _applies(requirement)]
-    for requirement, limit in product(here, filter(_applies, listed.constraints)):
-        exact = (each.version for each in requirement.specifier if each.operator == "==" and "*" not in each.version)
-        same = canonicalize_name(limit.name) == canonicalize_name(requirement.name)
-        if same and not all(limit.specifier.contains(_public(each), True) for each in exact if "+" not in str(limit)):
-            raise SubmissionError(f"{file}: {requirement} contradicts the constraint {limit}")
+    for requirement, constraint in product(here, filter(_applies, listed.constraints)):
+        if _contradicts(requirement, constraint):
+            raise SubmissionError(f"{file}: {requirement} contradicts the constraint {constraint}")
     releases, complete = _installed([*here, *listed.of_extras], listed.constraints)
     if complete:
         return releases, []
@@ -117,7 +142,16 @@ def _releases(file: Path, listed: RequirementsFile) -> tuple[dict[str, _Release]
         if not all(_is_exact(each) or canonicalize_name(each.name) in releases for each in here):
             raise SubmissionError(f"{error}; correct the file, install them, or give exact versions") from error
         return releases, [f"{error}; pods choose the versions of their dependencies"]
-    return releases | _installed(needed, listed.constraints)[0] | resolved, []
+    dependencies, _ = _installed(needed, listed.constraints)
+    return releases | dependencies | resolved, []
+
+
+def _contradicts(requirement: Requirement, constraint: Requirement) -> bool:
+    """Whether the requirement names an exact version that the constraint excludes. Local builds are not compared."""
+    if canonicalize_name(constraint.name) != canonicalize_name(requirement.name) or "+" in str(constraint):
+        return False
+    exact = [each.version for each in requirement.specifier if each.operator == "==" and "*" not in each.version]
+    return not all(constraint.specifier.contains(_public(version), prereleases=True) for version in exact)
 
 
 def _applies(requirement: Requirement, extras: Iterable[str] = ()) -> bool:
@@ -130,10 +164,11 @@ def _installed(
 ) -> tuple[dict[str, _Release], bool]:
     """The installed releases of the requirements and their dependencies, and whether all requirements are met."""
     releases: dict[str, _Release] = {}
-    waiting, complete = [(requirement, True) for requirement in requirements], True
+    waiting = [(requirement, True) for requirement in requirements]
+    complete = True
     seen: set[tuple[str, frozenset[str]]] = set()
     while waiting:
-        requirement, named = waiting.pop()
+        requirement, is_named = waiting.pop()
         name = canonicalize_name(requirement.name)
         try:
             found = distribution(name)
@@ -141,7 +176,8 @@ def _installed(
             complete = False
             continue
         limits = [each for each in constraints if canonicalize_name(each.name) == name and _applies(each)]
-        limits += [requirement] if named else []
+        if is_named:
+            limits.append(requirement)
         if not all(each.specifier.contains(found.version, prereleases=True) for each in limits):
             complete = False
         elif (name, frozenset(requirement.extras)) not in seen:
@@ -158,37 +194,41 @@ def _needed(declared: Iterable[str] | None, extras: Iterable[str]) -> list[Requi
 
 def _resolved(file: Path, listed: RequirementsFile) -> tuple[dict[str, _Release], list[Requirement]]:
     """The releases that pip would install, and what these packages need. Nothing is installed."""
-    lines = [*listed.options, *(line for _, line in listed.wanted), *map(str, listed.of_extras)]
+    releases = {}
+    needed = []
+    for package in _pip_report(file, listed):
+        metadata = package["metadata"]
+        name = str(canonicalize_name(metadata["name"]))
+        releases[name] = _Release(_public(metadata["version"]), metadata.get("requires_python", ""))
+        needed += _needed(metadata.get("requires_dist"), package.get("requested_extras", ()))
+    return releases, needed
+
+
+def _pip_report(file: Path, listed: RequirementsFile) -> list[dict[str, Any]]:
+    """Return pip's description of each package that it would install. Raises SubmissionError."""
+    requirements = [*listed.options, *(line for _, line in listed.wanted), *map(str, listed.of_extras)]
+    constraints = [str(each) for each in listed.constraints]
     try:
         command = [*workspace.pip(sys.executable), "install", "--dry-run", "--quiet", "--no-input", "--report", "-"]
         with TemporaryDirectory() as folder:
-            for option, content in {"-r": lines, "-c": [*map(str, listed.constraints)]}.items():
+            for option, lines in (("-r", requirements), ("-c", constraints)):
                 written = Path(folder, f"pip{option}.txt")
-                written.write_text("".join(f"{line}\n" for line in content), encoding="utf-8")
+                written.write_text("".join(f"{line}\n" for line in lines), encoding="utf-8")
                 command += [option, str(written)]
             done = subprocess.run(
                 command, cwd=file.parent, capture_output=True, text=True, errors="replace", timeout=_RESOLVE_SECONDS
             )
-        report = json.loads(done.stdout)["install"] if done.returncode == 0 else None
-        told = done.stderr.strip().rpartition("\n")[2]
+        if done.returncode == 0:
+            packages: list[dict[str, Any]] = json.loads(done.stdout)["install"]
+            return packages
+        why = done.stderr.strip().rpartition("\n")[2]
     except (subprocess.TimeoutExpired, ModuleNotFoundError, ValueError, KeyError) as error:
-        report, told = None, str(error)
-    if report is None:
-        raise SubmissionError(f"{file}: some requirements are not installed here, and pip cannot resolve them ({told})")
-    releases = {
-        str(canonicalize_name(each["name"])): _Release(_public(each["version"]), each.get("requires_python", ""))
-        for each in (package["metadata"] for package in report)
-    }
-    needed = [
-        requirement
-        for each in report
-        for requirement in _needed(each["metadata"].get("requires_dist"), each.get("requested_extras", ()))
-    ]
-    return releases, needed
+        why = str(error)
+    raise SubmissionError(f"{file}: some requirements are not installed here, and pip cannot resolve them ({why})")
 
 
 def _public(version: str) -> str:
-    """Without a local part, such as +cpu, which names a build for this machine."""
+    """Return the version without its local part, such as +cpu, which names a build for this machine."""
     return Version(version).public
 
 
@@ -204,4 +244,5 @@ def _pinned_line(requirement: Requirement, line: str, versions: Mapping[str, str
     if version is None or not _applies(requirement):
         raise SubmissionError(f"{line!r} does not apply to this machine, so it needs an exact version with ==")
     extras = f"[{','.join(sorted(requirement.extras))}]" if requirement.extras else ""
-    return f"{requirement.name}{extras}=={version}{f'; {requirement.marker}' if requirement.marker else ''}"
+    marker = f"; {requirement.marker}" if requirement.marker else ""
+    return f"{requirement.name}{extras}=={version}{marker}"

@@ -30,9 +30,11 @@ _EXTRAS = re.compile(r"\[([\w\s,.-]*)\]")
 
 @dataclass
 class RequirementsFile:
+    """The lines of a requirements.txt and of the files that it includes, by their kind."""
+
     options: list[str] = field(default_factory=list)
     wanted: list[tuple[Requirement, str]] = field(default_factory=list)
-    """Each with its line. This project itself is left out, because the image has it."""
+    """The requirements, each with its line. This project itself is left out, because the image has it."""
 
     of_extras: list[Requirement] = field(default_factory=list)
     """What the named extras of this project need."""
@@ -41,11 +43,12 @@ class RequirementsFile:
 
     @classmethod
     def read(cls, file: Path) -> Self:
-        """Raises SubmissionError."""
+        """Read a file and those that it includes. Raises SubmissionError."""
         found = cls()
         for where, line, constrains in _lines(file):
             if (extras := _own_extras(line, file.parent)) is not None:
-                found.of_extras += [] if constrains else requirements_of_extras(extras, where)
+                if not constrains:
+                    found.of_extras += requirements_of_extras(extras, where)
                 continue
             if _KEPT_OPTIONS.match(line):
                 found.options.append(line)
@@ -73,27 +76,35 @@ def _lines(file: Path, including: tuple[Path, ...] = (), constrains: bool = Fals
         text = read_text(file, _MAX_BYTES)
     except (OSError, TextError) as error:
         raise SubmissionError(f"{file} cannot be read: {getattr(error, 'strerror', None) or error}") from error
-    begun = ""
+    continued = ""
     for number, written in enumerate(text.splitlines(), 1):
-        line = " ".join(re.sub(r"(^|\s)#.*", "", begun + written).split())
-        begun = line.removesuffix("\\") + " " if line.endswith("\\") else ""
-        if begun or not line:
+        without_comment = re.sub(r"(^|\s)#.*", "", continued + written)
+        line = " ".join(without_comment.split())
+        continued = line.removesuffix("\\") + " " if line.endswith("\\") else ""
+        if continued or not line:
             continue
-        if not (included := _INCLUDE.fullmatch(line)):
+        included = _INCLUDE.fullmatch(line)
+        if included is None:
             yield f"{file}, line {number}", line, constrains
-        elif "://" in included[2]:
+            continue
+        requirement_option, target = included.groups()
+        if "://" in target:
             raise SubmissionError(f"{file}, line {number}: -r and -c cannot name a URL; download that file")
-        else:
-            yield from _lines(file.parent / included[2].strip("\"'"), (*including, file.resolve()), not included[1])
+        path = file.parent / target.strip("\"'")
+        yield from _lines(path, including=(*including, file.resolve()), constrains=not requirement_option)
 
 
 def _own_extras(line: str, folder: Path) -> list[str] | None:
-    """None unless the line names this project: by its name, as a wheel, or as `pip freeze` shows a checkout."""
+    """Return the extras of a line that names this project; None for other lines.
+
+    A line can name the project by its name, as a wheel, or as `pip freeze` shows a checkout.
+    """
     target = re.sub(r"^(-e|--editable)[ =]*", "", line)
     path = unquote(_EXTRAS.sub("", target).removeprefix("file://"))
     if not (_OWN_NAME.search(target) or (_LOCATION.match(line) and _project_name(folder / path) == OWN)):
         return None
-    return re.findall(r"[\w.-]+", extras[1]) if (extras := _EXTRAS.search(target)) else []
+    extras = _EXTRAS.search(target)
+    return re.findall(r"[\w.-]+", extras[1]) if extras else []
 
 
 def _project_name(folder: Path) -> str | None:

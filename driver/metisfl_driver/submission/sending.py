@@ -31,13 +31,17 @@ class Request:
     queue: str | None = None
 
     def project(self) -> Project:
-        """Raises SubmissionError."""
+        """Read the project. Raises SubmissionError."""
         return Project.read(self.path, self.overrides, self.include)
 
     def submission(self, project: Project, namespace: str | None, cluster: Cluster | None) -> Submission:
-        """`cluster`: None if it is not asked about egress. Raises SubmissionError and ClusterError."""
+        """Return the objects to send. Raises SubmissionError and ClusterError.
+
+        With a `cluster`, this checks that pods can install the requirements, and keeps the federation's queue.
+        """
         submission = self._submission(project, namespace, cluster)
-        meta, queue = submission.federation["metadata"], self.queue
+        meta = submission.federation["metadata"]
+        queue = self.queue
         labels = meta.get("labels") or {}
         if queue is not None and not re.fullmatch(r"[a-z0-9]([-.a-z0-9]{0,61}[a-z0-9])?", queue):
             raise SubmissionError(f"{queue!r} is not the name of a queue; list them with: kubectl get localqueues")
@@ -69,7 +73,7 @@ class Request:
 
 
 def dockerfile(project: Project) -> str:
-    """It starts from the image of the project's learners."""
+    """Return a Dockerfile for the project, which starts from the image of its learners."""
     images = (group.image for group in project.federation.spec.learner_groups if group.image)
     return project.dockerfile(next(images, None) or default_image("learner"))
 
@@ -90,7 +94,10 @@ def send(cluster: Cluster, submission: Submission) -> Json:
 
 
 def _check_key_secret(cluster: Cluster, federation: Federation) -> None:
-    """The key is never submitted. Without permission to read Secrets, the operator reports a missing one."""
+    """Raise ClusterError if the Secret with the model key does not exist. The key is never submitted.
+
+    If the user may not read Secrets, the operator reports a missing one.
+    """
     if (name := mounted_key_secret(federation)) is None:
         return
     try:
