@@ -46,7 +46,7 @@ _TIME_SCALES = {
 
 
 def analyses_lines(results: Mapping[str, AnalysisResult]) -> Iterator[str]:
-    """For each analysis: a heading, its table, its problems, and an empty line."""
+    """Yield a heading, a table, the problems and an empty line for each analysis."""
     for name, stored in results.items():
         result = corrected(stored)
         heading, *lines = _lines(result)

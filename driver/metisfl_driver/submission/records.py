@@ -108,14 +108,20 @@ def _document_is_table(document: Any, *, lists_may_nest: bool = True) -> bool:
         elif id(value) not in seen:
             seen.add(id(value))
             entries = _entries(value)
-            is_flat = not any(_is_container(cell) for entry in entries for cell in _entries(entry))
-            is_whole_file = is_alone and is_flat and not isinstance(value, dict)
-            may_nest = lists_may_nest or not any(isinstance(entry, list) for entry in entries)
-            is_table = (is_flat or may_nest) and _are_rows(entries, is_whole_file=is_whole_file)
+            is_table = _is_table(value, is_alone=is_alone, lists_may_nest=lists_may_nest)
             for entry in entries:
                 is_row = is_in_row or (is_table and _is_container(entry))
                 pending.append((entry, is_row, is_alone and len(entries) == 1))
     return in_rows > elsewhere
+
+
+def _is_table(container: Any, *, is_alone: bool, lists_may_nest: bool) -> bool:
+    """Whether the entries of a list or mapping are rows. `is_alone` says that the document has nothing else."""
+    entries = _entries(container)
+    is_flat = not any(_is_container(cell) for entry in entries for cell in _entries(entry))
+    is_whole_file = is_alone and is_flat and not isinstance(container, dict)
+    may_nest = lists_may_nest or not any(isinstance(entry, list) for entry in entries)
+    return (is_flat or may_nest) and _are_rows(entries, is_whole_file=is_whole_file)
 
 
 def _is_column(value: Any) -> bool:

@@ -73,12 +73,8 @@ def pin(file: Path, index_url: str | None = None, *, default_image: bool = True)
     if index_url:
         options.append(f"--index-url {index_url}")  # For pip, the last of these options applies.
 
-    problems = []
-    builds = list(learner_image.build_problems(filter(_applies, wanted), versions))
-    if not any(_INDEX_OPTION.match(option) for option in options):
-        problems += builds
-    elif default_image and not any("cpu" in option for option in options):
-        warnings += [f"unless your package index has other builds than PyPI: {problem}" for problem in builds]
+    problems, build_warnings = _check_builds(wanted, versions, options, default_image=default_image)
+    warnings += build_warnings
 
     unsuited = _python_problems(releases)
     for name, problem in unsuited.items():
@@ -101,6 +97,18 @@ def pin(file: Path, index_url: str | None = None, *, default_image: bool = True)
         constraints=[str(each) for each in listed.constraints],
         warnings=[*warnings, *problems],
     )
+
+
+def _check_builds(
+    wanted: Iterable[Requirement], versions: Mapping[str, str], options: Sequence[str], *, default_image: bool
+) -> tuple[list[str], list[str]]:
+    """Return the problems and the warnings about builds that PyPI lacks. Another package index may have them."""
+    builds = list(learner_image.build_problems(filter(_applies, wanted), versions))
+    if not any(_INDEX_OPTION.match(option) for option in options):
+        return builds, []
+    if not default_image or any("cpu" in option for option in options):
+        return [], []
+    return [], [f"unless your package index has other builds than PyPI: {problem}" for problem in builds]
 
 
 def _python_problems(releases: Mapping[str, _Release]) -> dict[str, str]:

@@ -133,7 +133,7 @@ def invented(spec: FederationSpec, seed: int) -> dict[str, list[Any]]:
 
 def _needed_rows(recipe: Recipe) -> int:
     """Return a number of rows that is enough to fit a model, and to count each value of a category."""
-    widths = [len(column.values) if column.values else 1 for column in recipe.columns.values()]
+    widths = [len(column.values or ()) or 1 for column in recipe.columns.values()]
     for_models = 20 * sum(widths)
     for_counts = 8 * recipe.table.min_count * max(widths)
     return min(_MOST_ROWS, max(_FEWEST_ROWS, for_models, for_counts))

@@ -54,7 +54,7 @@ class ForkedProcess:
     """A process that the fork server has started."""
 
     def __init__(self, launch: Launch, log: Path, server: ForkServer) -> None:
-        """Raises ForkError."""
+        """Let the server fork the process. Raises ForkError."""
         self.name = launch.name
         self.log = log
         self.pid = server.start(launch.environment, log)

@@ -70,7 +70,7 @@ class Outcome:
     best: BestVersion | None = None
     best_model: Path | None = None
     best_metrics: Mapping[str, MetricValue] = field(default_factory=dict)
-    """By their shown names. The summary has these instead of `metrics`, which are those of the last version."""
+    """The best version's metrics, by their shown names. The summary has them instead of the last version's."""
 
     baseline: TrivialBaseline | None = None
     has_personal_tensors: bool = False
