@@ -21,29 +21,29 @@ from metisfl_driver.local.results.record import RunRecord
 
 
 async def send_run(folder: Path, record: RunRecord, spec: MlflowSpec | TensorBoardSpec) -> int:
-    """Returns the number of points that the tracker lacked. Raises TrackingError."""
-    document, federation = record.document, record.federation
+    """Send the points that a tracker lacks, and return their number. Raises TrackingError."""
+    document = record.document
+    federation = record.federation
     version = document.global_model.version if document.global_model else None
-    ended_at = (document.completion_time or record.created_at).timestamp()
     published = version if document.state is FederationState.COMPLETE else None
+    ended_at = (document.completion_time or record.created_at).timestamp()
+    started_at = document.start_time.timestamp() if document.start_time else ended_at
+    outcome = Outcome(document.state, document.reason, document.message, ended_at, published)
     points = _all_points(folder, document.committed_rounds, private=document.privacy is not None)
     tracker = tracker_of(spec, federation.metadata.name, document.uid, folder)
     try:
-        known = await tracker.open(
-            federation.spec, document.start_time.timestamp() if document.start_time else ended_at
-        )
+        known = await tracker.open(federation.spec, started_at)
         before = len(known)
         await write_missing(tracker, points, known)
-        await tracker.end(
-            Outcome(document.state, document.reason, document.message, ended_at, published), document.best
-        )
+        await tracker.end(outcome, document.best)
     finally:
         await tracker.close()
     return len(known) - before
 
 
 def _all_points(folder: Path, last_version: int, *, private: bool) -> list[Point]:
-    below, points = dict.fromkeys(MetricSource, last_version + 1), []
+    below = dict.fromkeys(MetricSource, last_version + 1)
+    points = []
     try:
         with closing(temporary_copy(folder)) as database:
             reader = PointReader(PrivacyTable(database) if private else None)

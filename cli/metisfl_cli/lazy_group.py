@@ -13,7 +13,7 @@ from metisfl.host.windows import NEEDS_UNIX, UNIX_MODULES, on_windows
 
 
 class LazyGroup(click.Group):
-    """`table` maps the name of each command to the module of `metisfl_cli.commands` that defines it."""
+    """A group that imports a command on its first use. `table` names its module in `metisfl_cli.commands`."""
 
     def __init__(self, *arguments: Any, table: Mapping[str, str], **options: Any) -> None:
         super().__init__(*arguments, **options)
@@ -47,7 +47,7 @@ class LazyGroup(click.Group):
                     formatter.write_dl(rows)
 
     def _rows(self, context: click.Context, names: Iterable[str]) -> Iterator[tuple[str, str]]:
-        """Leaves out the commands of packages that are not installed."""
+        """Yield the name and the short help of each command, except those whose packages are not installed."""
         for name in names:
             try:
                 command = self.get_command(context, name)

@@ -91,7 +91,8 @@ def federation_of(entrypoint: str, overrides: Iterable[str] = ()) -> Federation:
 def failures_shown() -> Iterator[None]:
     """Convert errors of the learner's code to click.ClickException, and print their traceback, starting with that
     code. Also print each of the learner's warnings once."""
-    log, handler = logging.getLogger(metisfl_learner.__name__), _EachMessageOnce()
+    log = logging.getLogger(metisfl_learner.__name__)
+    handler = _EachMessageOnce()
     log.addHandler(handler)
     # The user's code may add a handler to the root logger, which would repeat the messages.
     log.propagate = False
@@ -112,7 +113,7 @@ def failures_shown() -> Iterator[None]:
 
 
 class _EachMessageOnce(logging.Handler):
-    """A check creates its learner several times, and each instance logs the same warnings."""
+    """Prints each message once. A check creates its learner several times, and each logs the same warnings."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -126,7 +127,7 @@ class _EachMessageOnce(logging.Handler):
 
 
 def _traceback(error: BaseException) -> str:
-    """Empty if the error is in a table, or was only raised in the command line or the learner's package."""
+    """Return the traceback from the user's code on. It is empty if the error is in a table or only in our code."""
     if isinstance(error, TableError):
         return ""
     start = error.__traceback__

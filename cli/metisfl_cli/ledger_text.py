@@ -6,7 +6,7 @@ import json
 from collections import Counter
 from collections.abc import Iterable, Iterator
 
-from metisfl.display.formatting import number, size
+from metisfl.display.formatting import number, printable, size
 from metisfl.sites.ledger import Entry
 from metisfl.text import plural
 
@@ -24,19 +24,19 @@ def ledger_lines(entries: Iterable[Entry]) -> Iterator[str]:
         sent += entry.get("bytes", 0)
         action, details = _described(entry)
         # Terms contain the controller's text, which must not control the terminal.
-        text = "".join(each if each.isprintable() else "?" for each in ", ".join(filter(None, details)))
-        yield f"  {entry['time'][:19].replace('T', ' ')}Z  {action:<18} {text}".rstrip()
+        text = printable(", ".join(filter(None, details)))
+        time = entry["time"][:19].replace("T", " ")
+        yield f"  {time}Z  {action:<18} {text}".rstrip()
+    uploads = sum(counts[kind] for kind in _UPLOADS)
     work = f"{plural(counts['training'], 'training')}, {plural(counts['evaluating'], 'evaluation')}"
-    yield f"  {work}, {plural(sum(counts[kind] for kind in _UPLOADS), 'upload')}, {size(sent)} sent"
+    yield f"  {work}, {plural(uploads, 'upload')}, {size(sent)} sent"
 
 
 def _described(entry: Entry) -> tuple[str, list[str]]:
-    """What happened, and its details."""
+    """Return what happened, and its details. Some details may be empty."""
     match kind := entry["kind"]:
         case "terms":
-            protection = _fields(entry, "encryption", "secureAggregation", "differentialPrivacy")
-            terms = _fields(_without_overridden(entry), *_TERMS)
-            return "joined", [*terms, *(protection or ["updates in the clear"]), entry.get("confinement", "")]
+            return "joined", _terms(entry)
         case "training":
             return "asked to train", _fields(entry, "round", "epochs", "steps", "batchSize", "learningRate")
         case "evaluating":
@@ -44,22 +44,16 @@ def _described(entry: Entry) -> tuple[str, list[str]]:
         case "merging":
             return "asked to merge", [*_fields(entry, "round"), plural(entry["updates"], "update")]
         case "charge":
-            noise = [f"noise {number(entry['noiseMultiplier'])}", f"rate {number(entry['samplingRate'])}"]
-            return "spent privacy", [
-                *_fields(entry, "purpose", "steps"),
-                *noise,
-                f"ε {number(entry['epsilon'])} so far",
-                f"if the masks hold: the noise is divided into {entry['shares']} shares" if "shares" in entry else "",
-            ]
+            return "spent privacy", _charge(entry)
         case "usage" if entry["observed"]:
             return "trained", [plural(entry["examples"], "different example"), *_fields(entry, "smallestStep")]
         case "usage":
             return "trained", ["steps not observed"]
         case "question":
-            question, more = entry["question"][:_QUESTION_CHARACTERS], len(entry["question"]) > _QUESTION_CHARACTERS
-            return "got a query", [*_fields(entry, "examples"), f"{question}…" if more else question]
+            return "got a query", [*_fields(entry, "examples"), _shortened(entry["question"])]
         case "analysis":
-            return "asked to analyse", [*(_fields(entry, "name", "step") or ["census"]), *_fields(entry, "examples")]
+            step = _fields(entry, "name", "step") or ["census"]
+            return "asked to analyse", [*step, *_fields(entry, "examples")]
         case "similarRows":
             return "compared rows", [f"{entry['outcome']}: {entry['message']}"]
         case "ready":
@@ -75,33 +69,65 @@ def _described(entry: Entry) -> tuple[str, list[str]]:
         case "published":
             return "stored the model", _fields(entry, "version", "file", "sha256")
         case _ if kind in _UPLOADS:
-            what = "initial model" if entry["initial"] and kind == "model" else ""
-            content = [size(entry["bytes"]), f"sha256 {entry['sha256'][:12]}"]
-            notes = [what, *(name for name in ("merged", "encrypted") if entry.get(name))]
-            return f"sent {kind}", [*notes, *content, *_fields(entry, "examples"), *_metrics(entry)]
+            return f"sent {kind}", _upload(entry)
         case _:
-            return f"sent {kind}", _fields(entry, *(name for name in entry if name not in ("time", "kind", "taskId")))
+            names = [name for name in entry if name not in ("time", "kind", "taskId")]
+            return f"sent {kind}", _fields(entry, *names)
+
+
+def _terms(entry: Entry) -> list[str]:
+    protection = _fields(entry, "encryption", "secureAggregation", "differentialPrivacy") or ["updates in the clear"]
+    return [*_fields(_without_overridden(entry), *_TERMS), *protection, entry.get("confinement", "")]
+
+
+def _charge(entry: Entry) -> list[str]:
+    details = [
+        *_fields(entry, "purpose", "steps"),
+        f"noise {number(entry['noiseMultiplier'])}",
+        f"rate {number(entry['samplingRate'])}",
+        f"ε {number(entry['epsilon'])} so far",
+    ]
+    if "shares" in entry:
+        details.append(f"if the masks hold: the noise is divided into {entry['shares']} shares")
+    return details
+
+
+def _upload(entry: Entry) -> list[str]:
+    details = []
+    if entry["initial"] and entry["kind"] == "model":
+        details.append("initial model")
+    details += [name for name in ("merged", "encrypted") if entry.get(name)]
+    details += [size(entry["bytes"]), f"sha256 {entry['sha256'][:12]}"]
+    return [*details, *_fields(entry, "examples"), *_metrics(entry)]
+
+
+def _shortened(question: str) -> str:
+    return f"{question[:_QUESTION_CHARACTERS]}…" if len(question) > _QUESTION_CHARACTERS else question
 
 
 def _without_overridden(terms: Entry) -> Entry:
-    """Without the federation's parameters that the site's own have replaced, and that were therefore not used."""
-    if not isinstance(given := terms.get("parameters"), dict):
+    """Return the terms without the federation's parameters that the site's own have replaced."""
+    given = terms.get("parameters")
+    if not isinstance(given, dict):
         return terms
     used = {name: value for name, value in given.items() if name not in terms.get("ownParameters", {})}
     return {name: value for name, value in (terms | {"parameters": used}).items() if value != {}}
 
 
 def _fields(entry: Entry, *names: str) -> list[str]:
-    values = ((name, entry[name]) for name in names if name in entry)
-    return [
-        f"{name} {value if isinstance(value, str) else json.dumps(value, ensure_ascii=False)}" for name, value in values
-    ]
+    """Return "name value" for each of these fields that the entry has."""
+    return [f"{name} {_as_text(entry[name])}" for name in names if name in entry]
+
+
+def _as_text(value: object) -> str:
+    return value if isinstance(value, str) else json.dumps(value, ensure_ascii=False)
 
 
 def _listed(label: str, items: list[Entry] | str, key: str) -> str:
-    """`items` is a digest if the list was too long."""
-    names = items if isinstance(items, str) else " and ".join(item[key] for item in items)
-    return names and f"{label} {names}"
+    """Return the label with one field of each item; empty without items. A list that was too long is a digest."""
+    if not isinstance(items, str):
+        items = " and ".join(item[key] for item in items)
+    return f"{label} {items}" if items else ""
 
 
 def _metrics(entry: Entry) -> Iterator[str]:
@@ -110,4 +136,6 @@ def _metrics(entry: Entry) -> Iterator[str]:
         if isinstance(metrics, str):  # too long, so only the digest was recorded
             yield f"{field} {metrics}"
         else:
-            yield from (f"{prefix}{metric['name']} {number(float(metric.get('value', 0)))}" for metric in metrics)
+            for metric in metrics:
+                value = float(metric.get("value", 0))
+                yield f"{prefix}{metric['name']} {number(value)}"

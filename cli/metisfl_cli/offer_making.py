@@ -58,18 +58,22 @@ def datasets_of(cards: Mapping[str, SiteCard], folder: Path) -> dict[str, set[st
 
 @dataclass(frozen=True)
 class Source:
-    """A federation that exists. `bundles`: of its external groups. `submitted`: the archive that its pods run.
-    `embedded`: other files of its ConfigMap."""
+    """A federation that exists, and whose study can be offered."""
 
     federation: Federation
     uid: str
     bundles: Mapping[str, Bundle]
+    """The bundles of its external groups, by their names."""
+
     embedded: Mapping[str, str]
+    """The files of its ConfigMap, unless that has an archive."""
+
     submitted: bytes | None = None
+    """The archive of `metisfl submit`, which its pods run."""
 
     @classmethod
     def of_run(cls, root: Path) -> Self:
-        """Raises OfferError, SpecError, BundleError, UnicodeError and OSError."""
+        """Read the run in a folder. Raises OfferError, SpecError, BundleError, UnicodeError and OSError."""
         if (identity := RunIdentity.of(root)) is None:
             raise OfferError(f"{root} is not the folder of a run; name the --output of `metisfl run`")
         # As if the user's own file were here: the run's copy then has another name, if there is one.
@@ -84,19 +88,22 @@ class Source:
         if not all(file.exists() for file in files.values()):
             raise OfferError(f"the run in {root} has not written its bundles yet; wait until it has started")
         embedded = {file.name: file.read_text(encoding="utf-8") for file in as_run.source.glob("*") if file.is_file()}
-        return cls(federation, identity.uid, {name: read_bundle(file) for name, file in files.items()}, embedded)
+        bundles = {name: read_bundle(file) for name, file in files.items()}
+        return cls(federation, identity.uid, bundles, embedded)
 
     @classmethod
     def in_cluster(cls, cluster: Cluster, name: str, endpoint: str | None) -> Self:
-        """Raises OfferError, ClusterError and SpecError."""
+        """Read a Federation in a cluster. Raises OfferError, ClusterError and SpecError."""
         from metisfl_driver.cluster.bundles import bundle_of
         from metisfl_driver.cluster.federations import federation as read_federation
         from metisfl_driver.cluster.federations import identity
         from metisfl_driver.cluster.formatting import has_ended
 
-        if has_ended(found := read_federation(cluster, name)):
+        found = read_federation(cluster, name)
+        if has_ended(found):
             raise OfferError(f"the federation {name} has ended; submit a new one, or continue it")
-        federation, content = parse_federation(found), {}
+        federation = parse_federation(found)
+        content = {}
         if (reference := federation.spec.learner.source_ref) is not None:
             content = cluster.get(f"/api/v1/namespaces/{cluster.namespace}/configmaps/{reference.name}")
         archive = content.get("binaryData", {}).get(workspace.ARCHIVE)
@@ -107,56 +114,79 @@ class Source:
 
 @dataclass(frozen=True)
 class Code:
-    """`left_out`: files of the project that are not offered, with the reasons."""
+    """The code that an offer contains."""
 
     archive: bytes
     requirements: list[str]
     left_out: Mapping[str, str]
+    """The files of the project that are not offered, with the reasons."""
 
     @classmethod
     def of(cls, source: Source, folder: Path | None, include: Sequence[str]) -> Self:
-        """`folder`: None for the federation's ConfigMap, or without one for the current folder. Raises OfferError,
-        SubmissionError and OSError."""
-        left_out: Mapping[str, str] = {}
-        selected: set[str] = set()
+        """Collect the code in `folder`, or else in the federation's ConfigMap, or else in the current folder.
+
+        Raises OfferError, SubmissionError and OSError.
+        """
         spec = source.federation.spec
         if spec.analyses and not (spec.custom_analyses or folder or include):
-            return cls(zipped({}), [], {})
+            return cls(archive=zipped({}), requirements=[], left_out={})
+
+        left_out: dict[str, str] = {}
+        selected: set[str] = set()
         if folder is not None or include or not (source.submitted or source.embedded):
             project = Project.for_sites(folder or Path(), source.federation, dict(source.embedded), include)
-            archive, left_out = archive_of(project), project.selection.left_out
+            archive = archive_of(project)
+            left_out.update(project.selection.left_out)
             selected = project.selection.sent.keys() - source.embedded.keys()
         else:
             archive = source.submitted or zipped({name: text.encode() for name, text in source.embedded.items()})
         if len(archive) > MAX_BYTES:
             raise OfferError(f"the code has more than {MAX_BYTES // 1_000_000} MB after compression")
+
+        # The files of a ConfigMap were not selected here, so they have not been checked for tables yet.
         files = files_of(archive)
-        # The files of a ConfigMap, which were not selected here.
-        records = [
-            name
-            for name, content in files.items()
-            if name not in selected and _is_unnamed_table(name, content, include)
-        ]
-        if records:
-            files = {name: content for name, content in files.items() if name not in records}
-            archive, left_out = zipped(files), {**left_out, **dict.fromkeys(records, Reason.RECORDS)}
-        if (script := Script.of(spec.learner.command or ())) is not None and script.file not in files:
-            raise OfferError(f"the script {script.file} is not among the offered files; see --code and --include")
-        module = source.federation.spec.learner.entrypoint.partition(":")[0].replace(".", "/")
-        for name in (f"{module}.py", f"{module}/__init__.py"):
-            if name in left_out and name not in files:
-                raise OfferError(f"{name} is not offered ({left_out[name]}); add it with --include {name}")
-        file = (folder or Path()) / workspace.REQUIREMENTS
-        read = RequirementsFile.read(file) if file.name in files and file.is_file() else RequirementsFile()
-        return cls(archive, [*(str(each) for each, _ in read.wanted), *map(str, read.of_extras)], left_out)
+        tables = [name for name in files if name not in selected and _is_unnamed_table(name, files[name], include)]
+        if tables:
+            files = {name: content for name, content in files.items() if name not in tables}
+            archive = zipped(files)
+            left_out.update(dict.fromkeys(tables, Reason.RECORDS))
+
+        _check_main_file(source.federation, files, left_out)
+        return cls(archive, _requirements(folder or Path(), files), left_out)
 
     def has_entrypoint(self, entrypoint: str) -> bool:
-        module = entrypoint.partition(":")[0].replace(".", "/")
-        return bool({f"{module}.py", f"{module}/__init__.py"} & files_of(self.archive).keys())
+        files = files_of(self.archive)
+        return any(name in files for name in _files_of_entrypoint(entrypoint))
+
+
+def _files_of_entrypoint(entrypoint: str) -> tuple[str, str]:
+    """Return the two files that can define an entrypoint's module."""
+    module = entrypoint.partition(":")[0].replace(".", "/")
+    return (f"{module}.py", f"{module}/__init__.py")
+
+
+def _check_main_file(federation: Federation, files: Mapping[str, bytes], left_out: Mapping[str, str]) -> None:
+    """Raise OfferError if the script is not offered, or if the file of the learner's class was left out."""
+    script = Script.of(federation.spec.learner.command or ())
+    if script is not None and script.file not in files:
+        raise OfferError(f"the script {script.file} is not among the offered files; see --code and --include")
+    for name in _files_of_entrypoint(federation.spec.learner.entrypoint):
+        if name in left_out and name not in files:
+            raise OfferError(f"{name} is not offered ({left_out[name]}); add it with --include {name}")
+
+
+def _requirements(folder: Path, files: Mapping[str, bytes]) -> list[str]:
+    """Return the requirements in the folder's requirements.txt, if that is among the offered files."""
+    file = folder / workspace.REQUIREMENTS
+    if file.name not in files or not file.is_file():
+        return []
+    listed = RequirementsFile.read(file)
+    wanted = [requirement for requirement, _ in listed.wanted]
+    return [str(requirement) for requirement in (*wanted, *listed.of_extras)]
 
 
 def check_can_be_offered(federation: Federation) -> None:
-    """Raises OfferError."""
+    """Raise OfferError if sites could not accept an offer of this federation."""
     spec = federation.spec
     if spec.learner.command and Script.of(spec.learner.command) is None:
         raise OfferError(
@@ -170,11 +200,13 @@ def check_can_be_offered(federation: Federation) -> None:
 
 
 def make_offers(source: Source, code: Code, sites: Sequence[str], now: datetime, expires: datetime) -> list[Offer]:
-    """One for each external group in `sites`. Raises OfferError."""
+    """Return an offer for each external group that is named in `sites`. Raises OfferError."""
     spec = source.federation.spec
     check_can_be_offered(source.federation)
     offers = []
-    for group in (each for each in spec.learner_groups if each.external and each.name in sites):
+    for group in spec.learner_groups:
+        if not group.external or group.name not in sites:
+            continue
         bundle = source.bundles[group.name]
         if bundle.spec.tls is None:
             raise OfferError(_NEEDS_TLS)
@@ -202,9 +234,10 @@ def offered_to(study: str, inbox: str, sites: Sequence[str]) -> tuple[str, list[
     run = RunIdentity.of(Path(study))
     wanted = study if run is None else study_id(run.federation, run.uid)
     found = {site: Inbox(inbox, site).ids(wanted) for site in sites}
-    if not (ids := sorted({each for listed in found.values() for each in listed})):
+    ids = sorted({each for listed in found.values() for each in listed})
+    if not ids:
         raise OfferError(f"the inbox lists no study {study}; if release 0.3.0 has offered it, first offer it again")
-    if ids[1:]:
+    if len(ids) > 1:
         raise OfferError(f"several studies are named {study}; name a run's folder, or one of {', '.join(ids)}")
     return ids[0], [site for site, listed in found.items() if listed]
 

@@ -41,18 +41,19 @@ class DiskFailed(click.ClickException):
 
 
 def cluster_options(command: F) -> F:
-    """-n and --context, as `namespace` and `kube_context`."""
-    context = click.option(
+    """Add the options -n and --context, which the command gets as `namespace` and `kube_context`."""
+    context_option = click.option(
         "--context", "kube_context", metavar="NAME", help="Kubeconfig context to use.  [default: the current context]"
     )
-    return click.option(
+    namespace_option = click.option(
         "-n", "--namespace", help="Namespace of the Federation.  [default: the namespace of the context]"
-    )(context(command))
+    )
+    return namespace_option(context_option(command))
 
 
 @contextmanager
 def connected_cluster(kube_context: str | None, namespace: str | None) -> Iterator[Cluster]:
-    """The cluster to work with; what it does not give becomes a ClickException."""
+    """Connect to the cluster. A ClusterError in the block becomes a ClickException."""
     from metisfl_cli.extras import require
 
     require("cluster", "kubernetes")

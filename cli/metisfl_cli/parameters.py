@@ -11,7 +11,7 @@ F = TypeVar("F", bound=Callable[..., Any])
 
 
 def parameters_option(command: F) -> F:
-    """-p KEY=VALUE, as the dictionary `parameters`."""
+    """Add the option -p KEY=VALUE, which the command gets as the dictionary `parameters`."""
     return click.option(
         "parameters",
         "--parameters",

@@ -46,8 +46,10 @@ def drawn(shares: Sequence[DataShare]) -> Iterator[str]:
     width = max(len("learner"), *(len(share.learner) for share in shares))
     most = max(share.train for share in shares)
     highest = max((count for share in shares for count in share.classes.values()), default=0)
-    heading = f"{'learner':<{width}}  {'examples':>8}  {'held out':>8}  "
-    yield (heading + (f"{'':<{_BAR}}  {_names(classes)}" if classes else "")).rstrip()
+    heading = f"{'learner':<{width}}  {'examples':>8}  {'held out':>8}"
+    if classes:
+        heading += f"  {'':<{_BAR}}  {_names(classes)}"
+    yield heading.rstrip()
     for share in shares:
         bar = "█" * math.ceil(_BAR * share.train / most)
         columns = "".join(_column(share.classes.get(label, 0), highest) for label in classes)
@@ -61,4 +63,6 @@ def _column(count: int, highest: int) -> str:
 def _names(classes: Sequence[Any]) -> str:
     """One character for each class, or else the first and the last class."""
     names = [str(label) for label in classes]
-    return "".join(names) if all(len(name) == 1 for name in names) else f"classes {names[0]} to {names[-1]}"
+    if all(len(name) == 1 for name in names):
+        return "".join(names)
+    return f"classes {names[0]} to {names[-1]}"

@@ -21,4 +21,5 @@ def replace_unsupported_characters() -> None:
 def _replace(error: UnicodeError) -> tuple[str, int]:
     if not isinstance(error, UnicodeEncodeError):
         raise error
-    return "".join(_REPLACEMENTS.get(character, "?") for character in error.object[error.start : error.end]), error.end
+    unsupported = error.object[error.start : error.end]
+    return "".join(_REPLACEMENTS.get(character, "?") for character in unsupported), error.end

@@ -55,10 +55,9 @@ def export(name: str, output: Path | None, namespace: str | None, kube_context: 
                 encrypted = encrypts_models(cluster, name)
                 manifest, sha256 = fetch_archive(cluster, name, target)
     except ArchiveError as error:
-        problem = (
-            f"the state in {run} is damaged: {error}" if run else f"the archive arrived damaged: {error}; try again"
-        )
-        raise click.ClickException(problem) from error
+        if run:
+            raise click.ClickException(f"the state in {run} is damaged: {error}") from error
+        raise click.ClickException(f"the archive arrived damaged: {error}; try again") from error
     except OSError as error:
         raise click.ClickException(f"{target} cannot be written: {error.strerror or error}") from error
     click.echo(f"{target}: {manifest.content} of {name}, {size(target.stat().st_size)}, sha256 {sha256}")
@@ -133,13 +132,13 @@ def restore(
             wanted = Claim(lost.name, size or enough, storage_class or lost.storage_class)
         else:
             wanted = Claim(claim or f"{manifest.federation}-restored", size or needed, storage_class)
-        made = Archive(archive, length, sha256, manifest)
+        verified = Archive(path=archive, bytes=length, sha256=sha256, manifest=manifest)
         try:
-            left = restore(cluster, made, wanted, image or default_image("controller"), timeout)
+            cleanup_advice = restore(cluster, verified, wanted, image or default_image("controller"), timeout)
         except OSError as error:
             raise click.ClickException(f"{archive} cannot be read: {error.strerror or error}") from error
-        if left:
-            click.echo(left, err=True)
+        if cleanup_advice:
+            click.echo(cleanup_advice, err=True)
         click.echo(f"{wanted.name} in {cluster.location}: {manifest.content} of {manifest.federation}")
         if lost is not None and wanted.name == lost.name:
             retry(cluster, manifest.federation)

@@ -13,6 +13,7 @@ from metisfl_cli.run_folders.choice import local_run, target_argument
 if TYPE_CHECKING:
     from metisfl_cli.run_folders.local_run import LocalRun
     from metisfl_driver.bundle import Bundle
+    from metisfl_driver.cluster.access import Cluster
 
 
 @click.command(short_help="Write the bundle with which a site joins.")
@@ -47,20 +48,14 @@ def bundle(
     from metisfl_driver.bundle import bundle_yaml, write_bundle
 
     if run := local_run(name, namespace, kube_context):
-        made, encrypted = _of_run(run, group, endpoint), run.federation.spec.scheme.facts.encrypted
+        made = _of_run(run, group, endpoint)
+        encrypted = run.federation.spec.scheme.facts.encrypted
     else:
         with connected_cluster(kube_context, namespace) as cluster:
-            from pydantic import ValidationError
-
-            from metisfl_driver.cluster.bundles import bundle_of
             from metisfl_driver.cluster.federations import encrypts_models
 
             encrypted = encrypts_models(cluster, name)
-            try:
-                made = bundle_of(cluster, name, group, endpoint)
-            except ValidationError as error:
-                told = "; ".join(f"{'.'.join(map(str, e['loc']))}: {e['msg']}" for e in error.errors())
-                raise click.UsageError(f"the bundle cannot be created: {told}") from error
+            made = _of_federation(cluster, name, group, endpoint)
     if str(output) == "-":
         click.echo(bundle_yaml(made), nl=False)
         return
@@ -69,6 +64,21 @@ def bundle(
     except OSError as error:
         raise click.ClickException(f"{output} cannot be written: {error.strerror or error}") from error
     click.echo(_summary(made, output, encrypted))
+
+
+def _of_federation(cluster: Cluster, name: str, group: str | None, endpoint: str | None) -> Bundle:
+    from pydantic import ValidationError
+
+    from metisfl_driver.cluster.bundles import bundle_of
+
+    try:
+        return bundle_of(cluster, name, group, endpoint)
+    except ValidationError as error:
+        problems = []
+        for problem in error.errors():
+            field = ".".join(map(str, problem["loc"]))
+            problems.append(f"{field}: {problem['msg']}")
+        raise click.UsageError(f"the bundle cannot be created: {'; '.join(problems)}") from error
 
 
 def _of_run(run: LocalRun, group: str | None, endpoint: str | None) -> Bundle:
@@ -99,6 +109,9 @@ def _summary(made: Bundle, output: Path, encrypted: bool) -> str:
 
         until = read_certificates(spec.tls.certificate.encode())[0].not_valid_after_utc
         lines.append(f"new learners can enrol with it until {until:%Y-%m-%d %H:%M} UTC")
+    command = f"metisfl join {output.name}"
     if encrypted:
         lines.append("models are encrypted; the site gets the model key from another site, as bundles never contain it")
-    return "\n".join([*lines, f"the site runs: metisfl join {output.name}{' --key FILE' if encrypted else ''}"])
+        command += " --key FILE"
+    lines.append(f"the site runs: {command}")
+    return "\n".join(lines)

@@ -71,13 +71,26 @@ def check(
             raise click.UsageError("--sites compares the file as it is; omit --learner and -p")
         context.exit(_compare_with_sites(Path(target), sites, overrides))
     from metisfl_cli.learners import chosen_learner, federation_of, read_federation
-    from metisfl_cli.trial.groups import first_learners, group_environment, group_name
+    from metisfl_cli.trial.groups import first_learners, group_name
 
     if target.endswith(".py"):
         raise click.UsageError(f"{target} is a Python file; name its class too, as in {Path(target).stem}:MyLearner")
     is_class = ":" in target and not Path(target).exists()
     federation = federation_of(target, overrides) if is_class else read_federation(context, Path(target), overrides)
     learners = [chosen_learner(federation, learner)] if learner else first_learners(federation)
+    failed = _try_learners(federation, learners, parameters)
+    tried = set(map(group_name, learners))
+    others = [group.name for group in federation.spec.learner_groups if group.name not in tried]
+    if others and not learner:
+        click.echo(f"not tried, because they have no learners on this machine: {', '.join(others)}")
+    if failed:
+        raise click.ClickException(f"the check failed for {', '.join(failed)}")
+
+
+def _try_learners(federation: Federation, learners: list[Terms], parameters: dict[str, str]) -> list[str]:
+    """Try each learner, and return the names of those that fail. The error of a single learner is raised instead."""
+    from metisfl_cli.trial.groups import group_environment
+
     failed = []
     for terms in learners:
         try:
@@ -88,12 +101,7 @@ def check(
                 raise
             error.show()
             failed.append(terms.learner_id)
-    tried = set(map(group_name, learners))
-    others = [group.name for group in federation.spec.learner_groups if group.name not in tried]
-    if others and not learner:
-        click.echo(f"not tried, because they have no learners on this machine: {', '.join(others)}")
-    if failed:
-        raise click.ClickException(f"the check failed for {', '.join(failed)}")
+    return failed
 
 
 def _try_learner(federation: Federation, terms: Terms, parameters: dict[str, str], *, in_detail: bool) -> None:
@@ -120,6 +128,7 @@ def _try_learner(federation: Federation, terms: Terms, parameters: dict[str, str
 
 
 def _compare_with_sites(file: Path, sites: Path, overrides: tuple[str, ...]) -> int:
+    """Print which sites would refuse the study, and return the exit status."""
     require("cluster", "packaging", "pathspec")
     from metisfl_cli.trial import sites as trial_sites
     from metisfl_driver.local.definition import Definition, DefinitionError
@@ -131,11 +140,12 @@ def _compare_with_sites(file: Path, sites: Path, overrides: tuple[str, ...]) -> 
         definition = Definition.read(file, overrides)
         if definition.federation.spec.table is not None:
             require("tables", *TABLES)
-        found = trial_sites.verdicts(definition, sites)
+        verdicts = trial_sites.verdicts(definition, sites)
     except DefinitionError as error:
         raise click.UsageError(str(error)) from error
     except (OfferError, SubmissionError, OSError) as error:
         raise click.UsageError(escaped(str(error))) from error
-    for line in trial_sites.lines(found, sites):
+    for line in trial_sites.lines(verdicts, sites):
         click.echo(escaped(line))
-    return int(any(each is None or each.refusals for each in found.values()))
+    would_fail = any(verdict is None or verdict.refusals for verdict in verdicts.values())
+    return 1 if would_fail else 0

@@ -35,7 +35,7 @@ def compare(runs: tuple[Path, ...], output: Path) -> None:
     from metisfl_driver.local.results import comparison
     from metisfl_driver.local.results.record import RecordError, read_record
 
-    folders = [run.parent if run.name == RunFolder(run).summary.name else run for run in runs]
+    folders = [_folder_of(run) for run in runs]
     try:
         records = [read_record(RunFolder(folder).summary) for folder in folders]
     except RecordError as error:
@@ -47,3 +47,10 @@ def compare(runs: tuple[Path, ...], output: Path) -> None:
     except OSError as error:
         raise click.ClickException(f"{output} cannot be written: {error.strerror or error}") from error
     click.echo(f"\ncurves: {output}")
+
+
+def _folder_of(run: Path) -> Path:
+    """Return the folder of a run, which users may also name by its summary."""
+    from metisfl_driver.local.folder.run_folder import RunFolder
+
+    return run.parent if run.name == RunFolder(run).summary.name else run

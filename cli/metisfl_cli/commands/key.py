@@ -28,7 +28,7 @@ def key_option(help: str, *, required: bool = False) -> Callable[[_Command], _Co
 
 
 def read_key(file: Path) -> ModelKey:
-    """Raises click.BadParameter."""
+    """Read a model key. Raises click.BadParameter."""
     from metisfl.encryption.keys import ModelKey, ModelKeyError
 
     try:
@@ -66,15 +66,15 @@ def new(output: Path) -> None:
     from metisfl.encryption.keys import ModelKey
     from metisfl.federation.names import create_key_secret_command, model_key_secret
 
-    made = ModelKey.new()
+    model_key = ModelKey.new()
     try:
-        made.write(output)
+        model_key.write(output)
     except FileExistsError:
         raise click.ClickException(f"{output} exists, and is not replaced; choose another file with -o") from None
     except OSError as error:
         raise click.ClickException(f"{output} cannot be written: {error.strerror or error}") from error
     file = shlex.quote(str(output))
-    click.echo(f"{output}: model key {made.fingerprint}; keep a copy, because models cannot be read without it")
+    click.echo(f"{output}: model key {model_key.fingerprint}; keep a copy, because models cannot be read without it")
     click.echo(f"at a site:    metisfl join bundle.yaml --key {file}")
     click.echo(f"in a cluster: {create_key_secret_command(model_key_secret('FEDERATION'), 'NAMESPACE', file)}")
 

@@ -33,8 +33,7 @@ def ledger(state_dir: Path | None, as_json: bool, only_left: bool) -> None:
       metisfl ledger /var/lib/metisfl/learner --json
     """
     from metisfl.sites.budget_file import RecordError
-    from metisfl.sites.ledger import FILE, LedgerError, file_of, read_ledger
-    from metisfl_cli.ledger_text import ledger_lines
+    from metisfl.sites.ledger import FILE, LedgerError, file_of
 
     if state_dir is None:
         files = sorted(SITES.glob(f"*/{FILE}"))
@@ -50,8 +49,7 @@ def ledger(state_dir: Path | None, as_json: bool, only_left: bool) -> None:
             if not as_json:
                 click.echo(file)
             if not only_left:
-                for line in map(json.dumps, read_ledger(file)) if as_json else ledger_lines(read_ledger(file)):
-                    click.echo(line)
+                _show_entries(file, as_json=as_json)
             if only_left or not as_json:
                 folder = state_dir if state_dir is not None and state_dir.is_dir() else file.parent
                 _show_left(folder, as_json=as_json, asked=only_left)
@@ -61,7 +59,18 @@ def ledger(state_dir: Path | None, as_json: bool, only_left: bool) -> None:
         raise click.ClickException(str(error)) from error
 
 
+def _show_entries(file: Path, *, as_json: bool) -> None:
+    from metisfl.sites.ledger import read_ledger
+    from metisfl_cli.ledger_text import ledger_lines
+
+    entries = read_ledger(file)
+    lines = map(json.dumps, entries) if as_json else ledger_lines(entries)
+    for line in lines:
+        click.echo(line)
+
+
 def _show_left(state_dir: Path, *, as_json: bool, asked: bool) -> None:
+    """Print what is left of a policy's limits. A missing record is only mentioned if the user has `asked` for it."""
     from metisfl.sites.record import Link
     from metisfl.sites.row_history import notice_lines
     from metisfl_site.record_text import left_lines, left_of

@@ -93,12 +93,13 @@ def get(
                 from metisfl_driver.cluster.controller import fetch_model
 
                 version = fetch_model(cluster, name, model_version, output, key)
-        count, encrypted = output.stat().st_size, is_encrypted(output)
+        file_bytes = output.stat().st_size
+        encrypted = is_encrypted(output)
     except (DownloadError, EncryptionError) as error:
         raise click.ClickException(str(error)) from error
     except OSError as error:
         raise click.ClickException(f"{output} cannot be written: {error.strerror or error}") from error
-    click.echo(f"{output}: {size(count)}")
+    click.echo(f"{output}: {size(file_bytes)}")
     if encrypted:
         command = shlex.join(["metisfl", "model", "decrypt", str(output), "--key", "FILE"])
         click.echo(f"the model is encrypted; to read it, run: {command}", err=True)

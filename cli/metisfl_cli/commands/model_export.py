@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import json
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import TYPE_CHECKING
@@ -75,7 +77,7 @@ def export(
     """
     require("learner", "threadpoolctl")
     from metisfl.display.formatting import size
-    from metisfl.wire.model_files import PREPARATION_FILE, is_of_mock_run, read_model, read_preparation
+    from metisfl.wire.model_files import is_of_mock_run, read_model, read_preparation
     from metisfl_cli.learners import chosen_learner, failures_shown, read_federation
     from metisfl_cli.run_folders.exported_version import chosen_file, version_lines
     from metisfl_cli.trial import learner as trial
@@ -94,7 +96,8 @@ def export(
         if output.exists() and any(output.iterdir()):
             raise click.UsageError(f"{output} is not empty; choose an empty or new folder with --output")
         model = chosen_file(model, version)
-        trained, preparation = read_model(model), read_preparation(model)
+        trained = read_model(model)
+        preparation = read_preparation(model)
         with model.open("rb") as opened:
             if is_of_mock_run(opened):
                 click.echo(f"warning: {model} is of a mock run on invented rows; the export does not say so", err=True)
@@ -106,15 +109,10 @@ def export(
     _warn_of_other_parameters(chosen, parameters, RunFolder(model.parent).summary)
     click.echo(f"creating {federation.spec.learner.entrypoint} as {chosen.learner_id}", err=True)
     try:
-        output.mkdir(parents=True, exist_ok=True)
-        # Files are only moved into place if the export succeeds.
-        with failures_shown(), TemporaryDirectory(dir=output, prefix=".unfinished-") as unfinished:
-            export_model(trial.prepare(federation, chosen, parameters), trained, Path(unfinished), merge=merge)
+        with _written_whole(output) as unfinished, failures_shown():
+            export_model(trial.prepare(federation, chosen, parameters), trained, unfinished, merge=merge)
             if preparation:
-                text = json.dumps(json.loads(preparation), indent=2, ensure_ascii=False)
-                (Path(unfinished) / PREPARATION_FILE).write_text(f"{text}\n", encoding="utf-8")
-            for written in list(Path(unfinished).iterdir()):
-                written.rename(output / written.name)
+                _write_preparation(preparation, unfinished)
     except OSError as error:
         raise click.ClickException(f"{output} cannot be written: {error.strerror or error}") from error
     except click.ClickException as error:
@@ -136,6 +134,23 @@ def export(
         )
 
 
+@contextmanager
+def _written_whole(output: Path) -> Iterator[Path]:
+    """Yield a temporary folder, whose files are only moved to `output` if the block succeeds."""
+    output.mkdir(parents=True, exist_ok=True)
+    with TemporaryDirectory(dir=output, prefix=".unfinished-") as unfinished:
+        yield Path(unfinished)
+        for written in list(Path(unfinished).iterdir()):
+            written.rename(output / written.name)
+
+
+def _write_preparation(preparation: str, folder: Path) -> None:
+    from metisfl.wire.model_files import PREPARATION_FILE
+
+    text = json.dumps(json.loads(preparation), indent=2, ensure_ascii=False)
+    (folder / PREPARATION_FILE).write_text(f"{text}\n", encoding="utf-8")
+
+
 def _has_other_columns(preparation: str, declared: TableSpec | None) -> bool:
     """Whether the model was trained with another target or other columns than the `declared` ones."""
     from metisfl.tables.preparation import Preparation
@@ -145,25 +160,24 @@ def _has_other_columns(preparation: str, declared: TableSpec | None) -> bool:
 
 
 def _how_to_predict(output: Path, preparation: str, parameters: dict[str, str]) -> str:
-    """The indented lines are a program."""
+    """Return instructions for predicting from a table. Their indented lines are a program."""
     from metisfl.tables.preparation import Preparation
     from metisfl_learner.tables.options import PREFIX
 
     lines = [
         "from metisfl_learner.tables import read_inputs",
         f"x = read_inputs({str(output)!r}, 'new-rows.csv')",
-        *(
-            line.format(file=repr(str(output / name)))
-            for name, program in _PREDICTION.items()
-            if (output / name).exists()
-            for line in program
-        ),
     ]
+    for name, program in _PREDICTION.items():
+        file = output / name
+        if file.exists():
+            lines += [line.format(file=repr(str(file))) for line in program]
     text = (
         "\nThe model takes prepared inputs (filled, scaled and one-hot encoded), and gives wrong results for the "
         "table's own columns.\nTo predict from a table:\n\n" + "".join(f"    {line}\n" for line in lines)
     )
-    if options := {name: value for name, value in parameters.items() if name.startswith(PREFIX)}:
+    options = {name: value for name, value in parameters.items() if name.startswith(PREFIX)}
+    if options:
         text += (
             "\nThe model does not store how a file is written. For one like this learner's, also pass\n"
             f"parameters={options!r}\n"
@@ -176,7 +190,10 @@ def _how_to_predict(output: Path, preparation: str, parameters: dict[str, str]) 
 
 
 def _warn_of_other_parameters(chosen: Terms, given: dict[str, str], summary: Path) -> None:
-    """A parameter such as LoRA's alpha changes a model's predictions, but not the names and shapes of its tensors."""
+    """Warn if the run had other parameters than the learner that exports its model, except for the `given` ones.
+
+    A parameter such as LoRA's alpha changes a model's predictions, but not the names and shapes of its tensors.
+    """
     from metisfl_cli.learners import learners_of
     from metisfl_driver.local.results.record import RecordError, read_record
 
@@ -184,9 +201,10 @@ def _warn_of_other_parameters(chosen: Terms, given: dict[str, str], summary: Pat
         federation = read_record(summary).federation
     except RecordError:  # the model is not in the folder of a run
         return
-    of_run = next((each.parameters for each in learners_of(federation) if each.learner_id == chosen.learner_id), None)
-    of_run = federation.spec.learner.parameters if of_run is None else of_run
-    names = sorted({name for name, _ in of_run.items() ^ chosen.parameters.items()} - given.keys())
+    by_learner = {learner.learner_id: learner.parameters for learner in learners_of(federation)}
+    of_run = by_learner.get(chosen.learner_id, federation.spec.learner.parameters)
+    differing = {name for name, _ in of_run.items() ^ chosen.parameters.items()}
+    names = sorted(differing - given.keys())
     if names:
         click.echo(
             f"warning: the run had other values of the parameters {', '.join(names)}; if the model depends on them, "

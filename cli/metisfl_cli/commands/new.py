@@ -69,8 +69,9 @@ def new(
     """
     template = _chosen_template(framework, data, target, task, parameters)
     texts = template.files(federation_name(folder))
-    if present := [file for file in texts if (folder / file).exists()]:
-        raise click.UsageError(f"{folder} already has a {present[0]}; choose another folder")
+    for file in texts:
+        if (folder / file).exists():
+            raise click.UsageError(f"{folder} already has a {file}; choose another folder")
     try:
         folder.mkdir(parents=True, exist_ok=True)
         for file, text in texts.items():
@@ -78,6 +79,10 @@ def new(
     except OSError as error:
         raise click.ClickException(f"cannot write to {folder}: {error.strerror or error}") from error
     click.echo(f"wrote {', '.join(texts)} to {folder}; next:")
+    _print_next_steps(template, framework, folder)
+
+
+def _print_next_steps(template: Template, framework: str, folder: Path) -> None:
     if lacking(template.extra, *template.modules):
         click.echo(f"  {how_to_install(template.extra)}")
     if framework == "keras" and lacking("keras", os.environ.get("KERAS_BACKEND") or "tensorflow"):

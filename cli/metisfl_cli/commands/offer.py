@@ -27,7 +27,7 @@ _SETTLING_SECONDS = 1.0
 
 @contextmanager
 def one_line_errors() -> Iterator[None]:
-    """Problems with offers and files become a ClickException, whose text cannot control the terminal."""
+    """Turn problems with offers and files into a ClickException, whose text cannot control the terminal."""
     from metisfl_site.offers import OfferError
     from metisfl_site.offers.text.summary import escaped
 
@@ -120,7 +120,9 @@ def offer(
     from metisfl_site.offers.format.offer import MAX_BYTES, TOO_LARGE, seal
 
     with one_line_errors():
-        key, cards, now = read_signing_key(sign), read_cards(sites), datetime.now(UTC)
+        key = read_signing_key(sign)
+        cards = read_cards(sites)
+        now = datetime.now(UTC)
         if withdraw:
             _withdraw(study, cards, key, to, dry_run=dry_run)
             return
@@ -131,37 +133,44 @@ def offer(
             raise OfferError(f"{study} cannot be offered: {error}") from error
         offers = make_offers(source, offered, list(cards), now, now + timedelta(days))
         if not offers:
-            groups, known = ", ".join(source.bundles) or "none", ", ".join(cards) or "none"
+            groups = ", ".join(source.bundles) or "none"
+            known = ", ".join(cards) or "none"
             raise OfferError(f"no external group ({groups}) has the name of a site in {sites} ({known})")
-        sealed = [seal(each, key, cards[each.site].key) for each in offers]
-        if max(map(len, sealed)) > MAX_BYTES:
+        sealed = {each.site: seal(each, key, cards[each.site].key) for each in offers}
+        if max(map(len, sealed.values())) > MAX_BYTES:
             raise OfferError(f"the offer cannot be sent: {TOO_LARGE}")
-        _list(source, offered)
-        datasets = datasets_of(cards, sites)
-        if "://" not in to and not dry_run:
-            Path(to).mkdir(parents=True, exist_ok=True)
-        for each, content in zip(offers, sealed, strict=True):
-            _send(each, content, to, dry_run=dry_run)
-            if each.terms.dataset not in datasets[each.site]:
-                click.echo(f"warning: the file of {each.site} lists no data set {each.terms.dataset}", err=True)
-        if not dry_run:
-            _read_back(
-                offers[0].study_id, {each.site: content for each, content in zip(offers, sealed, strict=True)}, to
-            )
+        _list_code(source, offered)
+        _send_all(offers, sealed, datasets_of(cards, sites), to, dry_run=dry_run)
     for group in sorted(source.bundles.keys() - cards.keys()):
         click.echo(f"warning: {group} gets no offer, because {sites} has no file of such a site", err=True)
+
+
+def _send_all(
+    offers: list[Offer], sealed: dict[str, bytes], datasets: dict[str, set[str]], to: str, *, dry_run: bool
+) -> None:
+    """Put each offer into the inbox. `sealed` has the encrypted offers, and `datasets` the data sets, by site."""
+    if "://" not in to and not dry_run:
+        Path(to).mkdir(parents=True, exist_ok=True)
+    for each in offers:
+        _send(each, sealed[each.site], to, dry_run=dry_run)
+        if each.terms.dataset not in datasets[each.site]:
+            click.echo(f"warning: the file of {each.site} lists no data set {each.terms.dataset}", err=True)
+    if not dry_run:
+        _read_back(offers[0].study_id, sealed, to)
 
 
 def _send(offer: Offer, sealed: bytes, to: str, *, dry_run: bool) -> None:
     from metisfl_site.offers.format.inbox import Inbox
 
-    what, inbox = f"{offer.terms.study} as {offer.short_digest}, until {offer.expires:%Y-%m-%d}", Inbox(to, offer.site)
+    what = f"{offer.terms.study} as {offer.short_digest}, until {offer.expires:%Y-%m-%d}"
+    inbox = Inbox(to, offer.site)
     if dry_run:
         click.echo(f"{offer.site}: would offer {what}")
         return
     inbox.put(offer.study_id, sealed)
     click.echo(f"{offer.site}: offered {what}")
-    if others := [each for each in inbox.ids(offer.terms.study) if each != offer.study_id]:
+    others = [study_id for study_id in inbox.ids(offer.terms.study) if study_id != offer.study_id]
+    if others:
         click.echo(
             f"warning: {offer.site} was offered another run with this name ({others[-1]}), and calls this one "
             f"{offer.study_id}; a site of release 0.3.0 replaces that run with this one",
@@ -170,15 +179,14 @@ def _send(offer: Offer, sealed: bytes, to: str, *, dry_run: bool) -> None:
 
 
 def _read_back(study_id: str, sent: dict[str, bytes], to: str, *, withdraws: bool = False) -> None:
-    """`sent`: by site. Raises OfferError."""
+    """Raise OfferError unless the inbox still has what was `sent` to each site."""
     from metisfl_site.offers import OfferError
     from metisfl_site.offers.format.inbox import Inbox
 
     if "://" in to:  # A command that has read the index before this one wrote it needs a moment to replace it.
         time.sleep(_SETTLING_SECONDS)
-    if lost := [
-        site for site, sealed in sent.items() if not Inbox(to, site).has(study_id, sealed, withdraws=withdraws)
-    ]:
+    lost = [site for site, sealed in sent.items() if not Inbox(to, site).has(study_id, sealed, withdraws=withdraws)]
+    if lost:
         raise OfferError(f"another command has overwritten {study_id} for {', '.join(lost)}; run this one again")
 
 
@@ -198,7 +206,8 @@ def _withdraw(study: str, cards: dict[str, SiteCard], key: Ed25519PrivateKey, to
             Inbox(to, site).put(study_id, sent[site], withdraws=True)
         click.echo(f"{site}: {'would withdraw' if dry_run else 'withdrew'} {study_id}")
     _read_back(study_id, sent, to, withdraws=True)
-    if others := [site for site in cards if site not in sites]:
+    others = [site for site in cards if site not in sites]
+    if others:
         why = "their part of the inbox does not list it, or may not be read"
         click.echo(f"warning: it is not withdrawn from {', '.join(others)}: {why}", err=True)
     click.echo("sites keep the files that they have fetched; one of release 0.3.0 does not understand a withdrawal")
@@ -221,7 +230,8 @@ def _source(study: str, endpoint: str | None, namespace: str | None, kube_contex
             raise click.UsageError("--endpoint must be HOST:PORT") from error
 
 
-def _list(source: Source, code: Code) -> None:
+def _list_code(source: Source, code: Code) -> None:
+    """Print which files are offered and which are not, and warn of those that may be tables or are missing."""
     from metisfl.sites.study_terms import Script
     from metisfl_driver.submission.files import Reason
     from metisfl_driver.submission.records import looks_like_records
@@ -232,15 +242,18 @@ def _list(source: Source, code: Code) -> None:
     click.echo(f"code: {', '.join(files) or 'no files'}")
     if code.left_out:
         click.echo(escaped(f"not offered, unless named with --include: {', '.join(code.left_out)}"))
-    if records := [name for name, reason in code.left_out.items() if reason == Reason.RECORDS]:
-        click.echo(escaped(f"left out, because they look like rows of a table: {', '.join(records)}"))
-    if records := [name for name, content in files.items() if looks_like_records(name, content)]:
-        click.echo(f"warning: every site can read these files, which look like tables: {', '.join(records)}", err=True)
+    left_out_tables = [name for name, reason in code.left_out.items() if reason == Reason.RECORDS]
+    if left_out_tables:
+        click.echo(escaped(f"left out, because they look like rows of a table: {', '.join(left_out_tables)}"))
+    tables = [name for name, content in files.items() if looks_like_records(name, content)]
+    if tables:
+        click.echo(f"warning: every site can read these files, which look like tables: {', '.join(tables)}", err=True)
     spec = source.federation.spec
     if (script := Script.of(spec.learner.command or ())) is not None:
         click.echo(escaped(f"script: {shlex.join([script.file, *script.arguments])}; each site uses its own launcher"))
         return
-    for entrypoint in spec.custom_analyses if spec.analyses else [spec.learner.entrypoint]:
+    entrypoints = spec.custom_analyses if spec.analyses else [spec.learner.entrypoint]
+    for entrypoint in entrypoints:
         if not code.has_entrypoint(entrypoint):
             click.echo(
                 f"warning: {entrypoint} is not in these files, so sites must have it installed; see --code", err=True

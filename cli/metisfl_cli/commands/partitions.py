@@ -42,11 +42,10 @@ def partitions(context: click.Context, file: Path, parameters: dict[str, str]) -
     shares = []
     with failures_shown():
         learner_class = load_class(entrypoint)
-        for each in learners:
+        for terms in learners:
             # Nothing is trained, so the learner need not be ready for differential privacy.
-            learner = construct(
-                entrypoint, learner_class, local_context(replace(each, differential_privacy=None), parameters)
-            )
-            shares.append(DataShare.of(each.learner_id, learner))
+            learner_context = local_context(replace(terms, differential_privacy=None), parameters)
+            learner = construct(entrypoint, learner_class, learner_context)
+            shares.append(DataShare.of(terms.learner_id, learner))
     for line in drawn(shares):
         click.echo(line)

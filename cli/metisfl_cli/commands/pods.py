@@ -78,7 +78,7 @@ def suspend(name: str, namespace: str | None, kube_context: str | None) -> None:
             controller.pause(True)
         click.echo(f"{run}: pauses after the current round")
         return
-    _set(name, namespace, kube_context, suspended=True)
+    _set_suspended(name, namespace, kube_context, suspended=True)
 
 
 @click.command(short_help="Continue an interrupted run or a suspended federation.")
@@ -103,7 +103,7 @@ def resume(name: str, namespace: str | None, kube_context: str | None, overrides
         click.get_current_context().exit(resume_run(run, overrides))
     if overrides:
         raise click.UsageError("--set is for the folder of a run; in a cluster, use `metisfl submit --set`")
-    _set(name, namespace, kube_context, suspended=False)
+    _set_suspended(name, namespace, kube_context, suspended=False)
 
 
 @click.command(short_help="Continue a federation that has failed.")
@@ -135,7 +135,7 @@ def retry(name: str, namespace: str | None, kube_context: str | None) -> None:
         click.echo(f"{name}: continues from its last version")
 
 
-def _set(name: str, namespace: str | None, kube_context: str | None, *, suspended: bool) -> None:
+def _set_suspended(name: str, namespace: str | None, kube_context: str | None, *, suspended: bool) -> None:
     with connected_cluster(kube_context, namespace) as cluster:
         from metisfl.federation.continuation import DURATION_GOES_ON
         from metisfl_driver.cluster.federations import federation
@@ -144,5 +144,7 @@ def _set(name: str, namespace: str | None, kube_context: str | None, *, suspende
         if suspended and "maxDurationSeconds" in federation(cluster, name)["spec"].get("termination", {}):
             click.echo(f"warning: {DURATION_GOES_ON}", err=True)
         changed = set_suspended(cluster, name, suspended)
-    word = "suspended" if suspended else "resumed"
-    click.echo(f"{name}: {word}" if changed else f"{name}: {'already' if suspended else 'was not'} suspended")
+    if suspended:
+        click.echo(f"{name}: suspended" if changed else f"{name}: already suspended")
+    else:
+        click.echo(f"{name}: resumed" if changed else f"{name}: was not suspended")

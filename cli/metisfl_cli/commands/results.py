@@ -61,20 +61,26 @@ def results(
     from metisfl.result_files.tables import write_files
     from metisfl_driver.display.analyses import FOR_THE_TEAM
 
-    path, home = Path(name), Path()
-    if namespace is not None or kube_context is not None or not ("/" in name or path.suffix or path.exists()):
+    path = Path(name)
+    looks_like_path = "/" in name or path.suffix or path.exists()
+    publication_folder = Path("publication")
+    if namespace is not None or kube_context is not None or not looks_like_path:
         found = _of_federation(name, namespace, kube_context, with_statistics=publication)
     elif path.is_dir():
-        found, home = _of_run(path), path
+        found = _of_run(path)
+        publication_folder = path / "publication"
     else:
         found = _of_file(path, with_statistics=publication)
-    document, expected = found.document, found.expected
-    if missing := [each for each in expected if each not in document.root]:
+
+    document = found.document
+    missing = [analysis for analysis in found.expected if analysis not in document.root]
+    if missing:
         click.echo(printable(f"warning: these analyses have no result: {', '.join(missing)}"), err=True)
     if not document.root and not (publication and found.statistics):
-        raise click.ClickException(f"{name} has no results{'' if expected else ': spec.analyses is not set'}")
+        why = "" if found.expected else ": spec.analyses is not set"
+        raise click.ClickException(f"{name} has no results{why}")
     if publication:
-        _publish(found, output or home / "publication", as_json=as_json)
+        _publish(found, output or publication_folder, as_json=as_json)
         return
     _show(document, as_json=as_json)
     if not as_json and not any(getattr(each, "for_publication", False) for each in document.root.values()):
@@ -148,7 +154,8 @@ def _of_file(file: Path, *, with_statistics: bool = False) -> _Found:
     try:
         if file.suffix.lower() == ".json":
             return _Found(AnalysesDocument.model_validate_json(file.read_bytes().removeprefix(BOM_UTF8)), [])
-        return _Found(*read_results(file), read_statistics(file) if with_statistics else None)
+        document, expected = read_results(file)
+        return _Found(document, expected, read_statistics(file) if with_statistics else None)
     except OSError as error:
         raise click.ClickException(f"{file} cannot be read: {error.strerror or error}") from error
     except ArchiveError as error:

@@ -138,7 +138,7 @@ def run(
             click.echo(f"{file}: warning, this does not work as intended in a cluster: {problem}", err=True)
         named = definition.as_mock(Path.cwd()) if mock else definition
         folder = RunFolder((output or named.new_output()).absolute(), given=definition.file)
-        resume_command = _resume_command(file, overrides, folder, key_file) + (" --mock" if mock else "")
+        resume_command = _resume_command(file, overrides, folder, key_file, mock=mock)
         if mock:
             definition = definition.as_mock(folder.root)
             _announce_mock(definition.federation)
@@ -177,8 +177,10 @@ def _announce_mock(federation: Federation) -> None:
 
 @contextmanager
 def _without_pydantic_plugins() -> Iterator[None]:
-    """Pydantic would search all installed packages for plugins, a tenth of the time until the controller starts. The
-    learners' code may use them, so their environment does not change."""
+    """Keep Pydantic from searching for plugins, which takes a tenth of the time until the controller starts.
+
+    The environment is restored afterwards, because the learners' code may use plugins.
+    """
     variable = "PYDANTIC_DISABLE_PLUGINS"
     before = os.environ.get(variable)
     os.environ[variable] = "__all__"
@@ -192,7 +194,7 @@ def _without_pydantic_plugins() -> Iterator[None]:
 
 @contextmanager
 def _without_collections() -> Iterator[None]:
-    """For imports, which hardly create garbage. Later collections ignore the modules too, also those at the exit."""
+    """Suspend garbage collection for imports, which hardly create garbage, and let later ones ignore the modules."""
     gc.disable()
     try:
         yield
@@ -201,12 +203,20 @@ def _without_collections() -> Iterator[None]:
         gc.enable()
 
 
-def _resume_command(file: Path, overrides: tuple[str, ...], folder: RunFolder, key_file: Path | None) -> str:
+def _resume_command(
+    file: Path, overrides: tuple[str, ...], folder: RunFolder, key_file: Path | None, *, mock: bool
+) -> str:
     from metisfl_driver.local.results.outcome import shown_path
 
-    changes = [part for override in overrides for part in ("--set", override)]
-    key = [] if key_file is None else ["--key", str(key_file)]
-    return shlex.join(["metisfl", "run", str(file), *changes, *key, "--output", shown_path(folder.root), "--resume"])
+    command = ["metisfl", "run", str(file)]
+    for override in overrides:
+        command += ["--set", override]
+    if key_file is not None:
+        command += ["--key", str(key_file)]
+    command += ["--output", shown_path(folder.root), "--resume"]
+    if mock:
+        command.append("--mock")
+    return shlex.join(command)
 
 
 def _print_result(console: Console, folder: RunFolder, outcome: Outcome, resume_command: str) -> None:

@@ -102,17 +102,19 @@ def simulate(
         raise DiskFailed(f"{error}; after fixing this, continue with --resume") from error
     except OSError as error:
         raise click.ClickException(f"the simulation cannot continue: {error}") from error
-    options = [
-        ("--population", population),
-        ("--workers", workers),
-        ("--ray", ray),
-        *(("--set", each) for each in overrides),
-    ]
-    given = [str(part) for option in options if option[1] is not None for part in option]
-    given += ["--no-training"] if no_training else []
-    again = shlex.join(["metisfl", "simulate", str(file), *given, "--output", shown_path(folder.root), "--resume"])
-    for line in ending_lines(ended, folder, again):
+
+    resume_command = ["metisfl", "simulate", str(file)]
+    for option, value in (("--population", population), ("--workers", workers), ("--ray", ray)):
+        if value is not None:
+            resume_command += [option, str(value)]
+    for override in overrides:
+        resume_command += ["--set", override]
+    if no_training:
+        resume_command.append("--no-training")
+    resume_command += ["--output", shown_path(folder.root), "--resume"]
+    for line in ending_lines(ended, folder, shlex.join(resume_command)):
         progress.note(line)
     if as_json:
-        click.echo(json.dumps(ended.outcome.as_json() | {"simulation": ended.summary and ended.summary.model_dump()}))
+        summary = ended.summary.model_dump() if ended.summary else None
+        click.echo(json.dumps(ended.outcome.as_json() | {"simulation": summary}))
     context.exit(ended.outcome.exit_code)

@@ -129,19 +129,22 @@ def init(
         raise OfferError(f"{folder.settings_file} exists; edit it, or choose another folder with --dir")
     try:
         rules = read_policy(policy) if policy else PolicySpec()
-        line = read_text(coordinator)
-    except (SpecError, TextError) as error:
-        raise OfferError(f"{policy if isinstance(error, SpecError) else coordinator}: {error}") from error
+        coordinator_key = read_text(coordinator)
+    except SpecError as error:
+        raise OfferError(f"{policy}: {error}") from error
+    except TextError as error:
+        raise OfferError(f"{coordinator}: {error}") from error
+
     limits = rules.model_dump(mode="json", by_alias=True, exclude_unset=True)
-    named = {key: {"parameters": {"data": path}, "policy": limits} for key, path in map(_dataset, datasets)}
-    location = inbox if "://" in inbox else str(Path(inbox).absolute())
-    spec = {"inbox": location, "coordinator": line, "approval": "EachStudy", "maxRunning": 2, "datasets": named}
-    gaps = in_order((confining.gaps() - {Gap.SCRIPT_NETWORK}) | set(map(Gap, accepted_gaps))) if confine else []
-    if Gap.FILES in gaps and Gap.FILES not in accepted_gaps:
-        raise OfferError(
-            f"this machine cannot confine studies, because of the gap {Gap.FILES.explanation}. To run studies "
-            f"nevertheless, add --accept-gap {Gap.FILES}"
-        )
+    paths = dict(map(_dataset, datasets))
+    spec = {
+        "inbox": inbox if "://" in inbox else str(Path(inbox).absolute()),
+        "coordinator": coordinator_key,
+        "approval": "EachStudy",
+        "maxRunning": 2,
+        "datasets": {key: {"parameters": {"data": path}, "policy": limits} for key, path in paths.items()},
+    }
+    gaps = _gaps_to_accept(accepted_gaps) if confine else []
     if confine:
         spec |= {"confinement": "Required", "acceptedGaps": gaps}
     document = {"apiVersion": "metisfl.dev/v1alpha1", "kind": "Site", "metadata": {"name": name}, "spec": spec}
@@ -149,18 +152,35 @@ def init(
         settings = Site.model_validate(document)
     except ValidationError as error:
         raise OfferError("; ".join(problems_of(error, Site, document))) from error
+
     folder.root.mkdir(mode=0o700, parents=True, exist_ok=True)
     file, fingerprint = folder.publish(settings)
     text = yaml_text(settings.model_dump(mode="json", by_alias=True, exclude_unset=True))
     write_private(folder.settings_file, text.encode())
+
     click.echo(f"{folder.settings_file}: the site's data sets and their policies")
     click.echo(f"{file}: send it to the coordinator; its fingerprint is {fingerprint}")
-    trusted = keys.fingerprint(keys.coordinator_key(line))
+    trusted = keys.fingerprint(keys.coordinator_key(coordinator_key))
     click.echo(f"ask the coordinator whether the fingerprint of their key is {trusted}")
     if confine:
-        click.echo(f"studies are {confining.applied(settings)}" + (", which site.yaml accepts:" if gaps else ""))
+        acceptance = ", which site.yaml accepts:" if gaps else ""
+        click.echo(f"studies are {confining.applied(settings)}{acceptance}")
         _print(f"  {gap.explanation}" for gap in gaps)
     _warn_unless_confined(settings)
+
+
+def _gaps_to_accept(named: tuple[str, ...]) -> list[Gap]:
+    """Return the gaps of this machine and the `named` ones. Files and ScriptNetwork are only accepted by name."""
+    from metisfl_site.offers import OfferError, confining
+
+    of_machine = confining.gaps() - {Gap.SCRIPT_NETWORK}
+    gaps = in_order(of_machine | set(map(Gap, named)))
+    if Gap.FILES in gaps and Gap.FILES not in named:
+        raise OfferError(
+            f"this machine cannot confine studies, because of the gap {Gap.FILES.explanation}. To run studies "
+            f"nevertheless, add --accept-gap {Gap.FILES}"
+        )
+    return gaps
 
 
 def _dataset(option: str) -> tuple[str, str]:
@@ -242,14 +262,21 @@ def list_studies(folder: SiteFolder) -> None:
 
     settings = _fetched(folder)
     inbox = settings.spec.inbox
-    (studies, problems), now, served = folder.studies(), datetime.now(UTC), folder.is_served()
+    studies, problems = folder.studies()
+    now = datetime.now(UTC)
+    served = folder.is_served()
     _print(problems, err=True)
-    rows, named = [("STUDY", "STATE", "DATA SET", "")], labels(studies)
-    for each in studies:
-        state, remark = each.state(now, served=served), each.remark(now, served=served)
-        rows.append((named[each.key], state, each.offer.terms.dataset, remark))
-    nothing = f"no study has been offered in {redacted(inbox)}; if you expect one, check that address"
-    _print(in_columns(rows) if studies else [nothing])
+
+    names = labels(studies)
+    rows = [("STUDY", "STATE", "DATA SET", "")]
+    for study in studies:
+        state = study.state(now, served=served)
+        remark = study.remark(now, served=served)
+        rows.append((names[study.key], state, study.offer.terms.dataset, remark))
+    if studies:
+        _print(in_columns(rows))
+    else:
+        _print([f"no study has been offered in {redacted(inbox)}; if you expect one, check that address"])
     if served:
         _print((f"warning: the service has a problem with {line}" for line in Problems(folder).lines()), err=True)
     _warn_unless_confined(settings)
@@ -295,7 +322,8 @@ def approve(folder: SiteFolder, study: str, digest: str, allow_similar_rows: boo
     from metisfl_site.offers import OfferError, review, row_sets
     from metisfl_site.offers.studies import Decider
 
-    settings, found = folder.settings(), folder.find(study, digest)
+    settings = folder.settings()
+    found = folder.find(study, digest)
     conflicts = review.conflicts(folder, settings, found.offer, started=found.has_started)
     conflicts += [each.detail for each in review.unbound_columns(folder, settings, found.offer)]
     if conflicts:
@@ -315,6 +343,8 @@ def approve(folder: SiteFolder, study: str, digest: str, allow_similar_rows: boo
 
 
 def _add_command(name: str, text: str) -> None:
+    """Add a command that records one kind of decision about a study. `text` is its help."""
+
     @site.command(name=name, help=text, short_help=text.partition(". ")[0] + ".")
     @click.argument("study")
     @_by_option
@@ -342,20 +372,13 @@ _add_command(
 
 
 def _decide(folder: SiteFolder, study: Study, command: str, by: str, digest: str = "") -> None:
-    import os
-    import pwd
-    from contextlib import suppress
-
+    """Record a decision about a study, and print the study's new state."""
     from metisfl_site.offers import OfferError
     from metisfl_site.offers.studies import Decider, labels
 
-    account = str(os.getuid())
-    with suppress(KeyError):  # A container's user may have no name.
-        account = pwd.getpwuid(os.getuid()).pw_name
-    if (person := os.environ.get("SUDO_USER", account)) != account:
-        account = f"{person}, as {account}"
-    decided = folder.decide(study.key, command, digest, Decider(account=account, name=by))
-    click.echo(f"{labels(folder.studies()[0])[study.key]}: {decided.state(datetime.now(UTC))}")
+    decided = folder.decide(study.key, command, digest, Decider(account=_account(), name=by))
+    studies, _ = folder.studies()
+    click.echo(f"{labels(studies)[study.key]}: {decided.state(datetime.now(UTC))}")
     try:
         folder.record(study.key)
     except (OfferError, OSError) as error:
@@ -364,8 +387,21 @@ def _decide(folder: SiteFolder, study: Study, command: str, by: str, digest: str
         )
 
 
+def _account() -> str:
+    """Return the name of the user's account, with the person behind it if they have used sudo."""
+    import os
+    import pwd
+    from contextlib import suppress
+
+    account = str(os.getuid())
+    with suppress(KeyError):  # A container's user may have no name.
+        account = pwd.getpwuid(os.getuid()).pw_name
+    person = os.environ.get("SUDO_USER", account)
+    return account if person == account else f"{person}, as {account}"
+
+
 def _follow_code(folder: SiteFolder, study: Study, by: str, *, revokes: bool) -> None:
-    """Other studies may still run the code that the steward has decided against."""
+    """Warn of other approved studies with the same code. With `revokes`, revoke those approved automatically."""
     from contextlib import suppress
 
     from metisfl_site.offers import OfferError, journal
@@ -375,7 +411,8 @@ def _follow_code(folder: SiteFolder, study: Study, by: str, *, revokes: bool) ->
         entries = folder.entries()
     approved = (offer for offer in folder.approved() if offer.study_id == study.id)
     codes = {offer.code_digest for offer in (study.offer, *approved)}
-    for other in folder.studies()[0]:
+    studies, _ = folder.studies()
+    for other in studies:
         if other.is_approved and (folder.decided(other) or other.offer).code_digest in codes:
             if revokes and journal.was_automatic(other, entries):
                 _decide(folder, other, "revoke", by)
@@ -421,20 +458,31 @@ def clean(folder: SiteFolder, studies: tuple[str, ...], models: bool, dry_run: b
     from metisfl_site.offers.serving import cleaning
 
     folder.settings()
-    now, served, lines = datetime.now(UTC), folder.is_served(), 0
-    chosen = [folder.find(each) for each in studies] or folder.studies()[0]
-    for study in chosen if studies else ():
-        if not cleaning.is_over(study, now, served=served):
-            why = "; ".join(filter(None, [study.state(now, served=served), study.remark(now, served=served)]))
-            raise OfferError(f"{study.id} has not run, or is not over ({why})")
+    now = datetime.now(UTC)
+    served = folder.is_served()
+    if studies:
+        chosen = [folder.find(name) for name in studies]
+        for study in chosen:
+            if not cleaning.is_over(study, now, served=served):
+                why = "; ".join(filter(None, [study.state(now, served=served), study.remark(now, served=served)]))
+                raise OfferError(f"{study.id} has not run, or is not over ({why})")
+    else:
+        chosen, _ = folder.studies()
+
+    has_found_files = False
     for study in chosen:
-        if cleaning.is_over(study, now, served=served) and (paths := cleaning.removable(folder, study, model=models)):
-            if not dry_run:
-                cleaning.remove(folder, study, paths)
-            place, lines = folder.workplace(study.key), lines + 1
-            names = listed(str(path.relative_to(place)) for path in paths)
-            _print([f"{place}: {'would remove' if dry_run else 'removed'} {names}"])
-    if not lines:
+        if not cleaning.is_over(study, now, served=served):
+            continue
+        paths = cleaning.removable(folder, study, model=models)
+        if not paths:
+            continue
+        has_found_files = True
+        if not dry_run:
+            cleaning.remove(folder, study, paths)
+        place = folder.workplace(study.key)
+        names = listed(str(path.relative_to(place)) for path in paths)
+        _print([f"{place}: {'would remove' if dry_run else 'removed'} {names}"])
+    if not has_found_files:
         click.echo("there is nothing to remove")
 
 
@@ -446,6 +494,7 @@ def _write(file: Path, text: str) -> None:
 
 
 def _fetched(folder: SiteFolder) -> Site:
+    """Fetch new offers and print the problems with them. Returns the site's settings."""
     settings = folder.settings()
     _print(folder.fetch(settings, set()), err=True)
     return settings

@@ -35,8 +35,10 @@ def statistics(name: str, namespace: str | None, kube_context: str | None, as_js
             from metisfl_driver.cluster.controller import fetch_statistics
 
             document = fetch_statistics(cluster, name)
-    click.echo(document.model_dump_json(by_alias=True, indent=2) if as_json else "\n".join(statistics_lines(document)))
-    if not as_json:
+    if as_json:
+        click.echo(document.model_dump_json(by_alias=True, indent=2))
+    else:
+        click.echo("\n".join(statistics_lines(document)))
         click.echo(f"\n{FOR_THE_TEAM}", err=True)
 
 

@@ -57,8 +57,11 @@ def status(
             lines = [json.dumps(found)] if as_json else details(found)
         else:
             listed = federations(cluster, everywhere)
-            lines = [json.dumps(listed)] if as_json else table(listed, datetime.now(UTC), everywhere)
-            if not listed and not as_json:
+            if as_json:
+                lines = [json.dumps(listed)]
+            elif listed:
+                lines = table(listed, datetime.now(UTC), everywhere)
+            else:
                 lines = [f"no Federations in {'any namespace' if everywhere else cluster.location}"]
     click.echo("\n".join(lines))
 
@@ -134,9 +137,9 @@ def _findings(cluster: Cluster, name: str) -> Findings:
 
     found = federation(cluster, name)
     nothing: list[dict[str, Any]] = []
-    document = (
-        tried("controller", lambda: progress(cluster, name), None) if holds(found, "ControllerAvailable") else None
-    )
+    document = None
+    if holds(found, "ControllerAvailable"):
+        document = tried("controller", lambda: progress(cluster, name), None)
     return Findings(
         federation=found,
         pods=tried("pods", lambda: pods(cluster, name), nothing),

@@ -67,18 +67,23 @@ def submit(
     from metisfl_driver.submission import SubmissionError
     from metisfl_driver.submission.sending import Request, dockerfile, send
 
-    request = Request(path, overrides, include, index_url, from_image, queue)
+    request = Request(
+        path=path, overrides=overrides, include=include, index_url=index_url, from_image=from_image, queue=queue
+    )
     try:
         project = request.project()
         namespace = namespace or project.federation.metadata.namespace
         if prints_dockerfile:
             click.echo(dockerfile(project))
         elif dry_run:
-            submission = _listed(request.submission(project, namespace, None))
+            submission = request.submission(project, namespace, cluster=None)
+            _print_listing(submission)
             click.echo("---\n".join(map(yaml_text, [*submission.config_maps, submission.federation])), nl=False)
         else:
             with connected_cluster(kube_context, namespace) as cluster:
-                applied = send(cluster, _listed(request.submission(project, cluster.namespace, cluster)))
+                submission = request.submission(project, cluster.namespace, cluster)
+                _print_listing(submission)
+                applied = send(cluster, submission)
                 click.echo(f"{applied['metadata']['name']}: submitted to {cluster.location}")
                 click.echo(_next_step(applied, watches), nl=False)
                 if watches:
@@ -87,10 +92,9 @@ def submit(
         raise click.ClickException(str(error)) from error
 
 
-def _listed(submission: Submission) -> Submission:
+def _print_listing(submission: Submission) -> None:
     for line in submission.listing():
         click.echo(line, err=True)
-    return submission
 
 
 def _next_step(applied: dict[str, Any], watches: bool) -> str:

@@ -51,7 +51,8 @@ def track(run: Path, mlflow: str | None) -> None:
         name = "MLflow" if isinstance(tracker, MlflowSpec) else "TensorBoard"
         click.echo(f"sending to {name}", err=True)
         try:
-            click.echo(f"{name}: points added: {asyncio.run(send_run(run, record, tracker))}")
+            added = asyncio.run(send_run(run, record, tracker))
+            click.echo(f"{name}: points added: {added}")
         except TrackingError as error:
             problems.append(f"{name}: {error}")
     if problems:

@@ -6,7 +6,8 @@ from pathlib import Path
 
 import click
 
-_INVALID, _UNREADABLE = 1, 2
+_INVALID = 1
+_UNREADABLE = 2
 
 
 @click.command(short_help="Check Federation files.")

@@ -16,7 +16,7 @@ _OTHER_PART = re.compile(r"(?<![a-z])(test(ing)?|val(id|idation)?)(set|data)?(?!
 
 
 def folder_of_classes(folder: Path) -> Path:
-    """Many data sets have the subfolders train and test, which must not become classes."""
+    """Return the folder below `folder` whose subfolders are the classes, which train and test must not become."""
     subfolders = _subfolders(folder)
     if len(subfolders) == 1 and _subfolders(subfolders[0]):
         return folder_of_classes(subfolders[0])  # Archives often wrap their content in another folder.
@@ -57,7 +57,8 @@ def _classes_of_site(folder: Path) -> list[str]:
         reason = "Pillow cannot read them, or they are not in the folder of a class"
         click.echo(f"Note: skipped {describe_files(skipped)}: {reason}", err=True)
     used = {images[0].relative_to(folder).parts[0] for images in found.values()}
-    if empty := [each.name for each in _subfolders(folder) if each.name not in used]:
+    empty = [subfolder.name for subfolder in _subfolders(folder) if subfolder.name not in used]
+    if empty:
         click.echo(f"Note: these folders have no image that Pillow can read: {listed(empty)}", err=True)
     return list(found)
 

@@ -22,8 +22,10 @@ _WHOLE_NUMBER = re.compile(r"-?[0-9]+")
 def draft_for_sites(
     files: Sequence[Path], target: str | None, target_type: ColumnType | None, parameters: Mapping[str, str]
 ) -> Json:
-    """The declaration has the columns that all files have, and the categories that any has. Prints notes on what the
-    user should check. `target_type`: None if the values decide."""
+    """Return a declaration with the columns that all files have, and the categories that any file has.
+
+    This prints notes on what the user should check. `target_type` is None if the target's values decide it.
+    """
     types = {comparable(target): target_type} if target and target_type else {}
     drafts, notes = _drafts(files, target, types, parameters)
     if disputed := _disputed_types(list(drafts.values())):

@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 
 
 def draft_table(file: Path, target: str | None, parameters: Mapping[str, str]) -> dict[str, Any]:
-    """Returns the declaration, and prints notes on what the user should check. Raises click.ClickException."""
+    """Draft `spec.table` for a file, and print notes on what the user should check. Raises click.ClickException."""
     drafted = unchecked_draft(file, target, parameters, show_note)
     check_draft(drafted, str(file))
     return drafted
@@ -32,7 +32,7 @@ def unchecked_draft(
     with_person: bool = False,
     types: Mapping[str, ColumnType] | None = None,
 ) -> dict[str, Any]:
-    """See `metisfl_learner.tables.draft`. Raises click.ClickException."""
+    """Draft `spec.table` with `metisfl_learner.tables.draft`, without validating it. Raises click.ClickException."""
     require("tables", *TABLES)
     from metisfl_learner.tables.draft import draft
     from metisfl_learner.tables.errors import TableError
@@ -67,12 +67,16 @@ def table_yaml(drafted: Mapping[str, Any]) -> str:
     """The declaration, indented as a field of `spec`."""
     lines = ["  table:", "    columns:"]
     for column in drafted["columns"]:
-        fields = (f"{key}: {value if key == 'type' else quoted(value)}" for key, value in column.items())
-        lines.append(f"      - {{{', '.join(fields)}}}")
+        fields = ", ".join(_field_yaml(key, value) for key, value in column.items())
+        lines.append(f"      - {{{fields}}}")
     lines += [f"    {role}: {quoted(drafted[role])}" for role in ("target", "person") if role in drafted]
     return "\n".join(lines)
 
 
+def _field_yaml(key: str, value: object) -> str:
+    return f"{key}: {value}" if key == "type" else f"{key}: {quoted(value)}"
+
+
 def quoted(value: object) -> str:
-    """Without quotes, YAML would read no, 01 or 1e3 as another type."""
+    """Return a value as YAML with quoted strings. Without quotes, YAML would read no, 01 or 1e3 as another type."""
     return json.dumps(value, ensure_ascii=False)

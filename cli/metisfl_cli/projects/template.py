@@ -28,6 +28,8 @@ _EXPORT_BEST = "metisfl model export . trained --version best"
 
 @dataclass(frozen=True)
 class Template:
+    """A folder of templates, and how to fill it in."""
+
     folder: str
     extra: str
     modules: tuple[str, ...]
@@ -52,24 +54,31 @@ class Template:
 
 def for_framework(framework: str) -> Template:
     extra = "torch" if framework == "script" else framework
-    return Template(framework, extra, (extra,))
+    return Template(folder=framework, extra=extra, modules=(extra,))
 
 
 def for_images(folders: Sequence[Path]) -> Template:
-    """`folders`: one for each site, or a single one that is divided."""
+    """Return the template for images. `folders` has one for each site, or a single one that is divided."""
     used = [folder_of_classes(folder) for folder in folders]
     classes = classes_in(used)
     click.echo(f"classes: {listed(classes)}")
     lines = "".join(f"    {quoted(name)},\n" for name in classes)
     replacements = {"CLASSES = []": f"CLASSES = [\n{lines}]", **_sites(site_names(folders), used, {})}
     return Template(
-        "images", "images", ("torch", "PIL"), replacements, ("python predict.py trained IMAGE", _EXPORT_BEST)
+        folder="images",
+        extra="images",
+        modules=("torch", "PIL"),
+        replacements=replacements,
+        later_commands=("python predict.py trained IMAGE", _EXPORT_BEST),
     )
 
 
 def for_table(files: Sequence[Path], target: str | None, task: str | None, parameters: Mapping[str, str]) -> Template:
-    """`files`: one for each site, or a single one that is divided. `task`: a key of TASKS, or None if the target's
-    values decide. `parameters`: how the files are written, such as `table.decimal`."""
+    """Return the template for tables. `files` has one for each site, or a single one that is divided.
+
+    `task` is a key of TASKS, or None if the target's values decide. `parameters` say how the files are written, such as
+    `table.decimal`.
+    """
     from metisfl.spec.table import ColumnType
     from metisfl_cli.projects.site_tables import check_rows, draft_for_sites
 
@@ -86,7 +95,9 @@ def for_table(files: Sequence[Path], target: str | None, task: str | None, param
         **_sites(site_names(files), files, parameters),
     }
     commands = ("python predict.py trained TABLE --output predictions.csv", _EXPORT_BEST)
-    return Template("table", "torch", ("torch",), replacements, commands)
+    return Template(
+        folder="table", extra="torch", modules=("torch",), replacements=replacements, later_commands=commands
+    )
 
 
 def _show_task(target: Mapping[str, Any], *, is_chosen: bool) -> None:

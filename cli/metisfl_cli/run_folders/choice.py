@@ -23,7 +23,7 @@ def local_run(name: str, namespace: str | None, kube_context: str | None) -> Loc
 
     A Federation takes precedence over a folder of the same name, for which users write `./name`.
     """
-    path, could_be_federation = Path(name), _OBJECT_NAME.fullmatch(name)
+    path = Path(name)
     if namespace or kube_context or not (path.is_dir() or "/" in name):
         return None
     from metisfl_cli.run_folders.local_run import LocalRun
@@ -31,6 +31,7 @@ def local_run(name: str, namespace: str | None, kube_context: str | None) -> Loc
     from metisfl_driver.local.folder.run_folder import RunFolder
 
     identity = RunIdentity.of(path)
+    could_be_federation = _OBJECT_NAME.fullmatch(name)
     if could_be_federation and (identity is None or _is_in_cluster(name)):
         return None
     if identity is None:
@@ -49,7 +50,8 @@ def _is_in_cluster(name: str) -> bool:
 
     advice = f"for the run in the folder of this name, write ./{name}"
     try:
-        federation(cluster := connect(None, None), name)
+        cluster = connect(None, None)
+        federation(cluster, name)
     except NoKubeconfigError:
         return False
     except ClusterError as error:

@@ -12,7 +12,10 @@ from metisfl_driver.local.results.record import RecordError, read_record
 
 
 def chosen_file(model: Path, version: str | None) -> Path:
-    """`model`: a file, or the folder of a run. `version`: "best" or "final". Raises click.UsageError."""
+    """Return `model` if it is a file, or else the "best" or "final" version in that run's folder.
+
+    Raises click.UsageError.
+    """
     if not model.is_dir():
         if version is not None:
             raise click.UsageError(f"--version chooses from the folder of a run, and {model} is not a folder")
@@ -32,7 +35,8 @@ def version_lines(file: Path) -> list[str]:
         document = read_record(folder.summary).document
     except RecordError:  # The file is not in the folder of a run.
         return [f"exporting {file}"]
-    best, last = document.best, document.global_model
+    best = document.best
+    last = document.global_model
     if file == folder.best and best is not None:
         return [f"exporting {file}, the best version ({best_text(best)})"]
     if file != folder.model or last is None:

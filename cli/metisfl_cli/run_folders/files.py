@@ -24,7 +24,8 @@ def save_model(run: LocalRun, version: Version | None, target: Path, key: ModelK
     Raises click.ClickException, DownloadError, EncryptionError and OSError.
     """
     with run.store() as store:
-        outcome, stored = store.snapshot().outcome, {each.version: each for each in store.history.stored()}
+        outcome = store.snapshot().outcome
+        stored = {each.version: each for each in store.history.stored()}
         if not stored:
             raise click.ClickException(f"the run in {run} has no model; see `metisfl describe {run}`")
         if version == "best":
@@ -32,7 +33,8 @@ def save_model(run: LocalRun, version: Version | None, target: Path, key: ModelK
                 raise click.ClickException("there is no best version: spec.evaluation.best must name a reported metric")
             version = best.version
         elif version is None:
-            version = max(stored) if outcome is None or outcome.published_version is None else outcome.published_version
+            published = outcome.published_version if outcome is not None else None
+            version = max(stored) if published is None else published
         if version not in stored:
             raise click.ClickException(f"version {version} is not stored; there are {', '.join(map(str, stored))}")
         content = store.published(stored[version])
@@ -45,7 +47,7 @@ def save_model(run: LocalRun, version: Version | None, target: Path, key: ModelK
 
 
 def save_archive(run: LocalRun, target: Path) -> tuple[Manifest, str]:
-    """Returns the archive's manifest and SHA-256. Raises click.ClickException, ArchiveError and OSError."""
+    """Save an archive, and return its manifest and SHA-256. Raises click.ClickException, ArchiveError and OSError."""
     spec = run.federation.spec
     with run.store() as store:
         learners = {learner for record in store.history.rounds() for learner in (*record.contributed, *record.lost)}

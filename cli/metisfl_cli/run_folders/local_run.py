@@ -102,6 +102,7 @@ class LocalRun:
             history.execute("BEGIN")
             history.execute("SELECT count(*) FROM sqlite_master").fetchall()
             history.backup(copy)
-            for file in (self.folder.root / MODELS).glob("*.safetensors"):
+            link = os.link if running else os.symlink
+            for file in self.folder.versions.glob("*.safetensors"):
                 with suppress(FileNotFoundError):  # The controller has just removed an old version.
-                    (os.link if running else os.symlink)(file, target / MODELS / file.name)
+                    link(file, target / MODELS / file.name)

@@ -41,4 +41,6 @@ def last_error(run: LocalRun) -> list[str]:
         return []
     first, *others = failed
     lines = [f"the log of {first.stem} ends with:", *(f"  {line}" for line in last_lines(first, _LAST_LINES))]
-    return [*lines, f"other logs with errors: {listed(file.stem for file in others)}"] if others else lines
+    if others:
+        lines.append(f"other logs with errors: {listed(file.stem for file in others)}")
+    return lines

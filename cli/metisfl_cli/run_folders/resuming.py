@@ -22,7 +22,7 @@ from metisfl_driver.local.results.outcome import result_lines
 
 
 def resume_run(run: LocalRun, overrides: Sequence[str] = ()) -> int:
-    """Returns the exit status, as `metisfl run` does. Raises click.ClickException."""
+    """Continue a run, and return the exit status that `metisfl run` would. Raises click.ClickException."""
     if run.is_running:
         if overrides:
             raise click.UsageError(f"the run in {run} is in progress; to change it, first stop it with Ctrl-C")
@@ -34,7 +34,8 @@ def resume_run(run: LocalRun, overrides: Sequence[str] = ()) -> int:
     try:
         origin = _origin(run)
         with chdir(origin.directory):
-            outcome = Definition.stored_in(run.folder, origin.project, overrides).run(
+            definition = Definition.stored_in(run.folder, origin.project, overrides)
+            outcome = definition.run(
                 run.folder,
                 display_for(Console()),
                 resume=True,
@@ -53,7 +54,7 @@ def resume_run(run: LocalRun, overrides: Sequence[str] = ()) -> int:
 
 
 def _origin(run: LocalRun) -> Origin:
-    """Raises RunFolderError."""
+    """Return how the run was started, and note if its Federation file has changed since. Raises RunFolderError."""
     options = f"--output {run} --resume"
     if run.folder.simulation.exists():
         raise RunFolderError(f"{run} contains a simulation; repeat its `metisfl simulate` command with {options}")

@@ -14,7 +14,7 @@ from rich.console import Console
 from metisfl.api import EvaluationDocument, FederationDocument, FederationState
 from metisfl.api.changes import evaluated_version
 from metisfl.api.rounds import RoundLog
-from metisfl.display.formatting import evaluators_name, number
+from metisfl.display.formatting import number
 from metisfl.display.warnings import warning_lines
 from metisfl_cli.run_folders.local_run import LocalRun
 from metisfl_cli.run_folders.logs import last_error
@@ -22,6 +22,7 @@ from metisfl_driver.cluster.sites import site_states
 from metisfl_driver.display.choice import display_for
 from metisfl_driver.display.columns import in_columns
 from metisfl_driver.display.interface import Snapshot
+from metisfl_driver.local.results.metrics import by_shown_name
 from metisfl_driver.local.results.record import RecordError, read_record
 
 _INTERRUPTED = "Interrupted"
@@ -30,6 +31,8 @@ _POLL_SECONDS = 0.5
 
 @dataclass(frozen=True)
 class RunStatus:
+    """The state of a local run."""
+
     state: str
     """A FederationState, or Interrupted."""
 
@@ -44,6 +47,7 @@ class RunStatus:
 
 
 def status_of(run: LocalRun) -> RunStatus:
+    """Return the state of a run, from its controller if that answers, and otherwise from its folder."""
     if run.is_serving:
         with run.controller() as controller:
             document = controller.federation()
@@ -83,11 +87,14 @@ def site_evaluations(run: LocalRun) -> tuple[FederationDocument, Sequence[Evalua
 
 
 def details(run: LocalRun, status: RunStatus) -> list[str]:
-    spec, document, warnings = run.federation.spec, status.document, []
-    facts = [("round", f"{status.rounds}/{spec.termination.max_rounds}")] if spec.kind.facts.has_rounds else []
-    if document is not None:
-        metrics = {each.name: each for each in document.metrics}
-        for name, metric in (metrics | {evaluators_name(m.name): m for m in document.evaluator_metrics}).items():
+    """Return the lines of `metisfl status` for a run."""
+    spec = run.federation.spec
+    facts = []
+    warnings = []
+    if spec.kind.facts.has_rounds:
+        facts.append(("round", f"{status.rounds}/{spec.termination.max_rounds}"))
+    if (document := status.document) is not None:
+        for name, metric in by_shown_name(document).items():
             error = f" ± {metric.error:.2g}" if metric.error else ""
             facts.append((name, f"{number(metric.value)}{error} (version {metric.version})"))
         if document.privacy:
@@ -95,8 +102,9 @@ def details(run: LocalRun, status: RunStatus) -> list[str]:
         warnings = [f"warning: {line}" for line in warning_lines(document.warnings)]
     if run.federation.is_mock:
         facts.append(("data", "invented rows, because this is a mock run"))
+    facts.append(("folder", str(run)))
     head = ": ".join(filter(None, [run.identity.federation, status.state, status.message]))
-    return [head, *(f"  {line}" for line in in_columns([*facts, ("folder", str(run))])), *warnings]
+    return [head, *(f"  {line}" for line in in_columns(facts)), *warnings]
 
 
 def diagnosis(run: LocalRun) -> list[str]:
@@ -104,7 +112,9 @@ def diagnosis(run: LocalRun) -> list[str]:
     status = status_of(run)
     lines = details(run, status)
     if run.is_running:
-        return [*lines, *(site_states(status.document) if status.document else ()), *last_error(run)]
+        if status.document:
+            lines += site_states(status.document)
+        return [*lines, *last_error(run)]
     if status.state == FederationState.COMPLETE:
         return [*lines, f"the report is {run.folder.report}"]
     first = "" if status.state == _INTERRUPTED else "after fixing this, "
@@ -124,4 +134,4 @@ def follow(run: LocalRun) -> int:
             time.sleep(_POLL_SECONDS)
     status = status_of(run)
     click.echo("\n".join(details(run, status)))
-    return int(status.state != FederationState.COMPLETE)
+    return 0 if status.state == FederationState.COMPLETE else 1

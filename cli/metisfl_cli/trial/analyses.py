@@ -24,8 +24,8 @@ class AnalysesFailedError(Exception):
 
 
 def results(federation: Federation, terms: Terms, parameters: Mapping[str, str]) -> Iterator[str]:
-    """Lines, each as soon as it is available. Raises ReportedError and AnalysesFailedError."""
-    spec, failed = federation.spec, []
+    """Run the analyses, and yield each line as soon as it is known. Raises ReportedError and AnalysesFailedError."""
+    spec = federation.spec
     assert spec.derived_table is not None
     # Behind an aggregator, learners have masks although the federation's controller has none.
     masked = spec.privacy is not None and spec.privacy.secure_aggregation is not None
@@ -35,13 +35,17 @@ def results(federation: Federation, terms: Terms, parameters: Mapping[str, str])
     with suppress(ValueError):  # The analysis whose code fails is named below.
         site.answer(Census().to_json())  # Without it, the site would conclude that it has restarted.
     earlier: dict[str, AnalysisResult] = {}
+    failed = []
     for entry in spec.analyses or ():
-        began, sent, steps = time.monotonic(), 0, 0
+        began = time.monotonic()
+        sent = 0
+        steps = 0
         try:
             course = Course(entry, spec.derived_table, masked=masked, study=spec.analyses or ())
             found: Step | AnalysisResult = course.first(earlier)
             while isinstance(found, Step):
-                sent, steps = sent + 4 * found.shape.words, steps + 1
+                sent += 4 * found.shape.words
+                steps += 1
                 found = course.after(found, site.answer(found.to_json()))
         except ValueError as error:
             failed.append(entry.name)
@@ -49,7 +53,8 @@ def results(federation: Federation, terms: Terms, parameters: Mapping[str, str])
         else:
             earlier[entry.name] = found
             yield f"  {entry.name:<12} {plural(steps, 'step')} in {time.monotonic() - began:.2g} s, {size(sent)} sent"
-            yield from (f"  {'':<12} on this table alone: {problem.message}" for problem in found.problems)
+            for problem in found.problems:
+                yield f"  {'':<12} on this table alone: {problem.message}"
     if failed:
         raise AnalysesFailedError(f"there is no result for {', '.join(failed)}")
 

@@ -16,13 +16,13 @@ from metisfl.spec.custom import CustomAggregationSpec, CustomSelectionSpec
 from metisfl.wire.layout import Buffer, Layout, is_float
 
 ROUNDS = 2
-"""The second one gets the state of the first."""
+"""The number of made-up rounds. The second one gets the rule's state from the first."""
 
 _MAX_UPDATES = 10
 
 
 def learner_names(spec: FederationSpec) -> list[str]:
-    """Of the learners that train, in the order in which the user's code gets them."""
+    """Return the names of the learners that train, in the order in which the user's code gets them."""
     groups = sorted(spec.training_groups, key=lambda group: group.name)
     return [f"{group.name}-{ordinal}" for group in groups for ordinal in range(group.size)]
 
@@ -35,24 +35,20 @@ def try_rule(
     trained: Buffer,
     report: pb.TrainingReport,
 ) -> int:
-    """Returns the number of updates in a round. Each is another multiple of one learner's change, because a rule may
-    divide by their differences. Raises ExtensionError."""
-    before, after = layout.views(initial), layout.views(trained)
+    """Run the user's rule on made-up updates, and return their number in a round. Raises ExtensionError.
+
+    Each update is another multiple of one learner's change, because a rule may divide by their differences.
+    """
+    before = layout.views(initial)
+    after = layout.views(trained)
     names = [each.name for each in layout.tensors if each.trainable and is_float(before[each.name].dtype)]
     model = {name: _for_rule(before[name]) for name in names}
     change = {name: after[name].astype(values.dtype) - values for name, values in model.items()}
     metrics = {metric.name: metric.value for metric in report.metrics}
-    updates = [
-        Update(
-            learner,
-            {name: _for_rule(values * (1 + number / 10)) for name, values in change.items()},
-            float(report.examples),
-            report.examples,
-            report.batches,
-            metrics,
-        )
-        for number, learner in enumerate(learners[: max(spec.min_updates, _MAX_UPDATES)])
-    ]
+    updates = []
+    for number, learner in enumerate(learners[: max(spec.min_updates, _MAX_UPDATES)]):
+        scaled = {name: _for_rule(values * (1 + number / 10)) for name, values in change.items()}
+        updates.append(Update(learner, scaled, float(report.examples), report.examples, report.batches, metrics))
     state: dict[str, Any] = {}
     for round in range(1, ROUNDS + 1):
         rule = load(AGGREGATION, spec)(spec.parameters, round, spec.seed)

@@ -63,19 +63,25 @@ def metrics_of(learner: PreparedLearner, model: Buffer) -> dict[str, float]:
 def trained_on_one_batch(
     learner: PreparedLearner, training: TrainingSpec, model: Buffer, paid: PaidTraining | None = None
 ) -> tuple[Buffer, pb.TrainingReport]:
-    """`model` after training on one batch, as in the first round of a federation. `paid`: with differential
-    privacy, the steps of that round. Raises LearnerError."""
+    """Return `model` after training on one batch, as in a federation's first round, and the training's report.
+
+    With differential privacy, `paid` has the steps of that round. Raises LearnerError.
+    """
     settings = replace(training_of(training, seed=0), steps=1).message()
     control = learner.encoder.downloads.control
     learner = without_codec(learner)
     received = ReceivedModel(model, None if control is None else control.layout.allocate())
     task = pb.Task(task_id="check", round=1, training=settings)
-    result = local_steps(task, learner).train(received, paid and replace(paid, privacy=replace(paid.privacy, steps=1)))
+    if paid is not None:
+        paid = replace(paid, privacy=replace(paid.privacy, steps=1))
+    result = local_steps(task, learner).train(received, paid)
     return result.content.buffers[0], result.report
 
 
 @dataclass(frozen=True)
 class CpuComparison:
+    """How much a learner's results on its device differ from those on the CPU."""
+
     step: float | None
     """The distance between the trained models, as a fraction of the length of the CPU's step; None without a step."""
     metrics: float
@@ -87,25 +93,37 @@ def compare_with_cpu(
 ) -> CpuComparison | None:
     """Evaluates and trains two new learners without noise, one on its device and one on the CPU. None if the learner
     ignores parameter `device`. Raises EntrypointError and LearnerError."""
-    terms, training = replace(terms, differential_privacy=None), federation.spec.training
+    terms = replace(terms, differential_privacy=None)
+    training = federation.spec.training
     learner = prepare(federation, terms, parameters)
-    layout, cpu_scope = learner.description.layout, learner.context.placement.cpu_scope
-    metrics, (trained, _) = metrics_of(learner, initial), trained_on_one_batch(learner, training, initial)
+    layout = learner.description.layout
+    cpu_scope = learner.context.placement.cpu_scope
+    metrics = metrics_of(learner, initial)
+    trained, _ = trained_on_one_batch(learner, training, initial)
     del learner
     allocations = gpu_allocations()
     with cpu_scope():
         learner = prepare(federation, terms, {**parameters, "device": "cpu"})
         if not learner.context.placement.on_cpu:
             return None
-        on_cpu, (expected, _) = metrics_of(learner, initial), trained_on_one_batch(learner, training, initial)
-    if gpu_allocations() > allocations:  # a learner without an adapter does not report its device
+        cpu_metrics = metrics_of(learner, initial)
+        cpu_trained, _ = trained_on_one_batch(learner, training, initial)
+    if gpu_allocations() > allocations:  # A learner without an adapter does not report its device.
         return None
-    pairs = [(metrics[name], value) for name, value in on_cpu.items() if metrics.get(name, value) != value]
-    has_stepped = not (np.array_equal(initial, expected) and np.array_equal(initial, trained))
-    return CpuComparison(
-        step_deviation(*map(layout.views, (initial, expected, trained))) if has_stepped else None,
-        max((abs(one - other) / max(abs(one), abs(other)) for one, other in pairs), default=0.0),
-    )
+
+    step = None
+    if not (np.array_equal(initial, cpu_trained) and np.array_equal(initial, trained)):
+        step = step_deviation(layout.views(initial), layout.views(cpu_trained), layout.views(trained))
+    return CpuComparison(step=step, metrics=_largest_relative_difference(metrics, cpu_metrics))
+
+
+def _largest_relative_difference(metrics: Mapping[str, float], reference: Mapping[str, float]) -> float:
+    differences = []
+    for name, expected in reference.items():
+        value = metrics.get(name, expected)
+        if value != expected:
+            differences.append(abs(value - expected) / max(abs(value), abs(expected)))
+    return max(differences, default=0.0)
 
 
 def first_charge(federation: Federation, terms: Terms, learner: PreparedLearner) -> PaidTraining | None:
@@ -129,7 +147,8 @@ def first_charge(federation: Federation, terms: Terms, learner: PreparedLearner)
 
 def participants(spec: FederationSpec) -> int:
     """About how many learners take part in a round."""
-    selection, count = spec.selection, spec.total_learners
+    selection = spec.selection
+    count = spec.total_learners
     if selection.random is not None:
         count = math.ceil(float(selection.random.fraction) * count)
     elif selection.per_group is not None:

@@ -39,8 +39,10 @@ _ROUNDING = 0.05
 def results(
     federation: Federation, terms: Terms, parameters: Mapping[str, str], *, in_detail: bool = True
 ) -> Iterator[str]:
-    """Lines, each as soon as it is available, because loading and training may take long. Raises ReportedError and
-    ExtensionError."""
+    """Try a learner, and yield each line as soon as it is known, because loading and training may take long.
+
+    Raises ReportedError and ExtensionError.
+    """
     if not federation.spec.kind.facts.has_model:
         trial.read_table(federation, terms, parameters)
         yield _row("learner", "starts without an error; this federation trains no model")
@@ -68,9 +70,9 @@ def _repeatability(
     trained: Buffer,
 ) -> Iterator[str]:
     # A new instance, because a learner may keep state between tasks, or choose its data randomly when it starts.
-    again, _ = trial.trained_on_one_batch(
-        trial.prepare(federation, terms, parameters), federation.spec.training, initial
-    )
+    learner = trial.prepare(federation, terms, parameters)
+    again, _ = trial.trained_on_one_batch(learner, federation.spec.training, initial)
+    del learner  # Its memory is not needed for the comparison.
     difference = trial.largest_difference(layout, trained, again)
     if difference is None:
         yield _row("repeatable", "yes, bit for bit")
@@ -94,7 +96,8 @@ def _comparison_with_cpu(
     if found is None:
         yield _row("", "not compared: the learner's code chooses the device itself; let it use context.device")
         return
-    step, metrics = (f"{float(f'{100 * value:.2g}'):g} %" for value in (found.step or 0, found.metrics))
+    step = _percent(found.step or 0)
+    metrics = _percent(found.metrics)
     if found.step is None:
         yield _row("", f"the metrics differ by up to {metrics}; no step was taken, so training is not compared")
     else:
@@ -111,7 +114,7 @@ def _comparison_with_cpu(
 def _first_learner(
     federation: Federation, terms: Terms, parameters: Mapping[str, str]
 ) -> Generator[str, None, tuple[Layout, Buffer, Buffer, Placement]]:
-    """Returns the layout of the model, the initial model, the model after one batch, and where it was trained."""
+    """Try a learner in detail. Returns the model's layout, the initial and the trained model, and the placement."""
     training = federation.spec.training
     learner, load_seconds = _timed(lambda: trial.prepare(federation, terms, parameters))
     yield from _model(learner)
@@ -124,8 +127,11 @@ def _first_learner(
     _, again = trial.trained_on_one_batch(learner, training, initial, paid)
     after, evaluate_seconds = _timed(lambda: trial.metrics_of(learner, trained))
     yield from _metrics(before, after, report)
-    seconds = map(_seconds, (load_seconds, again.seconds, evaluate_seconds))
-    yield _row("time", "{} to load, {} to train, {} to evaluate".format(*seconds))
+    yield _row(
+        "time",
+        f"{_seconds(load_seconds)} to load, {_seconds(again.seconds)} to train, "
+        f"{_seconds(evaluate_seconds)} to evaluate",
+    )
     placement = learner.context.placement.observed()
     yield from _placement(placement, learner.description.layout, script=bool(federation.spec.learner.command))
     yield from _extensions(federation, learner.description.layout, initial, trained, report)
@@ -165,11 +171,18 @@ def _placement(placement: Placement, layout: Layout, *, script: bool) -> Iterato
     yield _row("device", f"{placement.device} ({placement.name})" if placement.name else placement.device)
     dtypes = {numpy_dtype(tensor.dtype) for tensor in layout.tensors}
     floats = {dtype for dtype in dtypes if is_float(dtype)}
-    mixed = f", mixed with {placement.mixed_precision}" if placement.mixed_precision else ""
-    yield _row("precision", " and ".join(sorted(dtype.name for dtype in floats or dtypes)) + mixed)
-    on_device = placement.peak_memory and placement.peak_memory()
-    memory = size(peak_memory()) + (", without the script's processes" if script else "")
-    yield _row("memory", memory + (f", and {size(on_device)} on {placement.device}" if on_device else ""))
+    precision = " and ".join(sorted(dtype.name for dtype in floats or dtypes))
+    if placement.mixed_precision:
+        precision += f", mixed with {placement.mixed_precision}"
+    yield _row("precision", precision)
+
+    on_device = placement.peak_memory() if placement.peak_memory else None
+    memory = size(peak_memory())
+    if script:
+        memory += ", without the script's processes"
+    if on_device:
+        memory += f", and {size(on_device)} on {placement.device}"
+    yield _row("memory", memory)
 
 
 def _sizes(learner: PreparedLearner) -> Iterator[str]:
@@ -184,19 +197,21 @@ def _sizes(learner: PreparedLearner) -> Iterator[str]:
 
 def _model(learner: PreparedLearner) -> Iterator[str]:
     yield from _sizes(learner)
-    description, encoder = learner.description, learner.encoder
-    tensors = description.layout.tensors
+    layout = learner.description.layout
+    tensors = layout.tensors
     width = max(len(tensor.name) for tensor in tensors[:_MAX_TENSORS])
     lines = shortened((f"{tensor.name:<{width}}  {tensor}" for tensor in tensors), _MAX_TENSORS)
     yield from (_row("", line) for line in lines)
-    down, up = sum(encoder.downloads.sizes), encoder.transport.upload_bytes(description.layout)
+    down = sum(learner.encoder.downloads.sizes)
+    up = learner.encoder.transport.upload_bytes(layout)
     yield _row("transfer", f"{size(down)} to the learner and {size(up)} back, each round")
 
 
 def _extensions(
     federation: Federation, layout: Layout, initial: Buffer, trained: Buffer, report: pb.TrainingReport
 ) -> Iterator[str]:
-    spec, learners = federation.spec, trial_extensions.learner_names(federation.spec)
+    spec = federation.spec
+    learners = trial_extensions.learner_names(spec)
     if selection := spec.selection.custom:
         chosen = trial_extensions.try_selection(selection, learners, report.examples)
         shown = listed(chosen, _MAX_LEARNERS)
@@ -209,18 +224,18 @@ def _extensions(
 def _privacy(federation: Federation, plan: PrivateTraining) -> Iterator[str]:
     privacy = federation.spec.differential_privacy
     assert privacy is not None
-    budget, planned = Budget(float(privacy.epsilon), float(privacy.delta)), federation.spec.termination.max_rounds
+    budget = Budget(float(privacy.epsilon), float(privacy.delta))
     if federation.spec.table is not None and federation.spec.table.is_private:
         noise = statistics_noise(budget.epsilon, budget.delta)
         yield _row("statistics", f"noise multiplier {noise:.3g}, for a tenth of the budget")
         budget = replace(budget, spent=statistics_cost(budget.epsilon, budget.delta))
-    lasts = _lasts(budget, budget.trainings(plan.sampling_rate, plan.noise_multiplier, plan.steps), planned)
+    affordable = budget.trainings(plan.sampling_rate, plan.noise_multiplier, plan.steps)
+    lasts = _lasts(budget, affordable, federation.spec.termination.max_rounds)
     unit = privacy.unit.lower()
     yield _row("privacy", f"{lasts} of {plural(plan.steps, 'step')}, each on {plan.sampling_rate:.1%} of the {unit}s")
     if plan.shared is None:
-        yield _noise(
-            plan.noise_multiplier, plan.noise_multiplier * plan.clip_norm / plan.expected_batch_size, "gradient"
-        )
+        deviation = plan.noise_multiplier * plan.clip_norm / plan.expected_batch_size
+        yield _noise(plan.noise_multiplier, deviation, "gradient")
     yield from _sharing(federation, plan, budget)
     if versions := privacy.private_evaluations:
         noise = metrics_noise(budget.epsilon, budget.delta, versions)
@@ -231,12 +246,14 @@ def _privacy(federation: Federation, plan: PrivateTraining) -> Iterator[str]:
 
 def _sharing(federation: Federation, plan: PrivateTraining, budget: Budget) -> Iterator[str]:
     """The noise in a sum, compared with that of DP-SGD on the pooled examples."""
-    spec, learners = federation.spec, trial.participants(federation.spec)
+    spec = federation.spec
+    learners = trial.participants(spec)
     needed = spec.secure_aggregation.min_contributors if spec.secure_aggregation else learners
     shares = plan.shared.shares if plan.shared else needed - 1
     if shares < 2 or any(group.aggregator for group in spec.learner_groups):
         return
-    own, shared = math.sqrt(learners), math.sqrt(learners / shares)
+    own = math.sqrt(learners)
+    shared = math.sqrt(learners / shares)
     if plan.shared is None:
         yield _row("sharing", f"{learners} learners add {own:.3g} times the noise of training on their pooled data")
         yield _row("", f"with sharedNoise, 1 colluder and minContributors {needed}, they would add {shared:.3g} times")
@@ -251,10 +268,12 @@ def _sharing(federation: Federation, plan: PrivateTraining, budget: Budget) -> I
 
 
 def _privacy_of_learners(federation: Federation) -> Iterator[str]:
-    spec, privacy = federation.spec, federation.spec.differential_privacy
+    spec = federation.spec
+    privacy = spec.differential_privacy
     assert privacy is not None
     assert spec.selection.poisson is not None
-    budget, planned = Budget(float(privacy.epsilon), float(privacy.delta)), spec.termination.max_rounds
+    budget = Budget(float(privacy.epsilon), float(privacy.delta))
+    planned = spec.termination.max_rounds
     rate = float(spec.selection.poisson.probability)
     try:
         noise = float(privacy.noise_multiplier or budget.noise_for(rate, 1, planned, planned))
@@ -262,9 +281,8 @@ def _privacy_of_learners(federation: Federation) -> Iterator[str]:
         yield "warning: no amount of noise lets one round stay within the privacy budget; raise epsilon or delta"
         return
     expected = rate * spec.total_learners
-    yield _row(
-        "privacy", f"{_lasts(budget, budget.trainings(rate, noise, 1), planned)} of about {expected:.3g} learners"
-    )
+    lasts = _lasts(budget, budget.trainings(rate, noise, 1), planned)
+    yield _row("privacy", f"{lasts} of about {expected:.3g} learners")
     yield _noise(noise, noise * float(privacy.clip_norm) / expected, "update")
 
 
@@ -293,6 +311,12 @@ def _timed(call: Callable[[], T]) -> tuple[T, float]:
 
 def _value(metrics: Mapping[str, float], name: str) -> str:
     return number(metrics[name]) if name in metrics else "undefined"
+
+
+def _percent(fraction: float) -> str:
+    """Format a fraction as a percentage with two significant digits."""
+    rounded = float(f"{100 * fraction:.2g}")
+    return f"{rounded:g} %"
 
 
 def _seconds(seconds: float) -> str:

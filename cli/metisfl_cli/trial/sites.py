@@ -12,7 +12,7 @@ from packaging.utils import canonicalize_name
 
 from metisfl.schemes import Scheme
 from metisfl.sites.study_terms import StudyTerms
-from metisfl.spec.table import ColumnSpec, ColumnType, comparable
+from metisfl.spec.table import ColumnSpec, ColumnType, TableSpec, comparable
 from metisfl.text import listed
 from metisfl_cli.offer_making import Code, Source, check_can_be_offered
 from metisfl_driver.local.definition import Definition
@@ -27,27 +27,34 @@ from metisfl_site.offers.format.statement import statement_of
 
 @dataclass
 class Verdict:
-    """`doubts`: what the description cannot decide."""
+    """Why a site would refuse a study, and the doubts that its description cannot settle."""
 
     refusals: list[str] = field(default_factory=list)
     doubts: list[str] = field(default_factory=list)
 
 
 def verdicts(definition: Definition, folder: Path) -> dict[str, Verdict | None]:
-    """For each external group; None without a description. Raises OfferError, SubmissionError and OSError."""
-    federation, descriptions = definition.federation, read_descriptions(folder)
+    """Return the verdict of each external group; None for one that has no description in `folder`.
+
+    Raises OfferError, SubmissionError and OSError.
+    """
+    federation = definition.federation
+    descriptions = read_descriptions(folder)
     check_can_be_offered(federation)
     statement_of(federation)
-    if not (groups := [group for group in federation.spec.learner_groups if group.external]):
+    groups = [group for group in federation.spec.learner_groups if group.external]
+    if not groups:
         raise OfferError("the federation has no external group; give each site one with its name")
-    embedded = {name: text for name, text in definition.source.items() if isinstance(text, str)}
-    needs_no_code = federation.spec.analyses and not federation.spec.custom_analyses
-    code = Code.of(Source(federation, "", {}, embedded), None if embedded or needs_no_code else definition.beside, ())
+    code = _offered_code(definition)
     found: dict[str, Verdict | None] = dict.fromkeys(group.name for group in groups)
     without_model = {}
-    for group in (each for each in groups if each.name in descriptions):
-        terms, description = StudyTerms.of(federation, "check", group), descriptions[group.name]
-        found[group.name] = result = verdict(terms, code, description)
+    for group in groups:
+        description = descriptions.get(group.name)
+        if description is None:
+            continue
+        terms = StudyTerms.of(federation, "check", group)
+        result = verdict(terms, code, description)
+        found[group.name] = result
         dataset = description.spec.datasets.get(terms.dataset)
         if dataset and terms.trains and terms.initial_model_from_learner and not dataset.policy.send_initial_model:
             without_model[group.name] = result
@@ -57,7 +64,18 @@ def verdicts(definition: Definition, folder: Path) -> dict[str, Verdict | None]:
     return found
 
 
+def _offered_code(definition: Definition) -> Code:
+    """Return the code that `metisfl offer` would send."""
+    spec = definition.federation.spec
+    embedded = {name: text for name, text in definition.source.items() if isinstance(text, str)}
+    needs_no_code = spec.analyses and not spec.custom_analyses
+    folder = None if embedded or needs_no_code else definition.beside
+    source = Source(definition.federation, uid="", bundles={}, embedded=embedded)
+    return Code.of(source, folder, include=())
+
+
 def verdict(terms: StudyTerms, code: Code, description: Description) -> Verdict:
+    """Compare a study with the description of one site."""
     if (dataset := description.spec.datasets.get(terms.dataset)) is None:
         return Verdict([f"it has no data set {terms.dataset}, only: {listed(description.spec.datasets) or 'none'}"])
     found = Verdict([f"policy {each}" for each in _against_policy(terms, dataset)])
@@ -79,7 +97,7 @@ def _against_policy(terms: StudyTerms, dataset: DatasetDescription) -> Iterator[
 
 
 def _compare_limits(terms: StudyTerms, dataset: DatasetDescription, found: Verdict) -> None:
-    """The rules that depend on what earlier studies have done, of which a description says little."""
+    """Check the limits that depend on what earlier studies have done, of which a description says little."""
     policy = dataset.policy
     budget = policy.differential_privacy and policy.differential_privacy.max_epsilon
     for name, most, is_needed in (
@@ -89,11 +107,13 @@ def _compare_limits(terms: StudyTerms, dataset: DatasetDescription, found: Verdi
         ("maxSums", policy.max_sums, bool(terms.analyses)),
         (limits.EPSILON, budget, terms.trains),
     ):
-        if is_needed and name in dataset.spent:
+        if not is_needed:
+            continue
+        if name in dataset.spent:
             found.refusals.append(f"policy {name}: nothing is left of this limit")
-        elif is_needed and name == "maxTrainings" and isinstance(most, int) and most < terms.rounds:
+        elif name == "maxTrainings" and isinstance(most, int) and most < terms.rounds:
             found.refusals.append(f"policy {name}: it allows {most}, and the study has up to {terms.rounds} rounds")
-        elif is_needed and most is not None:
+        elif most is not None:
             found.doubts.append(f"policy {name}: it allows {most} over all studies, which may not last for this one")
     if (terms.analyses or terms.derived or terms.where) and policy.refuses_similar_rows:
         found.doubts.append("policy rowSets: it refuses an analysis whose rows differ by a few from those of another")
@@ -115,47 +135,66 @@ def _compare_table(terms: StudyTerms, dataset: DatasetDescription, table: Table,
     except TableError as error:
         found.refusals.append(str(error))
         return
-    columns: Mapping[str, Column] = {comparable(column.name): column for column in table.columns}
     # A study's own code, its options for reading, and clipping can all make a table fit.
     privacy = terms.differential_privacy
     clips = terms.table.is_private or bool(privacy and privacy.private_evaluations)
     is_certain = not (clips or any(name.startswith(PREFIX) for name in parameters))
-    person = [ColumnSpec(name=terms.table.person)] if terms.table.person else []
-    for declared in (*terms.table.columns, *person):
+    _compare_columns(terms.table, table, options, found, is_certain=is_certain)
+    found.doubts += _doubts_about_values(terms.table, clips=clips)
+
+
+def _compare_columns(spec: TableSpec, table: Table, options: FileOptions, found: Verdict, *, is_certain: bool) -> None:
+    """Compare the declared columns with the site's. Unless `is_certain`, values that do not fit are only a doubt."""
+    columns = {comparable(column.name): column for column in table.columns}
+    person = [ColumnSpec(name=spec.person)] if spec.person else []
+    misfits = found.refusals if is_certain else found.doubts
+    for declared in (*spec.columns, *person):
         heading = options.of(declared.name).heading or declared.name
-        if (column := columns.get(comparable(heading))) is None:
-            found.refusals += [f"it has no column {heading!r} that a study may read"] * (not declared.optional)
+        column = columns.get(comparable(heading))
+        if column is None:
+            if not declared.optional:
+                found.refusals.append(f"it has no column {heading!r} that a study may read")
         elif declared not in person and declared.type is not ColumnType.DATE:
             refusal, doubt = _compare_column(declared, column)
-            (found.refusals if is_certain else found.doubts).extend(filter(None, [refusal]))
-            found.doubts.extend(filter(None, [doubt]))
-    strict = [each for each in terms.table.columns if not clips or each.name in terms.table.outcomes]
-    if bounded := [repr(each.name) for each in strict if not clips and (each.min, each.max) != (None, None)]:
-        found.doubts.append(f"it refuses values beyond min or max, which it may have in {listed(bounded)}")
-    if categories := [repr(each.name) for each in strict if each.values is not None]:
-        found.doubts.append(f"it refuses rare values that are not declared, which it may have in {listed(categories)}")
+            if refusal:
+                misfits.append(refusal)
+            if doubt:
+                found.doubts.append(doubt)
+
+
+def _doubts_about_values(spec: TableSpec, *, clips: bool) -> Iterator[str]:
+    """Name the columns in which a site may have values that its description leaves out, and that it refuses."""
+    bounded = [repr(column.name) for column in spec.columns if column.min is not None or column.max is not None]
+    if bounded and not clips:
+        yield f"it refuses values beyond min or max, which it may have in {listed(bounded)}"
+    strict = [column for column in spec.columns if not clips or column.name in spec.outcomes]
+    categories = [repr(column.name) for column in strict if column.values is not None]
+    if categories:
+        yield f"it refuses rare values that are not declared, which it may have in {listed(categories)}"
 
 
 def _compare_column(declared: ColumnSpec, column: Column) -> tuple[str, str]:
     """A refusal and a doubt, each of which may be empty."""
     from metisfl_learner.tables.categories import finder
 
-    name, values = f"column {declared.name!r}", column.values or []
+    name = f"column {declared.name!r}"
+    values = column.values or []
     if column.type == "Other":
         return "", f"{name} seems to hold identifiers, dates or free text"
     if declared.values is None:
         words = [repr(value) for value in values if not _is_number(value)]
         if words:
             return f"{name} is declared as numeric, but has {listed(words)}", ""
-        return (
-            "",
-            f"{name} is declared as numeric, but may have text" if column.type == "Category" and not values else "",
-        )
+        if column.type == "Category" and not values:
+            return "", f"{name} is declared as numeric, but may have text"
+        return "", ""
     if not values:
         return "", f"{name} has values that its description does not list"
     find = finder(declared.values)
     others = [repr(value) for value in values if find(value) is None]
-    return f"{name} has values that are not declared: {listed(others)}" if others else "", ""
+    if others:
+        return f"{name} has values that are not declared: {listed(others)}", ""
+    return "", ""
 
 
 def _is_number(text: str) -> bool:
@@ -167,24 +206,34 @@ def _is_number(text: str) -> bool:
 
 
 def _lacking(terms: StudyTerms, code: Code, description: Description) -> Iterator[str]:
+    """Yield the packages and modules that the study needs, and that the site's description does not list."""
+
     def version(name: str) -> str:
         if (found := description.spec.packages.get(canonicalize_name(name))) is None:
             raise PackageNotFoundError(name)
         return found
 
-    yield from filter(None, (review.unmet_requirement(line, version) for line in code.requirements))
-    has = {*description.spec.modules.split(), *sys.stdlib_module_names}
-    needed = review.needed_modules(terms, files_of(code.archive), optional=False)
-    yield from (f"module {name}" for name in needed if name not in has)
+    for requirement in code.requirements:
+        if unmet := review.unmet_requirement(requirement, version):
+            yield unmet
+    available = {*description.spec.modules.split(), *sys.stdlib_module_names}
+    for module in review.needed_modules(terms, files_of(code.archive), optional=False):
+        if module not in available:
+            yield f"module {module}"
 
 
 def lines(found: Mapping[str, Verdict | None], folder: Path) -> Iterator[str]:
-    for site, each in found.items():
-        if each is None:
+    """Yield the output of `metisfl check --sites`."""
+    for site, result in found.items():
+        if result is None:
             yield f"{site}: not known, because {folder} has no description of it; ask for `metisfl site describe`"
             continue
-        accepts = "no conflict found" + (", but it may still refuse" if each.doubts else "")
-        yield f"{site}: {'would refuse the study, or fail' if each.refusals else accepts}"
-        yield from (f"  {line}" for line in each.refusals)
-        yield from (f"  not certain: {line}" for line in each.doubts)
+        if result.refusals:
+            yield f"{site}: would refuse the study, or fail"
+        elif result.doubts:
+            yield f"{site}: no conflict found, but it may still refuse"
+        else:
+            yield f"{site}: no conflict found"
+        yield from (f"  {line}" for line in result.refusals)
+        yield from (f"  not certain: {line}" for line in result.doubts)
     yield "Descriptions have no rare values and no bounds. `metisfl site show` compares a study with the table itself."

@@ -46,7 +46,8 @@ class MyLearner(TorchLearner):
         held_out = checksums % 5 == 0
         # Learners that are given the same folder divide it. A site with its own folder uses all of it.
         partition = context.partition_of(folder)
-        train = np.flatnonzero(~held_out & (checksums // 5 % partition.count == partition.index))
+        owners = checksums // 5 % partition.count
+        train = np.flatnonzero(~held_out & (owners == partition.index))
         test = np.flatnonzero(held_out)[partition.index :: partition.count]
         if not len(train) or not len(test):
             raise ValueError(f"{folder} has too few images for each learner to train and to test; add more")

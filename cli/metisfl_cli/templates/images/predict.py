@@ -12,7 +12,7 @@ from metisfl_learner.images import describe_files, find_images, find_other_files
 
 if len(sys.argv) < 3:
     sys.exit(__doc__)
-model_file = find_model(sys.argv[1])  # Of a run's folder, this is the best version.
+model_file = find_model(sys.argv[1])  # For a run's folder, this is the best version.
 print(f"using {model_file}", file=sys.stderr)
 classes = read_model(model_file).input_names.names("classes")
 model = build_model(len(classes))
@@ -21,7 +21,9 @@ model.eval()
 for path in map(Path, sys.argv[2:]):
     if skipped := find_other_files(path):
         print(f"{path}: skipped {describe_files(skipped)}", file=sys.stderr)
-    for file in find_images(path) if path.is_dir() else [path]:
+    files = find_images(path) if path.is_dir() else [path]
+    for file in files:
         with torch.no_grad():
-            probability, label = model(load_image(file)[None])[0].softmax(dim=0).max(dim=0)
+            scores = model(load_image(file).unsqueeze(0))[0]
+        probability, label = scores.softmax(dim=0).max(dim=0)
         print(f"{file}: {classes[label]} with probability {probability:.2f}")

@@ -7,7 +7,7 @@ from flax import linen
 
 from metisfl_learner.adapters.jax import JaxLearner
 
-# The coordinates of a point in, a score for each of three spirals out.
+# The network maps the coordinates of a point to a score for each of three spirals.
 network = linen.Sequential([linen.Dense(64), linen.relu, linen.Dense(64), linen.relu, linen.Dense(3)])
 
 
@@ -35,5 +35,6 @@ def load_data(site):
 class MyLearner(JaxLearner):
     def __init__(self, context):
         x, y = load_data(context.partition.index)
-        train, test = (x[100:], y[100:]), (x[:100], y[:100])
+        train = (x[100:], y[100:])
+        test = (x[:100], y[:100])
         super().__init__(context, initial_params(context.seed or 0), loss, optax.sgd, train, test, metrics)

@@ -7,7 +7,7 @@ from metisfl_learner.adapters.keras import KerasLearner
 
 
 def build_model():
-    """The coordinates of a point in, a probability for each of three spirals out."""
+    """Return a model that maps the coordinates of a point to a probability for each of three spirals."""
     hidden = [keras.layers.Dense(64, "relu") for _ in range(2)]
     model = keras.Sequential([keras.Input((2,)), *hidden, keras.layers.Dense(3, "softmax")])
     model.compile(keras.optimizers.Adam(0.01), "sparse_categorical_crossentropy", metrics=["accuracy"])

@@ -7,7 +7,7 @@ from metisfl_learner.adapters.sklearn import SklearnLearner
 
 
 def build_model():
-    """The coordinates of a point in, one of two half circles out."""
+    """Return a model that maps the coordinates of a point to one of two half circles."""
     return MLPClassifier(hidden_layer_sizes=(32,), learning_rate_init=0.01)
 
 
@@ -19,5 +19,6 @@ def load_data(site):
 class MyLearner(SklearnLearner):
     def __init__(self, context):
         x, y = load_data(context.partition.index)
-        train, test = (x[100:], y[100:]), (x[:100], y[:100])
+        train = (x[100:], y[100:])
+        test = (x[:100], y[:100])
         super().__init__(context, build_model(), train, test, classes=[0, 1])

@@ -26,12 +26,12 @@ class Regression(nn.Module):
         return self.mean + self.deviation * self.network(x).squeeze(1)
 
     def loss(self, predictions, targets):
-        """About 1 for a model that always answers the mean, whatever the target's unit is."""
+        """Return a loss that is about 1 for a model that always answers the mean, whatever the target's unit is."""
         return nn.functional.mse_loss(predictions, targets) / self.deviation**2
 
 
 def build_model(table):
-    """`table` is a site's table in training, and the new rows in predict.py."""
+    """Return a classifier or a regression. `table` is a site's table in training, and the new rows in predict.py."""
     if table.classes:
         return build_network(len(table.features), len(table.classes))
     mean, deviation = table.target_scale

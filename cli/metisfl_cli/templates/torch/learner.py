@@ -7,7 +7,7 @@ from metisfl_learner.adapters.torch import TorchLearner
 
 
 def build_model():
-    """The coordinates of a point in, a score for each of three spirals out."""
+    """Return a model that maps the coordinates of a point to a score for each of three spirals."""
     return nn.Sequential(nn.Linear(2, 64), nn.ReLU(), nn.Linear(64, 64), nn.ReLU(), nn.Linear(64, 3))
 
 
