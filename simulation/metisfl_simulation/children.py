@@ -34,12 +34,14 @@ def spawn(
 
 
 def when_readable(connection: Connection, callback: Callable[[], None]) -> None:
-    """Like `add_reader` of the running loop. uvloop makes the socket non-blocking, and a Connection then fails with
-    messages that do not fit into its buffer."""
+    """Call `callback` whenever the connection has data, like `add_reader` of the running loop.
+
+    uvloop makes the socket non-blocking, which is undone here: a Connection would fail with large messages.
+    """
     asyncio.get_running_loop().add_reader(connection.fileno(), callback)
     os.set_blocking(connection.fileno(), True)
 
 
 def connection_to_parent() -> Connection:
-    """In a process that `spawn` has started."""
+    """Return the connection to the parent, in a process that `spawn` has started."""
     return Connection(int(sys.argv[1]))

@@ -36,9 +36,13 @@ STOP_SECONDS = 30.0
 
 
 def scenario_of(definition: Definition, population: Path | Population | None, *, training: bool) -> Scenario:
-    """Traces are beside the population's file, or in the current folder. Raises InputError."""
-    folder = population.parent if isinstance(population, Path) else Path()
-    population = read_population(population) if isinstance(population, Path) else population or Population()
+    """Draw the clients. Traces are beside the population's file, or in the current folder. Raises InputError."""
+    folder = Path()
+    if isinstance(population, Path):
+        folder = population.parent
+        population = read_population(population)
+    elif population is None:
+        population = Population()
     federation = definition.federation
     return Scenario(federation, population, Clients.of(population, federation.spec, folder), training)
 
@@ -57,15 +61,25 @@ def launch(
     """Simulate to the end. All processes have ended when this returns. Failures and interrupts are part of the outcome.
     Raises RunFolderError, DiskError and OSError."""
     uid = _prepare(definition, scenario, folder, resume)
-    paths = (*([folder.source] if definition.source else []), definition.beside, *import_paths)
+    code = [folder.source, definition.beside] if definition.source else [definition.beside]
+    paths = (*code, *import_paths)
     # One thread for each worker, however many there are, because results can depend on the number of threads.
-    environment = learners_environment(scenario.federation, HostSettings(dict(os.environ), 1, paths))
+    host = HostSettings(environment=dict(os.environ), processors=1, import_paths=paths)
+    environment = learners_environment(scenario.federation, host)
     # This makes metisfl.run and metisfl.simulate refuse to run when a worker imports the module that calls them.
     environment[LearnerVariable.CONTROLLER] = "simulation"
     environment.setdefault("RAY_USAGE_STATS_ENABLED", "0")
-    count = workers or min(usable_processors(), scenario.capacity)
-    request = Request(scenario, folder, uid, paths, count, workers is None and ray is None, ray)
-    began, log = time.monotonic(), folder.logs / "controller.log"
+    request = Request(
+        scenario=scenario,
+        folder=folder,
+        uid=uid,
+        import_paths=paths,
+        workers=workers or min(usable_processors(), scenario.capacity),
+        one_worker_per_gpu=workers is None and ray is None,
+        ray=ray,
+    )
+    began = time.monotonic()
+    log = folder.logs / "controller.log"
     with Interrupts(), closing(progress):
         progress.open(scenario, str(folder.root))
         process, coordination = spawn("metisfl_simulation.coordination", environment, log, new_session=True)
@@ -86,11 +100,12 @@ def ending_lines(ended: Ended, folder: RunFolder, resume_command: str) -> list[s
     """The result for a terminal."""
     # The first line has the real time, and the summary has the simulated one.
     first, *rest = result_lines(replace(ended.outcome, training_seconds=None), folder, resume_command)
-    return [first, *(f"  {line}" for line in (ended.summary.lines() if ended.summary else [])), *rest]
+    summary = ended.summary.lines() if ended.summary else []
+    return [first, *(f"  {line}" for line in summary), *rest]
 
 
 def _prepare(definition: Definition, scenario: Scenario, folder: RunFolder, resume: bool) -> str:
-    """Returns the federation's uid."""
+    """Prepare the folder, and return the federation's uid. A resumed simulation must have the same clients."""
     settings = scenario.population.model_dump_json(exclude={"groups"})
     digest = hashlib.sha256(f"{scenario.clients.digest} {settings} {scenario.training}".encode()).hexdigest()
     file = folder.simulation / "population.sha256"
@@ -112,7 +127,10 @@ def _prepare(definition: Definition, scenario: Scenario, folder: RunFolder, resu
 
 
 def _follow(coordination: Connection, progress: SimulationProgress) -> Ended:
-    """The coordination process has a deadline for each wait. Raises EOFError if it ends without a result."""
+    """Show progress until the result arrives. Raises EOFError if the coordination process ends without one.
+
+    This needs no deadline, because the coordination process has one for each of its waits.
+    """
     while True:
         match coordination.recv():
             case Status() as status:
@@ -126,7 +144,9 @@ def _follow(coordination: Connection, progress: SimulationProgress) -> Ended:
 
 
 def _interrupt(coordination: Connection, message: str) -> Ended:
-    outcome = Outcome(False, False, "Interrupted", message, rounds=0, seconds=0.0, interrupted=True)
+    outcome = Outcome(
+        complete=False, final=False, reason="Interrupted", message=message, rounds=0, seconds=0.0, interrupted=True
+    )
     deadline = time.monotonic() + STOP_SECONDS
     # The interrupt may have come in the middle of a message, so the rest may be unreadable.
     with suppress(Exception):
@@ -141,11 +161,20 @@ def _crashed(log: Path) -> Ended:
     lines = tuple(log.read_text(encoding="utf-8", errors="replace").splitlines()[-15:])
     message = "the controller's process has ended unexpectedly, for example for lack of memory"
     failed = FailedProcess("controller", log, lines)
-    return Ended(Outcome(False, False, "ProcessFailed", message, rounds=0, seconds=0.0, failed_process=failed))
+    outcome = Outcome(
+        complete=False,
+        final=False,
+        reason="ProcessFailed",
+        message=message,
+        rounds=0,
+        seconds=0.0,
+        failed_process=failed,
+    )
+    return Ended(outcome)
 
 
 def _end(process: subprocess.Popen[bytes]) -> None:
-    """Local workers are in the coordination process's group."""
+    """End the coordination process and the local workers, which are in its process group."""
     with suppress(subprocess.TimeoutExpired):
         process.wait(2.0)
     with suppress(ProcessLookupError, PermissionError):

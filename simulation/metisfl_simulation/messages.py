@@ -29,7 +29,7 @@ class Request:
 
 @dataclass(frozen=True)
 class Status:
-    """Sent twice a second."""
+    """The progress of a simulation, which the coordination process sends twice a second."""
 
     activity: str
     rounds: int = 0

@@ -17,21 +17,25 @@ LINE_SECONDS = 2.0
 
 
 class SimulationProgress:
-    """`quiet`: only show notes."""
+    """Shows the progress of a simulation. With `quiet`, it only shows notes."""
 
     def __init__(self, console: Console, *, quiet: bool) -> None:
         self._console = console
         self._quiet = quiet
         self._bar: Progress | None = None
-        self._unit, self._total = "round", 0
-        self._line, self._line_at = "", time.monotonic()
+        self._unit = "round"
+        self._total = 0
+        self._line = ""
+        self._line_at = time.monotonic()
 
     def open(self, scenario: Scenario, output: str) -> None:
         spec = scenario.federation.spec
-        self._unit, self._total = spec.protocol.type.unit, spec.termination.max_rounds
+        self._unit = spec.protocol.type.unit
+        self._total = spec.termination.max_rounds
         if self._quiet:
             return
-        name, kind = scenario.federation.metadata.name, "" if scenario.training else " without training"
+        name = scenario.federation.metadata.name
+        kind = "" if scenario.training else " without training"
         self.note(f"simulating {name}{kind}: {shape(scenario.whole)}; {goal(scenario.for_controller)}")
         self.note(f"output in {output}")
         if self._console.is_terminal and not self._console.is_dumb_terminal:
@@ -45,7 +49,8 @@ class SimulationProgress:
         if self._bar is not None:
             self._bar.update(self._bar.task_ids[0], completed=status.rounds, description=line, refresh=True)
         elif not self._quiet and line != self._line and time.monotonic() - self._line_at >= LINE_SECONDS:
-            self._line, self._line_at = line, time.monotonic()
+            self._line = line
+            self._line_at = time.monotonic()
             self.note(line)
 
     def note(self, text: str) -> None:

@@ -29,10 +29,10 @@ class _WithoutMasks(FederationSpec):
 
 @dataclass(frozen=True)
 class Scenario:
-    """Raises InputError if it cannot be simulated."""
+    """A Federation with the clients that simulate it. Raises InputError if it cannot be simulated."""
 
     federation: Federation
-    """As the user has written it."""
+    """The Federation as the user has written it."""
 
     population: Population
     clients: Clients
@@ -54,12 +54,12 @@ class Scenario:
 
     @cached_property
     def whole(self) -> Federation:
-        """With a learner for each client."""
+        """The Federation with a learner for each client."""
         return self._with_sizes(self.clients.sizes)
 
     @cached_property
     def connected(self) -> Federation:
-        """With as many learners as can be connected. Quorum and memory are planned for these."""
+        """The Federation with as many learners as can be connected. Quorum and memory are planned for these."""
         return self._with_sizes(self._connected_sizes)
 
     @cached_property
@@ -68,7 +68,7 @@ class Scenario:
 
     @property
     def for_controller(self) -> Federation:
-        """Without training, the controller only gets the fields that decide who works when."""
+        """The controller's Federation. Without training, it only has the fields that decide who works when."""
         if self.training:
             return self.connected
         spec = self.connected.spec
@@ -97,10 +97,13 @@ class Scenario:
         shares = {name: size * self.capacity // len(self.clients) for name, size in sizes.items()}
         # What rounding down has left goes to the groups with the smallest shares.
         growing = sorted((name for name in sizes if shares[name] < sizes[name]), key=shares.__getitem__)
-        return shares | {name: shares[name] + 1 for name in growing[: self.capacity - sum(shares.values())]}
+        left = self.capacity - sum(shares.values())
+        for name in growing[:left]:
+            shares[name] += 1
+        return shares
 
     def _with_sizes(self, sizes: Mapping[str, int]) -> Federation:
-        """Not validated, because the schema has limits for pods."""
+        """Return the Federation with these group sizes. It is not validated, because the schema has limits for pods."""
         groups = [
             group.model_copy(
                 update={"replicas": sizes.get(group.name, group.size), "external": False, "max_learners": None}
@@ -113,7 +116,8 @@ class Scenario:
         return self.federation.model_copy(update={"spec": spec})
 
     def _size_problems(self) -> list[str]:
-        spec, count = self.federation.spec, len(self.clients)
+        spec = self.federation.spec
+        count = len(self.clients)
         if not count:
             return ["the population has no clients"]
         if (partitions := spec.learner.partitions or count) < count:

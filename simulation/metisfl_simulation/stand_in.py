@@ -13,14 +13,14 @@ from metisfl.spec.protocol import ProtocolType
 
 
 class CountRounds(Aggregation):
-    """Reads no update. It is called once in a round, whereas a mean wakes the engine's thread for each update."""
+    """A rule that reads no update. It is called once in a round, whereas a mean wakes the engine for each update."""
 
     def aggregate(self, model: Weights, updates: Sequence[Update]) -> Weights:
         return {name: values + 1 for name, values in model.items()}
 
 
 def stand_in_aggregation(spec: FederationSpec) -> AggregationSpec:
-    """A round needs as many updates as with the real rule."""
+    """Return an aggregation that costs little, and needs as many updates in a round as the real rule."""
     if spec.noise.facts.secret_participants:
         return spec.aggregation
     if spec.protocol.type is ProtocolType.ASYNCHRONOUS:

@@ -54,7 +54,7 @@ class Summary(Counts):
     """Number of clients in each group that never had a training task."""
 
     def lines(self) -> list[str]:
-        """For a terminal."""
+        """Return the summary as lines for a terminal."""
         target = "" if self.seconds_to_target is None else f", {_time(self.seconds_to_target)} to the target"
         late = self.tasks - self.used_tasks - self.lost_tasks - self.failed_tasks
         share = self.wasted_seconds / self.work_seconds if self.work_seconds else 0.0

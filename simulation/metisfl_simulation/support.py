@@ -23,14 +23,18 @@ def refusals(spec: FederationSpec) -> list[str]:
 
 
 def _refused(path: str, value: Any) -> Iterator[tuple[str, str]]:
-    """Paths with reasons. An object is refused as a whole if all its fields are, for the same reason."""
-    rows = {row.path: row.in_simulations for row in ROWS if f"{row.path}.".startswith(f"{path}.")}
-    decision, *others = set(rows.values()) or {NEEDS_A_RUN}
+    """Yield the refused paths at or below `path`, with the reasons.
+
+    An object is refused as a whole if all its fields are, for the same reason.
+    """
     if value is False:
         return
+    rows = {row.path: row.in_simulations for row in ROWS if row.path == path or row.path.startswith(f"{path}.")}
+    decision, *others = set(rows.values()) or {NEEDS_A_RUN}
     if isinstance(decision, str) and not others:
         yield path, decision
     elif path not in rows:
-        for member in value if isinstance(value, list) else [value]:
+        members = value if isinstance(value, list) else [value]
+        for member in members:
             for key, inner in member.items():
                 yield from _refused(f"{path}.{key}", inner)

@@ -12,7 +12,7 @@ from contextlib import AbstractContextManager, AsyncExitStack, nullcontext, supp
 from dataclasses import replace
 from multiprocessing.connection import Connection
 
-from metisfl.archive.manifest import FROZEN_FILE, HISTORY, MODELS
+from metisfl.archive.manifest import FROZEN_FILE, HISTORY
 from metisfl.display.formatting import compiling
 from metisfl.display.warnings import NewWarnings
 from metisfl.extensions.loading import ExtensionError, load_all
@@ -55,7 +55,7 @@ STATUS_SECONDS = 0.5
 MIN_PATIENCE_SECONDS = 1800.0
 SLOW_SETUP_SECONDS = 20.0
 USUAL_SETUP_SECONDS = 0.02
-"""For each task and each connected client. A cache cannot save much of this."""
+"""The usual time to create a learner, for each task and each connected client. A cache cannot save much of this."""
 
 _OBJECTS_PER_CLIENT = 50
 _SLOW_SETUP = "creating learners takes longer than training them; load the data in a function with @functools.cache"
@@ -66,7 +66,7 @@ _NOT_REPEATABLE = (
 
 
 class Coordination:
-    """`environment`: that of workers."""
+    """Runs one simulation in the coordination process. `environment` is the environment of its workers."""
 
     def __init__(self, request: Request, user: Connection, environment: dict[str, str]) -> None:
         if began_with_earlier_defaults(request.folder.root / HISTORY):
@@ -85,7 +85,8 @@ class Coordination:
 
     async def run(self) -> Ended | DiskError:
         """Run until the federation has ended, fails, or is interrupted by the user's process."""
-        loop, simulating = asyncio.get_running_loop(), asyncio.create_task(self._simulate())
+        loop = asyncio.get_running_loop()
+        simulating = asyncio.create_task(self._simulate())
 
         def interrupt() -> None:
             loop.remove_reader(self._user.fileno())
@@ -107,43 +108,56 @@ class Coordination:
             return self._unfinished("SimulationFailed", str(error))
 
     async def _simulate(self) -> Ended:
-        scenario, spec = self._scenario, self._scenario.federation.spec
         allow_scipy()
-        load_all(scenario.for_controller.spec)
+        load_all(self._scenario.for_controller.spec)
         async with AsyncExitStack() as stack:
-            patience = max(MIN_PATIENCE_SECONDS, 3.0 * spec.protocol.member.round_deadline_seconds)
-            setup, conductor = self._setup(), None
+            setup = self._setup()
+            conductor = None
             # Learners must fit a stored model. Without one, workers start while the conductor is being created.
             if (self._request.folder.root / HISTORY).exists():
                 conductor = await self._start_conductor(stack)
                 setup = replace(setup, layout_flags=self._stored_layout_flags(conductor))
-            workers = Workers(stack.enter_context(self._workers(setup)), patience, lambda text: self._send(Note(text)))
-            stack.push_async_callback(workers.close)
-            introducing = workers.submit(jobs.Introduce(scenario.clients.first_name, scenario.training))
+            workers = self._start_workers(stack, setup)
+            introducing = workers.submit(jobs.Introduce(self._scenario.clients.first_name, self._scenario.training))
             conductor = conductor or await self._start_conductor(stack)
+
             introduction = await workers.answer(introducing, jobs.Introduction)
             if not introduction.repeatable:
                 conductor.committed.warnings.add("LearnerNotRepeatable", _NOT_REPEATABLE)
             if introduction.uses_gpu and self._request.one_worker_per_gpu:
-                workers.limit(len(gpus_of_workers(scenario.whole.spec, self._environment)) or 1)
+                workers.limit(len(gpus_of_workers(self._scenario.whole.spec, self._environment)) or 1)
             learners = await self._learners(workers, introduction)
-            gc.freeze()
-            # A round creates and frees many objects without cycles. Those alone must not start a collection.
-            gc.set_threshold(50_000 + _OBJECTS_PER_CLIENT * scenario.capacity, 20, 50)
-            gc.enable()
-            clock, tally, failure = self._clock, self._tally, None
-            try:
-                await Simulation(scenario, conductor, learners, clock, tally, self._traffic(introduction)).run()
-            except LearnerEndedError as error:
-                failure = Failure(str(error))
-            seconds = time.monotonic() - self._began
-            return await write_results(scenario, conductor, self._request.folder, clock, tally, seconds, failure)
+            return await self._run_rounds(conductor, learners, self._traffic(introduction))
+
+    async def _run_rounds(self, conductor: Conductor, learners: Learners, traffic: Traffic) -> Ended:
+        """Simulate until the federation ends, and write the results."""
+        gc.freeze()
+        # A round creates and frees many objects without cycles. Those alone must not start a collection.
+        gc.set_threshold(50_000 + _OBJECTS_PER_CLIENT * self._scenario.capacity, 20, 50)
+        gc.enable()
+        failure = None
+        try:
+            await Simulation(self._scenario, conductor, learners, self._clock, self._tally, traffic).run()
+        except LearnerEndedError as error:
+            failure = Failure(str(error))
+        return await write_results(
+            scenario=self._scenario,
+            conductor=conductor,
+            folder=self._request.folder,
+            clock=self._clock,
+            tally=self._tally,
+            seconds=time.monotonic() - self._began,
+            failure=failure,
+        )
 
     def _setup(self) -> jobs.Setup:
-        request, scenario, folder = self._request, self._scenario, self._request.folder
-        stable_split = not began_by_position(folder.root / HISTORY)
+        folder = self._request.folder
         return jobs.Setup(
-            scenario.whole, request.uid, scenario.partitions, folder.root / MODELS / FROZEN_FILE, stable_split
+            federation=self._scenario.whole,
+            uid=self._request.uid,
+            partitions=self._scenario.partitions,
+            frozen_file=folder.versions / FROZEN_FILE,
+            stable_split=not began_by_position(folder.history),
         )
 
     def _stored_layout_flags(self, conductor: Conductor) -> LayoutFlags:
@@ -152,17 +166,27 @@ class Coordination:
         stored = conductor.committed
         return replace(flags, wrapped_name=stored.wrapped_name, frozen_scales=stored.frozen_scales)
 
+    def _start_workers(self, stack: AsyncExitStack, setup: jobs.Setup) -> Workers:
+        deadline_seconds = self._scenario.federation.spec.protocol.member.round_deadline_seconds
+        patience = max(MIN_PATIENCE_SECONDS, 3.0 * deadline_seconds)
+        workers = Workers(stack.enter_context(self._workers(setup)), patience, lambda text: self._send(Note(text)))
+        stack.push_async_callback(workers.close)
+        return workers
+
     def _workers(self, setup: jobs.Setup) -> AbstractContextManager[Sequence[Worker]]:
-        request, scenario, folder = self._request, self._scenario, self._request.folder
+        request = self._request
         if request.ray is not None:
             from metisfl_simulation.workers.on_ray import ray_workers
 
             threads = {name: self._environment[name] for name in THREAD_VARIABLES}
             return ray_workers(request.ray, setup, request.import_paths, threads)
-        logs = [folder.logs / f"worker-{number}.log" for number in range(request.workers if scenario.training else 1)]
-        gpus = gpus_of_workers(scenario.whole.spec, self._environment)
-        environments = (worker_environment(self._environment, gpus, number) for number in range(len(logs)))
-        return nullcontext([LocalWorker(setup, *each) for each in zip(environments, logs, strict=True)])
+        count = request.workers if self._scenario.training else 1
+        gpus = gpus_of_workers(self._scenario.whole.spec, self._environment)
+        workers = []
+        for number in range(count):
+            environment = worker_environment(self._environment, gpus, number)
+            workers.append(LocalWorker(setup, environment, request.folder.logs / f"worker-{number}.log"))
+        return nullcontext(workers)
 
     async def _start_conductor(self, stack: AsyncExitStack) -> Conductor:
         conductor = await self._create_conductor()
@@ -173,8 +197,10 @@ class Coordination:
         return conductor
 
     async def _create_conductor(self) -> Conductor:
-        scenario, folder = self._scenario, self._request.folder
-        federation, unused = scenario.for_controller, Address("", 0)
+        scenario = self._scenario
+        folder = self._request.folder
+        federation = scenario.for_controller
+        unused = Address("", 0)
         threads = min(federation.spec.controller.threads or os.cpu_count() or 1, available_cpus())
         # The time of the end is simulated, and can be later than the real time at which the user continues.
         continue_before = math.inf if folder.continued.exists() else None
@@ -190,19 +216,28 @@ class Coordination:
         )
 
     async def _learners(self, workers: Workers, introduction: jobs.Introduction) -> Learners:
-        scenario, states = self._scenario, self._request.folder.learner_states
+        scenario = self._scenario
         if scenario.training:
+            states = self._request.folder.learner_states
             return RealLearners(workers, introduction, scenario.clients, states, self._tally.counts)
         await workers.close()
         return StandIns(introduction, scenario.clients, transport_of(scenario.for_controller.spec))
 
     def _traffic(self, introduction: jobs.Introduction) -> Traffic:
-        """For the real model and codec, also without training."""
-        transport, description = transport_of(self._scenario.federation.spec), introduction.description
+        """Return the sizes of transfers for the real model and codec, also in a simulation without training."""
+        transport = transport_of(self._scenario.federation.spec)
+        description = introduction.description
         layout, _ = description.unsent.agreed(description.layout, without_ties=not self._scenario.rotates)
-        whole, estimates = transport.download_sections(layout), transport.holds and not self._scenario.training
-        difference = sum(difference_sections(whole).sizes) if estimates else None
-        return Traffic(sum(whole.sizes), transport.upload_bytes(layout), whole.unrounded().nbytes, difference)
+        whole = transport.download_sections(layout)
+        difference = None
+        if transport.holds and not self._scenario.training:
+            difference = sum(difference_sections(whole).sizes)
+        return Traffic(
+            down=sum(whole.sizes),
+            up=transport.upload_bytes(layout),
+            unrounded=whole.unrounded().nbytes,
+            difference=difference,
+        )
 
     def _unfinished(self, reason: str, message: str, *, interrupted: bool = False) -> Ended:
         committed = self._conductor.committed if self._conductor else None
@@ -225,10 +260,8 @@ class Coordination:
             self._send(Note(line))
         counts = self._tally.counts
         usual = USUAL_SETUP_SECONDS * (counts.tasks + self._scenario.capacity)
-        if (
-            counts.real_setup_seconds > max(SLOW_SETUP_SECONDS, usual, 2 * counts.real_training_seconds)
-            and not self._slow_setup_noted
-        ):
+        is_setup_slow = counts.real_setup_seconds > max(SLOW_SETUP_SECONDS, usual, 2 * counts.real_training_seconds)
+        if is_setup_slow and not self._slow_setup_noted:
             self._slow_setup_noted = True
             self._send(Note(_SLOW_SETUP))
 
@@ -237,20 +270,35 @@ class Coordination:
         if conductor is None or conductor.machine.version is None:
             kernels = conductor.compilation.progress if conductor else None
             return Status(compiling(kernels) if kernels else "creating learners")  # type: ignore[arg-type]
-        machine, committed = conductor.machine, conductor.committed
-        if machine.round is not None:
-            done, participants = machine.round.contributions, machine.round.participants
-            activity = f"{done} of {plural(participants, 'participant')}" if participants else "training"
-        else:
-            activity = "evaluating" if machine.phase in (Phase.EVALUATING, Phase.ENDED) else "waiting for clients"
-        sources = (committed.evaluator_metrics, committed.version_metrics)
-        known = next(
-            ((version, each[version]) for each in sources for version in reversed(each) if each[version]), None
+        evaluated, metrics = _latest_metrics(conductor)
+        return Status(
+            activity=_activity(conductor),
+            rounds=conductor.machine.version,
+            simulated_seconds=self._clock.now,
+            evaluated=evaluated,
+            metrics=metrics,
         )
-        metrics = known and {name: mean.value for name, mean in known[1].items()}
-        return Status(activity, conductor.machine.version, self._clock.now, known and known[0], metrics)
 
     def _send(self, message: Status | Note) -> None:
         # If the user's process is gone, the simulation is being interrupted.
         with suppress(OSError):
             self._user.send(message)
+
+
+def _activity(conductor: Conductor) -> str:
+    machine = conductor.machine
+    if machine.round is None:
+        return "evaluating" if machine.phase in (Phase.EVALUATING, Phase.ENDED) else "waiting for clients"
+    if not machine.round.participants:
+        return "training"
+    return f"{machine.round.contributions} of {plural(machine.round.participants, 'participant')}"
+
+
+def _latest_metrics(conductor: Conductor) -> tuple[int | None, dict[str, float] | None]:
+    """Return the newest version that has metrics, and their values. The evaluators' metrics take precedence."""
+    committed = conductor.committed
+    for by_version in (committed.evaluator_metrics, committed.version_metrics):
+        for version in reversed(by_version):
+            if by_version[version]:
+                return version, {name: mean.value for name, mean in by_version[version].items()}
+    return None, None

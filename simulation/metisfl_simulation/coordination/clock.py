@@ -10,7 +10,10 @@ Action = Callable[[], Awaitable[None] | None]
 
 
 class SimulatedClock:
-    """`now`: seconds since the simulation began, which was at `epoch` on the controller's clock."""
+    """A queue of actions in simulated time.
+
+    `now` is the number of seconds since the simulation began, which was at `epoch` on the controller's clock.
+    """
 
     def __init__(self, epoch: float) -> None:
         self.epoch = epoch
@@ -19,11 +22,11 @@ class SimulatedClock:
         self._order = count()
 
     def __call__(self) -> float:
-        """The controller's clock."""
+        """Return the time on the controller's clock."""
         return self.epoch + self.now
 
     def at(self, time: float, action: Action) -> None:
-        """Actions with the same time keep their order."""
+        """Schedule an action. Actions with the same time keep their order."""
         heapq.heappush(self._events, (time, next(self._order), action))
 
     def advance(self) -> Action:

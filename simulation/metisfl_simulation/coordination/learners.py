@@ -31,11 +31,13 @@ def planned_batches(task: pb.Task, examples: int) -> int:
 
 
 class Learners(ABC):
-    """`introduction`: how they present themselves to the controller. `ahead`: the number of tasks that should be
-    submitted before their results are needed."""
+    """Does the tasks of all clients."""
 
     introduction: jobs.Introduction
+    """How the clients present themselves to the controller."""
+
     ahead: int
+    """The number of tasks that should be submitted before their results are needed."""
 
     @property
     def together(self) -> int:
@@ -48,11 +50,11 @@ class Learners(ABC):
 
     @abstractmethod
     def sizes(self, client: int) -> tuple[int, int]:
-        """Training and held-out examples; zeros if the client has not been measured."""
+        """Return the numbers of training and held-out examples; zeros if the client has not been measured."""
 
     @abstractmethod
     async def evaluator_sizes(self, name: str) -> tuple[int, int]:
-        """The same for an evaluator."""
+        """Return the numbers of training and held-out examples of an evaluator."""
 
     @abstractmethod
     def submit(self, job: jobs.Execute, version: jobs.Version | None, examples: int) -> Submitted:
@@ -64,17 +66,17 @@ class Submitted(ABC):
 
     @abstractmethod
     async def result(self) -> jobs.Executed:
-        """Raises SimulationError."""
+        """Wait for the job's result. Raises SimulationError."""
 
     def keep_state(self, state: jobs.State) -> None:  # noqa: B027 - a stand-in has none
         """Replace the client's state."""
 
     def cancel(self) -> None:  # noqa: B027 - a stand-in has done its job at once
-        """The result is not needed."""
+        """Drop the job, whose result is not needed."""
 
 
 class RealLearners(Learners):
-    """`states`: the folder with a state directory for each client that has any."""
+    """Runs the user's learner class in workers. `states` has a state directory for each client that has any state."""
 
     def __init__(
         self, workers: Workers, introduction: jobs.Introduction, clients: Clients, states: Path, counts: Counts
@@ -87,7 +89,7 @@ class RealLearners(Learners):
         self._counts = counts
         self._sizes = np.zeros((len(clients), 2), np.int64)
         self._failures: dict[str, int] = {}
-        """Of the clients whose last task failed."""
+        """The number of failures in a row of each client whose last task failed."""
 
     @property
     def together(self) -> int:
@@ -99,7 +101,7 @@ class RealLearners(Learners):
         unknown = [client for client in dict.fromkeys((*clients, *soon)) if not self._sizes[client, 0]]
         step = min(_MEASURED_TOGETHER, math.ceil(len(unknown) / self._workers.count))
         parts = [unknown[start : start + step] for start in range(0, len(unknown), step)]
-        submitted = [self._submit_measure([self._clients.name(client) for client in part]) for part in parts]
+        submitted = [self._submit_measure(list(map(self._clients.name, part))) for part in parts]
         for part, future in zip(parts, submitted, strict=True):
             self._sizes[part] = await self._measured(future)
 
@@ -107,7 +109,8 @@ class RealLearners(Learners):
         return self._sizes.item(client, 0), self._sizes.item(client, 1)
 
     async def evaluator_sizes(self, name: str) -> tuple[int, int]:
-        return (await self._measured(self._submit_measure([name])))[0]
+        sizes = await self._measured(self._submit_measure([name]))
+        return sizes[0]
 
     def submit(self, job: jobs.Execute, version: jobs.Version | None, examples: int) -> Submitted:
         folder = self._states / job.learner
@@ -139,7 +142,8 @@ class _AtWorker(Submitted):
         self._workers = workers
         self._future = future
         self._folder = folder
-        self._learner, self._state = job.learner, job.state
+        self._learner = job.learner
+        self._state = job.state
         self._counts = counts
         self._failures = failures
 
@@ -176,7 +180,7 @@ class StandIns(Learners):
         self._header = pb.UploadHeader(kind=pb.UPLOAD_KIND_MODEL, sections=sections)
 
     async def measure(self, clients: Sequence[int], soon: Sequence[int] = ()) -> None:
-        """The sizes are known."""
+        """Do nothing, because the sizes are known."""
 
     def sizes(self, client: int) -> tuple[int, int]:
         return math.ceil(self._clients.examples.item(client)) or self._first.train_examples, 0
@@ -185,7 +189,8 @@ class StandIns(Learners):
         return 0, 0
 
     def submit(self, job: jobs.Execute, version: jobs.Version | None, examples: int) -> Submitted:
-        task, done = job.task, jobs.Executed()
+        task = job.task
+        done = jobs.Executed()
         if job.evaluate:
             done.evaluation = pb.Evaluation(task_id=task.task_id, model_version=task.model_version)
         if job.train:
@@ -193,7 +198,8 @@ class StandIns(Learners):
             header.CopyFrom(self._header)
             if task.kind == pb.TASK_KIND_TRAIN:
                 header.kind = pb.UPLOAD_KIND_UPDATE if self._updates else pb.UPLOAD_KIND_MODEL
-                header.report.examples, header.report.batches = examples, planned_batches(task, examples)
+                header.report.examples = examples
+                header.report.batches = planned_batches(task, examples)
             # It differs from round to round, because the controller warns of a model that does not change.
             done.uploads = [jobs.Upload(header, [np.array([task.round], np.float32).view(np.uint8)])]
         return _Answered(done)

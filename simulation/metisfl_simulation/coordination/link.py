@@ -42,7 +42,7 @@ class _Outbox(asyncio.Queue[pb.Task | Exception]):
 
 
 class Link:
-    """All clients have the release, the class and the model of the first one, `introduction`."""
+    """Calls the controller for clients, which all have the release, the class and the model of `introduction`."""
 
     def __init__(self, calls: LearnerCalls, introduction: Introduction) -> None:
         self.calls = calls
@@ -60,8 +60,9 @@ class Link:
     def join(
         self, group: str, ordinal: int, sizes: tuple[int, int], receive: Callable[[pb.Task | Exception], None]
     ) -> Learner:
-        """`sizes`: training and held-out examples. Raises SimulationError if the controller refuses the learner."""
-        self._request.group, self._request.ordinal = group, ordinal
+        """Connect a learner with `sizes` training and held-out examples. Raises SimulationError if it is refused."""
+        self._request.group = group
+        self._request.ordinal = ordinal
         try:
             learner = self.calls.join(self._request)
             ready = pb.Ready(train_examples=sizes[0], test_examples=sizes[1])
@@ -71,21 +72,24 @@ class Link:
         return learner
 
     def show(self, learner: Learner, activity: pb.Activity.ValueType) -> None:
-        """For the timeline of the report."""
+        """Report a learner's activity, for the timeline of the report."""
         self.calls.report(learner, _HEARTBEATS[activity])
 
     def held_bytes(self, number: int, checksum: bytes) -> tuple[int, bytes] | None:
-        """With codec Int4: what a client that holds the model with this checksum downloads to train on a version, and
-        the checksum afterwards. None if it downloads the version itself."""
+        """Return the bytes with which codec Int4 brings a client's held model to a version, and the new checksum.
+
+        `checksum` is that of the held model. Returns None if the client downloads the version itself.
+        """
         nbytes = 0
         while (download := self.calls.held_step(number, checksum)) is not None:
-            nbytes, checksum = nbytes + download.payload_bytes, download.step.after
+            nbytes += download.payload_bytes
+            checksum = download.step.after
             if download.version == number:
                 return nbytes, checksum
         return None
 
     async def download(self, number: int, *, trains: bool, unrounded: bool = False) -> Version:
-        """Each version is decoded once, and kept as long as a task refers to it."""
+        """Return a model version. Each is decoded once, and kept as long as a task refers to it."""
         held = self.calls.held_step(number, b"") if trains else None
         key = number, held is not None, unrounded
         if (version := self._versions.get(key)) is not None:
@@ -101,7 +105,7 @@ class Link:
         return self._newest
 
     def report(self, learner: Learner, task: pb.Task, done: Executed) -> None:
-        """Warnings, metrics and the failure of a task. Raises SimulationError."""
+        """Report the warnings, the metrics and the failure of a task. Raises SimulationError."""
         self.calls.warn(learner, done.warnings)
         if done.evaluation is not None:
             try:
@@ -113,8 +117,9 @@ class Link:
             self.calls.report(learner, pb.LearnerMessage(failure=failure))
 
     async def upload(self, learner: Learner, task: TaskId, sent: Upload) -> bool:
-        """Returns whether the controller has accepted it. Raises OSError if the disk fails."""
-        calls, attempt = self.calls, Attempt(learner, learner.lease)
+        """Send an upload, and return whether the controller has accepted it. Raises OSError if the disk fails."""
+        calls = self.calls
+        attempt = Attempt(learner, learner.lease)
         try:
             upload = calls.begin_upload(attempt, task, sent.header)
             try:
@@ -132,7 +137,7 @@ class Link:
 
 
 def _chunks(upload: Upload) -> Iterator[ChunkFrame]:
-    """Without checksums, because nothing can be damaged on the way."""
+    """Yield the chunks of an upload. They have no checksums, because nothing can be damaged on the way."""
     for number, section in enumerate(upload.sections):
         for offset in range(0, section.size, CHUNK_BYTES):
             yield ChunkFrame(number, offset, section.data[offset : offset + CHUNK_BYTES], checksum=0)

@@ -39,7 +39,7 @@ async def write_results(
     seconds: float,
     failure: Failure | None,
 ) -> Ended:
-    """`seconds`: the real time that the simulation took. Raises OSError and StateError."""
+    """Write the results of a simulation that took `seconds` of real time. Raises OSError and StateError."""
     findings = await _findings(conductor, folder if scenario.training else None)
     never = {
         name: np.flatnonzero(~tally.chosen[rows.start : rows.stop]) for name, rows in scenario.clients.ranges.items()
@@ -61,14 +61,25 @@ async def write_results(
         ending = "; ".join([record.ending, *summary.lines()])
         write_report(record.model_copy(update={"ending": ending}), target)
 
-    return Ended(conclude(folder, findings, failure, {}, seconds, write_marked_report, summary.clients), summary)
+    outcome = conclude(
+        folder,
+        findings,
+        failure,
+        restarts={},
+        seconds=seconds,
+        write_report=write_marked_report,
+        simulated_clients=summary.clients,
+    )
+    return Ended(outcome, summary)
 
 
 async def _findings(conductor: Conductor, folder: RunFolder | None) -> Findings:
-    """`folder`: where to save the published and the best model."""
-    committed, store, registry = conductor.committed, conductor.committed.store, conductor.registry
+    """Return the controller's documents. With a `folder`, also save the published and the best model in it."""
+    committed = conductor.committed
+    store = committed.store
     busiest = sorted(
-        registry.learners.values(), key=lambda each: (not each.evaluator, -committed.contributions.get(each.id, 0))
+        conductor.registry.learners.values(),
+        key=lambda each: (not each.evaluator, -committed.contributions.get(each.id, 0)),
     )
     listed = {learner.id: learner for learner in islice(busiest, MAX_LISTED)}
     published = await committed.published()
@@ -80,7 +91,7 @@ async def _findings(conductor: Conductor, folder: RunFolder | None) -> Findings:
     if folder is not None and document.best is not None:
         best = await committed.in_store(partial(_save, store, document.best.version, folder.best))
     elif folder is not None:
-        folder.best.unlink(missing_ok=True)  # of a simulation that was resumed
+        folder.best.unlink(missing_ok=True)  # A resumed simulation may have an earlier one.
     return Findings(
         document=document,
         rounds=[

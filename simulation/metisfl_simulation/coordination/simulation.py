@@ -34,7 +34,7 @@ _WITHOUT_SIZES = (
     SelectionType.PER_GROUP,
     SelectionType.POISSON,
 )
-"""These do not use the sizes of the clients' data, so only clients that get a task are measured."""
+"""Selections that do not use the sizes of the clients' data, so that only clients that get a task are measured."""
 
 
 class Simulation:
@@ -59,14 +59,23 @@ class Simulation:
         self._pool = Pool(scenario.clients, rng)
         self._link = Link(LearnerCalls(conductor), learners.introduction)
         self._tasks = Tasks(
-            scenario, self._link, learners, clock, tally, conductor.metrics, traffic, rng, self._ended, self._lost
+            scenario=scenario,
+            link=self._link,
+            learners=learners,
+            clock=clock,
+            tally=tally,
+            metrics=conductor.metrics,
+            traffic=traffic,
+            rng=rng,
+            on_end=self._ended,
+            on_loss=self._lost,
         )
         spec = scenario.federation.spec
         self._asynchronous = spec.protocol.type is ProtocolType.ASYNCHRONOUS
         # A step with shared noise is planned from the sizes, before any client gets its task.
         self._measures_all = self._asynchronous or spec.noise.facts.shared or spec.selection.type not in _WITHOUT_SIZES
         self._sessions: dict[Session, None] = {}
-        """Of clients, oldest first."""
+        """The sessions of the connected clients, oldest first."""
         self._inbox: list[tuple[Session, pb.Task | Exception]] = []
         self._finished: list[Session] = []
         """Sessions whose task has ended since the last step."""
@@ -80,20 +89,20 @@ class Simulation:
         return self._tally.version
 
     async def run(self) -> None:
-        """Raises SimulationError, and StateError or OSError if the disk fails."""
+        """Simulate until the federation ends. Raises SimulationError, and StateError or OSError if the disk fails."""
         await self._count_rounds()
         self._tally.forget_uncommitted()
         if self._version:
-            (last,) = await self._conductor.committed.in_store(
-                partial(self._conductor.committed.store.history.rounds, self._version - 1)
-            )
+            committed = self._conductor.committed
+            (last,) = await committed.in_store(partial(committed.store.history.rounds, self._version - 1))
             self._clock.now = self._waiting_since = round(last.ended_at - self._clock.epoch, 6)
         self._tally.save()
         self._clock.at(self._clock.now + TICK_SECONDS, self._tick)
         await self._connect_evaluators()
         try:
             while await self._step():
-                if (waiting := self._clock.advance()()) is not None:
+                action = self._clock.advance()
+                if (waiting := action()) is not None:
                     await waiting
         except (asyncio.CancelledError, LearnerEndedError):
             await self._conductor.settle()
@@ -158,7 +167,8 @@ class Simulation:
             self._inbox.append((session, message))
 
     async def _read_inbox(self) -> None:
-        messages, self._inbox = self._inbox, []
+        messages = self._inbox
+        self._inbox = []
         await self._learners.measure([session.client for session, _ in messages if session.client is not None])
         for session, message in messages:
             if isinstance(message, Exception):
@@ -186,22 +196,16 @@ class Simulation:
     async def _connect_evaluators(self) -> None:
         for group in self._scenario.whole.spec.evaluator_groups:
             for ordinal in range(group.size):
-                self._join(
-                    Session(None, 0),
-                    group.name,
-                    ordinal,
-                    await self._learners.evaluator_sizes(f"{group.name}-{ordinal}"),
-                )
+                sizes = await self._learners.evaluator_sizes(f"{group.name}-{ordinal}")
+                self._join(Session(client=None, since=0), group.name, ordinal, sizes)
 
     async def _connect_clients(self) -> bool:
         """Fill the free places. Returns whether anybody has connected."""
-        arriving: list[int] = []
         # Every client that connects during the last evaluation is asked, too, so that would never end.
-        room = (
-            0
-            if self._machine.phase is Phase.EVALUATING and self._sessions
-            else self._scenario.capacity - len(self._sessions)
-        )
+        if self._machine.phase is Phase.EVALUATING and self._sessions:
+            return False
+        room = self._scenario.capacity - len(self._sessions)
+        arriving: list[int] = []
         while len(arriving) < room and (client := self._pool.take(self._clock.now)) is not None:
             arriving.append(client)
         if arriving and self._measures_all:
@@ -209,9 +213,11 @@ class Simulation:
         for client in sorted(arriving):
             session = Session(client, self._version)
             self._sessions[session] = None
-            self._join(session, *self._scenario.clients.identity(client), self._learners.sizes(client))
-            if math.isfinite(until := self._scenario.clients.window(client, self._clock.now)[1]):
-                self._clock.at(until, partial(self._end_availability, ref(session)))
+            group, ordinal = self._scenario.clients.identity(client)
+            self._join(session, group, ordinal, self._learners.sizes(client))
+            _, available_until = self._scenario.clients.window(client, self._clock.now)
+            if math.isfinite(available_until):
+                self._clock.at(available_until, partial(self._end_availability, ref(session)))
         return bool(arriving)
 
     def _join(self, session: Session, group: str, ordinal: int, sizes: tuple[int, int]) -> None:
@@ -222,23 +228,24 @@ class Simulation:
             self._finished.append(session)
 
     def _lost(self, session: Session) -> None:
-        """The controller notices it when the lease ends."""
+        """Let a client stop responding. The controller notices this when the lease ends."""
         session.responds = False
         self._clock.at(self._clock.now + LEASE_SECONDS, partial(self._disconnect, session))
 
     def _end_availability(self, reference: ref[Session]) -> None:
-        """Most sessions have ended hours before, and the clock's queue must not keep them in memory."""
+        """Disconnect a client. The reference is weak, so that the clock's queue does not keep ended sessions alive."""
         if (session := reference()) is not None:
             self._disconnect(session)
 
     def _dismiss_finished(self) -> None:
-        finished, self._finished = self._finished, []
+        finished = self._finished
+        self._finished = []
         for session in finished:
             if session.work is None and session.responds and self._machine.phase is not Phase.EVALUATING:
                 self._disconnect(session)
 
     def _dismiss_idle(self) -> None:
-        """Otherwise, the clients that a selection avoids would in the end take all places."""
+        """Let clients leave that have long been idle. Those that a selection avoids would otherwise take all places."""
         if self._scenario.rotates and self._machine.phase is Phase.TRAINING:
             oldest = self._version - self._scenario.population.max_idle_rounds
             self._finished += takewhile(lambda session: session.since <= oldest, self._sessions)

@@ -15,7 +15,7 @@ from metisfl_simulation.summary import Counts
 
 
 class Tally:
-    """Continues from the file in the run's folder, if there is one. Raises OSError."""
+    """The counts of a simulation. It continues from the file in the run's folder, if there is one. Raises OSError."""
 
     def __init__(self, folder: RunFolder, clients: int) -> None:
         self._file = folder.simulation / "tally.npz"
@@ -32,35 +32,38 @@ class Tally:
             with np.load(self._file) as stored:
                 self.counts = Counts.model_validate_json(stored["counts"].item())
                 self.chosen = np.unpackbits(stored["chosen"], count=clients).view(np.bool_)
-                self.epoch, self.version = float(stored["epoch"]), int(stored["version"])
+                self.epoch = float(stored["epoch"])
+                self.version = int(stored["version"])
                 self._delivered = json.loads(stored["delivered"].item())
 
     def worked(self, client: int, seconds: float) -> None:
-        """A training task has ended, for whatever reason."""
+        """Count a training task that has ended, for whatever reason."""
         self.chosen[client] = True
         self.counts.tasks += 1
         self.counts.work_seconds += seconds
 
     def delivered(self, task: str, seconds: float) -> None:
-        """Call it before the upload, so that an interrupt cannot come between the two."""
+        """Record a task's duration. Call this before the upload, so that an interrupt cannot come between the two."""
         self._delivered[task] = seconds
 
     def refused(self, task: str) -> None:
         self._delivered.pop(task, None)
 
     def committed(self, version: int, tasks: Iterable[str] | None) -> None:
-        """`tasks`: None for all that were delivered, because the history does not name secret participants."""
+        """Count the tasks of a version as used. `tasks` is None if participants are secret; then all delivered are."""
         self.version = version
-        for task in list(self._delivered) if tasks is None else tasks:
+        if tasks is None:
+            tasks = list(self._delivered)
+        for task in tasks:
             self.counts.used_tasks += 1
             self.counts.used_seconds += self._delivered.pop(task, 0.0)
 
     def forget_uncommitted(self) -> None:
-        """After a restart, the controller has no uploads."""
+        """Forget the delivered tasks, because the controller has no uploads after a restart."""
         self._delivered.clear()
 
     def save(self) -> None:
-        """Raises OSError."""
+        """Write the counts to the run's folder. Raises OSError."""
         unfinished: Path = self._file.with_name("unfinished.npz")
         with renaming(unfinished, self._file):
             np.savez(

@@ -35,7 +35,7 @@ ACTIVITIES = {
     pb.TASK_KIND_TRAIN: pb.ACTIVITY_TRAINING,
     pb.TASK_KIND_EVALUATE: pb.ACTIVITY_EVALUATING,
 }
-"""Of the kinds of tasks that can be simulated."""
+"""The activity for each kind of task that can be simulated."""
 
 _BATCHES_TOLERANCE = 1.25
 """Training loops may leave out a short last batch."""
@@ -58,10 +58,10 @@ class Session:
     """False after it was lost or has left."""
 
     held: bytes = b""
-    """With codec Int4: the checksum of the model that it holds."""
+    """The checksum of the model that the client holds, with codec Int4."""
 
     held_version: float = -math.inf
-    """Without training, this takes the place of the checksum."""
+    """The version that the client holds, which replaces the checksum in a simulation without training."""
 
 
 @dataclass(eq=False, slots=True)
@@ -85,7 +85,10 @@ class Work:
         return self.task.kind == pb.TASK_KIND_TRAIN
 
     def can_continue_as(self, task: pb.Task, now: float) -> bool:
-        """As at a site, a share of the noise belongs to one step, and to the sum for which its upload has begun."""
+        """Whether the new task continues this one.
+
+        As at a site, a share of the noise belongs to one step, and to the sum for which its upload has begun.
+        """
         is_same_step = self.task.privacy.shared == task.privacy.shared
         return task.continues == self.task.task_id and is_same_step and now < self.trained_at
 
@@ -108,7 +111,7 @@ class Traffic:
     unrounded: int
     """The bytes of a download in full precision."""
     difference: int | None = None
-    """With codec Int4 and without training, where the controller has no held models: the bytes of one difference."""
+    """The bytes of one difference of codec Int4. It is only set without training, where no models are held."""
 
     def to_catch_up(self, versions: float) -> int:
         """What a client downloads whose held model is so many versions old, as `HeldModels` would decide."""
@@ -118,7 +121,10 @@ class Traffic:
 
 
 class Tasks:
-    """`on_end`: called when a session's task has ended. `on_loss`: called when a client disappears during its task."""
+    """Plays the tasks of all clients.
+
+    `on_end` is called when a session's task has ended, and `on_loss` when a client disappears during its task.
+    """
 
     def __init__(
         self,
@@ -155,21 +161,18 @@ class Tasks:
         self._has_warned = False
 
     async def start(self, session: Session, task: pb.Task) -> None:
-        """The client's data must have been measured. A task that it is working on is replaced, unless the new one
-        continues it."""
+        """Start a task of a client whose data has been measured.
+
+        A task that the client is working on is replaced, unless the new one continues it.
+        """
         if (running := session.work) is not None and running.can_continue_as(task, self._clock.now):
             running.task.task_id = task.task_id
             return
         self.abort(session)
-        version, trains, down = None, task.kind == pb.TASK_KIND_TRAIN, self._traffic.down
-        if trains and (held := self._link.held_bytes(task.model_version, session.held)) is not None:
-            down, session.held = held
-        elif trains and self._traffic.difference is not None:
-            down = self._traffic.to_catch_up(task.model_version - session.held_version)
-            session.held_version = task.model_version
-        elif task.unrounded:
-            down = self._traffic.unrounded
+        down = self._begin_download(session, task)
+        version = None
         if task.kind != pb.TASK_KIND_INITIALISE:
+            trains = task.kind == pb.TASK_KIND_TRAIN
             version = await self._link.download(task.model_version, trains=trains, unrounded=task.unrounded)
         work = session.work = self._timed(session, task, version, down)
         work.bytes_down = down
@@ -190,7 +193,8 @@ class Tasks:
     def abort(self, session: Session, *, lost: bool = False) -> None:
         """End the session's task, if it has one, without a result."""
         if (work := session.work) is not None:
-            self._tally.counts.lost_tasks += lost and work.trains
+            if lost and work.trains:
+                self._tally.counts.lost_tasks += 1
             self._end(work)
 
     def submit_ahead(self) -> None:
@@ -200,8 +204,23 @@ class Tasks:
             if step.work.step is step:
                 self._submit(step)
 
+    def _begin_download(self, session: Session, task: pb.Task) -> int:
+        """Return the bytes that a client downloads for a task, and record which model it holds afterwards."""
+        if task.kind == pb.TASK_KIND_TRAIN:
+            held = self._link.held_bytes(task.model_version, session.held)
+            if held is not None:
+                nbytes, session.held = held
+                return nbytes
+            if self._traffic.difference is not None:
+                nbytes = self._traffic.to_catch_up(task.model_version - session.held_version)
+                session.held_version = task.model_version
+                return nbytes
+        return self._traffic.unrounded if task.unrounded else self._traffic.down
+
     def _timed(self, session: Session, task: pb.Task, version: jobs.Version | None, down: int) -> Work:
-        now, client = self._clock.now, session.client
+        """Return the task with the times at which its download, its training and its upload end."""
+        now = self._clock.now
+        client = session.client
         if client is None or version is None:
             return Work(session, task, version, now, now, now, now)
         line = self._clients.bytes_per_second.item(client)
@@ -209,7 +228,8 @@ class Tasks:
         if task.kind == pb.TASK_KIND_EVALUATE:
             return Work(session, task, version, now, downloaded_at, downloaded_at, downloaded_at)
         batches = planned_batches(task, session.learner.train_examples)
-        trained_at = downloaded_at + batches * (1 + task.local_baseline) * self._clients.batch_seconds.item(client)
+        trainings = 2 if task.local_baseline else 1
+        trained_at = downloaded_at + batches * trainings * self._clients.batch_seconds.item(client)
         ends_at = trained_at + self._traffic.up / line
         return Work(session, task, version, now, downloaded_at, trained_at, ends_at, batches)
 
@@ -227,7 +247,8 @@ class Tasks:
     def _schedule(
         self, work: Work, time: float, *, evaluate: bool, train: bool, charge: PaidTraining | None = None
     ) -> None:
-        step = work.step = Step(work, jobs.Execute(work.session.learner.id, work.task, {}, evaluate, train, charge))
+        job = jobs.Execute(work.session.learner.id, work.task, state={}, evaluate=evaluate, train=train, charge=charge)
+        step = work.step = Step(work, job)
         self._clock.at(time, partial(self._complete, step))
         if self._learners.ahead:
             heapq.heappush(self._unsubmitted, (time, next(self._order), step))
@@ -241,7 +262,8 @@ class Tasks:
         return step.submitted
 
     async def _complete(self, step: Step) -> None:
-        work, job = step.work, step.job
+        work = step.work
+        job = step.job
         if work.step is not step:
             return
         task = TaskId.parse(work.task.task_id)
@@ -260,7 +282,8 @@ class Tasks:
             return
         self._end(work)
         self._link.report(work.session.learner, work.task, done)
-        self._tally.counts.failed_tasks += bool(done.failure) and work.trains and not done.budget_spent
+        if done.failure and work.trains and not done.budget_spent:
+            self._tally.counts.failed_tasks += 1
         if done.fatal:
             work.session.responds = False
             self._link.calls.leave(work.session.learner, done.failure)
@@ -283,7 +306,7 @@ class Tasks:
         return True
 
     def _compare_batches(self, work: Work, reported: int) -> None:
-        """The duration of a task is fixed before it is done."""
+        """Warn once if a learner trains on another number of batches than its simulated time was computed from."""
         if max(reported, work.batches) > _BATCHES_TOLERANCE * min(reported, work.batches) and not self._has_warned:
             self._has_warned = True
             message = (
@@ -301,7 +324,9 @@ class Tasks:
         work.step = None
 
     def _end(self, work: Work) -> None:
-        session, now, counts = work.session, min(self._clock.now, work.ends_at), self._tally.counts
+        session = work.session
+        now = min(self._clock.now, work.ends_at)
+        counts = self._tally.counts
         self._forget_step(work)
         session.work = None
         if work.version is not None:
@@ -322,5 +347,9 @@ class Tasks:
 
 
 def _share(now: float, start: float, stop: float) -> float:
-    """How much of a transfer has been done, 0 … 1."""
-    return 1.0 if now >= stop else max(0.0, (now - start) / (stop - start)) if stop > start else 0.0
+    """Return how much of a transfer has been done, from 0 to 1."""
+    if now >= stop:
+        return 1.0
+    if now <= start:
+        return 0.0
+    return (now - start) / (stop - start)

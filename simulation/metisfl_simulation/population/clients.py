@@ -38,14 +38,15 @@ class Clients:
     available_percent: Column
     available_from_hour: Column
     examples: Column
-    """Only for simulations without training; 0 where the population does not say."""
+    """The numbers of examples for a simulation without training; 0 where the population does not say."""
 
     @classmethod
     def of(cls, population: Population, spec: FederationSpec, folder: Path) -> Self:
         """Draw the clients. `folder`: where traces are. Raises InputError."""
         described = {group.name: group for group in population.groups}
         names = [group.name for group in spec.training_groups]
-        if unknown := [name for name in described if name not in names]:
+        unknown = [name for name in described if name not in names]
+        if unknown:
             raise InputError(
                 f"the population has a group '{unknown[0]}', but the learner groups that train are {', '.join(names)}"
             )
@@ -79,7 +80,7 @@ class Clients:
         return list(self.sizes), [0, *accumulate(self.sizes.values())][:-1]
 
     def identity(self, client: int) -> tuple[str, int]:
-        """Group and ordinal."""
+        """Return the client's group and its ordinal in that group."""
         names, starts = self._starts
         group = bisect_right(starts, client) - 1
         return names[group], client - starts[group]
@@ -107,7 +108,7 @@ class Clients:
 
 
 def _columns(group: Group, learners: LearnerGroup, seed: int, folder: Path) -> list[Column]:
-    """In the order of the fields of `Clients`."""
+    """Return the values of one group's clients, in the order of the fields of `Clients`."""
     trace = read_trace(folder / group.trace) if group.trace else {}
     rows = len(trace["batchSeconds"]) if trace else None
     count = next(each for each in (group.clients, rows, learners.size) if each is not None)
@@ -131,4 +132,6 @@ def _columns(group: Group, learners: LearnerGroup, seed: int, folder: Path) -> l
         "availableFromHour": generator("availableFromHour").uniform(0, 24, count),
         "examples": np.ceil(drawn("examples", group.examples, 0.0).clip(max=1e9)),
     }
-    return [trace[name][:count] if name in trace else values for name, values in columns.items()]
+    for name, values in trace.items():
+        columns[name] = values[:count]
+    return list(columns.values())

@@ -50,7 +50,7 @@ class Group(SpecModel):
 
 
 class Population(SpecModel):
-    """The docstring of `metisfl.simulate` describes the fields."""
+    """The content of a population file. The docstring of `metisfl.simulate` describes the fields."""
 
     seed: Annotated[int, Field(ge=0, le=2_147_483_647)] = 0
     max_connected: Annotated[int, Field(ge=1, le=100_000)] = 10_000
@@ -65,7 +65,7 @@ class Population(SpecModel):
 
 
 def read_population(file: Path) -> Population:
-    """Raises InputError."""
+    """Read a population file. Raises InputError."""
     try:
         documents = [document for document in read_documents(file) if document is not None]
     except SpecError as error:
@@ -78,7 +78,7 @@ def read_population(file: Path) -> Population:
 
 
 def parse_population(document: Mapping[str, Any], source: str = "population") -> Population:
-    """`source`: its name in messages. Raises InputError."""
+    """Validate the content of a population file, which messages call `source`. Raises InputError."""
     try:
         return Population.model_validate(plain(document), by_alias=True, by_name=False)
     except ValidationError as error:

@@ -35,7 +35,7 @@ class Pool:
         return None
 
     def put(self, client: int) -> None:
-        """One step of the Fisher-Yates shuffle."""
+        """Return a client to a random place in the pool. This is one step of the Fisher-Yates shuffle."""
         position = int(self._rng.random() * (self._size + 1))
         self._stack[self._size] = self._stack[position]
         self._stack[position] = client

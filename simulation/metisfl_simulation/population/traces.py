@@ -7,6 +7,7 @@ import io
 import math
 import re
 from array import array
+from collections.abc import Iterable
 from pathlib import Path
 from typing import NamedTuple
 
@@ -67,53 +68,60 @@ def _text(file: Path) -> str:
         return decoded(content.decode("latin-1").encode())
 
 
+def _first_line(lines: Iterable[str]) -> tuple[int, str]:
+    """Read up to the header, past empty lines and Excel's `sep=`. Returns its number and its text."""
+    for number, line in enumerate(lines, 1):
+        if line.strip() and not line.startswith("sep="):
+            return number, line
+    return 0, ""
+
+
 def _parsed(text: str) -> dict[str, NDArray[np.float64]]:
     lines = io.StringIO(text)
-    number, first = next(
-        ((n, line) for n, line in enumerate(lines, 1) if line.strip() and not line.startswith("sep=")), (0, "")
-    )
-    separator = max(",;\t|", key=first.count)
-    names = [
-        _column(name.strip()) for name in next(csv.reader([first], delimiter=separator, skipinitialspace=True), [])
-    ]
+    header_number, header = _first_line(lines)
+    separator = max(",;\t|", key=header.count)
+    headings = next(csv.reader([header], delimiter=separator, skipinitialspace=True), [])
+    names = [_column(heading.strip()) for heading in headings]
     _check_header(names)
     columns = {at: array("d") for at, name in enumerate(names) if name in _COLUMNS}
     rows = csv.reader(lines, delimiter=separator, skipinitialspace=True)
     labels: dict[int, str] = {}
-    numbers = array("q")
+    line_numbers = array("q")
     ignored = [at for at in range(len(names)) if at not in columns]
     for row in rows:
         if not any(map(str.strip, row)):
             continue
+        line = header_number + rows.line_num
         if len(row) != len(names):
-            raise ValueError(f"line {number + rows.line_num} has {len(row)} values, but there are {len(names)} columns")
+            raise ValueError(f"line {line} has {len(row)} values, but there are {len(names)} columns")
         label = " ".join(row[at].strip() for at in ignored).strip()
         # Most names end with a digit, and the search is slow.
         if (not label[-1:].isdigit() or " " in label) and _LABEL.search(label):
             if summaries.is_plain_label(label):
-                raise ValueError(_SUMMARY.format(number + rows.line_num))
-            labels[len(numbers)] = label
-        numbers.append(number + rows.line_num)
+                raise ValueError(_SUMMARY.format(line))
+            labels[len(line_numbers)] = label
+        line_numbers.append(line)
         for at, values in columns.items():
-            values.append(_value(row[at], names[at], number + rows.line_num, separator))
+            values.append(_value(row[at], names[at], line, separator))
     if not any(columns.values()):
         raise ValueError("the file has no rows below its header")
     found = {names[at]: np.array(values) for at, values in columns.items()}
     arrays = list(found.values())
     for summary in (summaries.labelled_summary(labels, arrays), summaries.unlabelled_total(arrays)):
         if summary is not None:
-            raise ValueError(_SUMMARY.format(numbers[summary]))
+            raise ValueError(_SUMMARY.format(line_numbers[summary]))
     return found
 
 
 def _column(written: str) -> str:
-    """Accepts `batch_seconds` and `Batch Seconds`, too."""
+    """Return the column that a heading means. `batch_seconds` and `Batch Seconds` are accepted, too."""
     folded = written.lower().replace("_", "").replace(" ", "")
     return next((name for name in (*_COLUMNS, *_IGNORED) if name.lower() == folded), written)
 
 
 def _check_header(names: list[str]) -> None:
-    if missing := [name for name in _REQUIRED if name not in names]:
+    missing = [name for name in _REQUIRED if name not in names]
+    if missing:
         found = listed(repr(name[:40]) for name in names) or "nothing"
         raise ValueError(f"column {' and '.join(missing)} is missing; the first line has {found}")
     for name in names:

@@ -58,6 +58,8 @@ class Introduce:
 
 @dataclass(frozen=True)
 class Introduction:
+    """The answer to `Introduce`: what the first learner tells the controller, and how it behaves."""
+
     description: Description
     framework: str
     capabilities: Sequence[pb.Capability.ValueType]
@@ -67,8 +69,8 @@ class Introduction:
     uses_gpu: bool = False
 
     initial_weights: Weights | None = None
-    """Of the first instance in a process, as in a run. Later instances have others if the user's module seeds a
-    generator when it is imported, or keeps the model in a global variable."""
+    """The weights of the first instance in a process, as in a run. Later instances have others if the user's module
+    seeds a generator when it is imported, or keeps the model in a global variable."""
 
 
 @dataclass(frozen=True)
@@ -81,6 +83,8 @@ class Measure:
 
 @dataclass(frozen=True)
 class Measurements:
+    """The answer to `Measure`."""
+
     sizes: Sequence[tuple[int, int]]
     setup_seconds: float = 0.0
 
@@ -97,7 +101,7 @@ class Execute:
     charge: PaidTraining | None = None
     initial_weights: Weights | None = None
     failures: int = 0
-    """`Failure.in_a_row` of the client."""
+    """The number of tasks in a row that the client has failed."""
 
 
 @dataclass(frozen=True)
@@ -108,6 +112,8 @@ class Upload:
 
 @dataclass
 class Executed:
+    """The answer to `Execute`."""
+
     state: State = field(default_factory=dict)
     state_if_accepted: State | None = None
     """Set if the state changes when the controller accepts the update."""
@@ -144,7 +150,7 @@ class Several:
 
 @dataclass(frozen=True)
 class Answers:
-    """Of those jobs that were done, with the time that they took together."""
+    """The answers to those jobs of `Several` that were done, and the time that they took together."""
 
     answers: Sequence[Answer]
     seconds: float

@@ -34,11 +34,11 @@ class NotKeptError(Exception):
 
 
 class _ClientNeeded(BaseException):
-    """It is not an Exception, so that `except Exception` in a learner's code does not catch it."""
+    """A constructor has used a client's field. This is no Exception, so that a learner's code does not catch it."""
 
 
 class _GroupContext(LearnerContext):
-    """It lacks the fields `_OF_CLIENT` until it gets those of a client."""
+    """A context that lacks the fields `_OF_CLIENT` until it gets those of a client."""
 
     def __getattr__(self, name: str) -> Any:
         if name not in _OF_CLIENT:
@@ -53,7 +53,7 @@ class _GroupContext(LearnerContext):
 
 
 class KeptLearner:
-    """`new_context`: makes one of any client of the group. Raises NotKeptError."""
+    """One instance for all clients of a group. `new_context` makes a context of any of them. Raises NotKeptError."""
 
     def __init__(self, learner_class: type[Learner], new_context: Callable[[], LearnerContext]) -> None:
         # Otherwise, a learner that is not kept would draw the same numbers in all workers.
@@ -61,10 +61,15 @@ class KeptLearner:
             values, states = _without_weights(learner_class, new_context())
             self._learner, self._context, self._snapshot = _construct(learner_class, new_context(), seed=1)
             # The two constructors began with different states, so equal ones show that they seed the generator.
-            self._seeded = {each: state for each in GLOBAL_GENERATORS if (state := each.get_state()) in states}
+            self._seeded = {}
+            for generator in GLOBAL_GENERATORS:
+                state = generator.get_state()
+                if state in states:
+                    self._seeded[generator] = state
         self._unseeded = [each for each in GLOBAL_GENERATORS if each not in self._seeded]
-        if differing := [path for path, value in values.items() if self._snapshot.values.get(path) != value]:
-            raise NotKeptError(f"{differing[0]} differs between new instances; seed it, or set it in load_client()")
+        for path, value in values.items():
+            if self._snapshot.values.get(path) != value:
+                raise NotKeptError(f"{path} differs between new instances; seed it, or set it in load_client()")
 
     def for_client(self, client: LearnerContext) -> tuple[Learner, LearnerContext]:
         """The learner as its constructor has left it, and its context, which is now that of the client. The result of
@@ -82,7 +87,8 @@ class KeptLearner:
 
 
 def generator_states() -> dict[GlobalGenerator, object]:
-    """Of the global generators. A learner may use PyTorch without the adapter, which registers its types."""
+    """Return the states of the global random generators."""
+    # A learner may use PyTorch without the adapter, which registers its types.
     if "torch" in sys.modules:
         importlib.import_module("metisfl_learner.adapters.torch.snapshots")
     return {each: each.get_state() for each in GLOBAL_GENERATORS}
@@ -102,11 +108,11 @@ def _without_weights(learner_class: type[Learner], context: LearnerContext) -> t
     """The values in a new instance, and the states of the global generators. Weights that the federation replaces may
     be random, but not further copies of them."""
     learner, _, snapshot = _construct(learner_class, context, seed=0)
-    states, weights = [each.get_state() for each in GLOBAL_GENERATORS], Counter[str]()
+    states = [each.get_state() for each in GLOBAL_GENERATORS]
+    weights = Counter[str]()
     with suppress(Exception):  # They may be made in load_client().
-        weights.update(
-            map(digest, (*learner.initial_weights().values(), *documented(learner).frozen_weights().values()))
-        )
+        tensors = (*learner.initial_weights().values(), *documented(learner).frozen_weights().values())
+        weights.update(map(digest, tensors))
     unreplaced = Counter(snapshot.values.values()) - weights
     return {path: value for path, value in snapshot.values.items() if value in unreplaced}, states
 

@@ -18,18 +18,20 @@ from metisfl_simulation.workers.shared_memory import SharingConnection
 
 
 def gpus_of_workers(spec: FederationSpec, environment: Mapping[str, str]) -> list[str]:
-    """The GPUs that are divided among workers. None are if parameter `device` names one by its number."""
-    parameters = [spec.learner.parameters, *(group.parameters for group in spec.learner_groups)]
-    return [] if any(":" in each.get("device", "") for each in parameters) else visible_gpus(environment)
+    """Return the GPUs that are divided among workers. There are none if parameter `device` names one by its number."""
+    for part in (spec.learner, *spec.learner_groups):
+        if ":" in part.parameters.get("device", ""):
+            return []
+    return visible_gpus(environment)
 
 
 def worker_environment(environment: Mapping[str, str], gpus: Sequence[str], number: int) -> Mapping[str, str]:
-    """A worker sees only one GPU. Its clients would otherwise use all in turn, and it would hold memory on each."""
+    """Return an environment with one visible GPU. Otherwise, a worker's clients would hold memory on all of them."""
     return {**environment, VISIBLE_GPUS: gpus[number % len(gpus)]} if gpus else environment
 
 
 class LocalWorker:
-    """Implements `Worker`."""
+    """A `Worker` that is a child process."""
 
     def __init__(self, setup: Setup, environment: Mapping[str, str], log: Path) -> None:
         self._setup = setup
@@ -57,10 +59,11 @@ class LocalWorker:
             scratch.cleanup()
 
     async def _exchange(self, message: object) -> Any:
-        """The worker reads and writes whole messages at once, so only the wait between them is asynchronous."""
+        """Send a message and return the answer. Only the wait between them is asynchronous, as both are sent whole."""
         assert self._running is not None
         process, messages, _ = self._running
-        loop, readable = asyncio.get_running_loop(), asyncio.Event()
+        loop = asyncio.get_running_loop()
+        readable = asyncio.Event()
         when_readable(messages.connection, readable.set)
         try:
             messages.send(message)

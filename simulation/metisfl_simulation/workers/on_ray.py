@@ -35,11 +35,13 @@ def ray_workers(
         raise SimulationError(f"cannot connect to the Ray cluster at {address}: {error}") from error
     try:
         resources = ray.cluster_resources()
-        gpus, cpus = int(resources.get("GPU", 0)), int(resources.get("CPU", 0))
+        gpus = int(resources.get("GPU", 0))
+        cpus = int(resources.get("CPU", 0))
         if not cpus:
             raise SimulationError(f"the Ray cluster at {address} has no CPUs for workers")
         options = {"num_cpus": 1, "num_gpus": min(gpus, 1), "runtime_env": {"env_vars": dict(environment)}}
-        actor, arguments = ray.remote(**options)(_Actor), (setup, ray.put(code))
+        actor = ray.remote(**options)(_Actor)
+        arguments = (setup, ray.put(code))
         stored: WeakKeyDictionary[Version, Any] = WeakKeyDictionary()
         yield [RayWorker(actor, arguments, stored) for _ in range(min(gpus or cpus, cpus))]
     finally:
@@ -47,7 +49,7 @@ def ray_workers(
 
 
 class RayWorker:
-    """Implements `Worker`. `stored`: the versions in Ray's object store, which all workers share."""
+    """A `Worker` that is a Ray actor. `stored` has the versions in Ray's object store, which all workers share."""
 
     def __init__(self, actor_class: Any, arguments: tuple[Any, ...], stored: WeakKeyDictionary[Version, Any]) -> None:
         self._class = actor_class
@@ -56,7 +58,7 @@ class RayWorker:
         self._actor: Any = None
 
     async def start(self) -> None:
-        """If its node was lost, this waits until the cluster has room again."""
+        """Start the actor. If its node was lost, this waits until the cluster has room again."""
         self._actor = self._class.remote()
         await _result(self._actor.start.remote(*self._arguments))
 
@@ -97,9 +99,10 @@ def _code_in(folders: Iterable[Path]) -> dict[str, bytes]:
     """The modules and packages in these folders, by relative path. Earlier folders take precedence."""
     files: dict[str, Path] = {}
     for folder in folders:
-        packages = [marker.parent for marker in folder.glob("*/__init__.py")]
         found = [*folder.glob("*.py"), *folder.glob("given_learner.pickle")]
-        for file in [*found, *(file for package in packages for file in package.rglob("*.py"))]:
+        for marker in folder.glob("*/__init__.py"):
+            found += marker.parent.rglob("*.py")
+        for file in found:
             files.setdefault(str(file.relative_to(folder)), file)
     if sum(file.stat().st_size for file in files.values()) > MAX_CODE_BYTES:
         raise SimulationError(

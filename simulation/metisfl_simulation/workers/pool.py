@@ -15,10 +15,11 @@ from metisfl_simulation.workers.shared_memory import SEGMENT_BYTES
 A = TypeVar("A")
 
 MAX_ATTEMPTS = 3
-"""A job that has ended this many workers is the cause."""
+"""The number of workers that a job may end before it counts as the cause."""
 
-_MOST_TOGETHER, _TOGETHER_SECONDS = 8, 0.1
-"""Short jobs are sent together. A switch of processes after each would empty the processor's caches for both."""
+# Short jobs are sent together. A switch of processes after each would empty the processor's caches for both.
+_MOST_TOGETHER = 8
+_TOGETHER_SECONDS = 0.1
 
 
 class WorkerLostError(Exception):
@@ -29,10 +30,10 @@ class Worker(Protocol):
     """One process, which can be started again after it was lost. `start` and `run` raise WorkerLostError."""
 
     async def start(self) -> None:
-        """Returns when the process can do jobs."""
+        """Start the process, and return when it can do jobs."""
 
     async def run(self, job: Job, version: Version | None) -> Answer:
-        """`version`: None if the job needs no model, or the same as the worker has got last."""
+        """Do a job. `version` is None if the job needs no model, or the one that the worker has got last."""
 
     def stop(self) -> None:
         """End the process. Can be called repeatedly."""
@@ -50,7 +51,7 @@ class _Request:
 
 
 class Workers:
-    """Jobs are started in the order of submission. `patience`: seconds to wait for one answer."""
+    """Gives jobs to workers in the order of submission. `patience` is the number of seconds to wait for one answer."""
 
     def __init__(self, workers: Sequence[Worker], patience: float, note: Callable[[str], None]) -> None:
         self.count = len(workers)
@@ -66,13 +67,13 @@ class Workers:
             task.add_done_callback(self._ended)
 
     def submit(self, job: Job, version: Version | None = None) -> asyncio.Future[Answer]:
-        """If the future is cancelled before a worker is free, the job is skipped."""
+        """Queue a job. If the returned future is cancelled before a worker is free, the job is skipped."""
         request = _Request(next(self._numbers), job, version, asyncio.get_running_loop().create_future())
         self._queue.put_nowait(request)
         return request.answer
 
     async def answer(self, submitted: asyncio.Future[Answer], kind: type[A]) -> A:
-        """Raises SimulationError if the learner cannot work, or if no worker answers."""
+        """Wait for a job's answer. Raises SimulationError if the learner cannot work, or if no worker answers."""
         if not submitted.done():
             waited: list[asyncio.Future[Answer] | asyncio.Future[None]] = [submitted, self._broken]
             await asyncio.wait(waited, timeout=self._patience, return_when=asyncio.FIRST_COMPLETED)
@@ -124,21 +125,27 @@ class Workers:
             first = await self._queue.get()
             if first.answer.done():
                 continue
-            requests, version = self._with_next(first), first.version
+            requests = self._with_next(first)
+            version = first.version
             try:
                 several = Several([request.job for request in requests], _TOGETHER_SECONDS)
                 self._distribute(await worker.run(several, None if version is last else version), requests)
             except WorkerLostError as error:
                 for request in requests:
-                    request.attempts += len(requests) == 1
+                    if len(requests) == 1:
+                        request.attempts += 1
                     self._repeat(request, error)
                 raise
             last = version or last
 
     def _with_next(self, first: _Request) -> list[_Request]:
-        """It takes fewer as the queue empties, so that the workers finish at the same time."""
-        requests, most = [first], min(self.together, 1 + self._queue.qsize() // (self.count + 1))
-        for _ in range(0 if first.alone or first.version is None else most - 1):
+        """Return `first`, and the next requests for the same version that a worker can get with it."""
+        requests = [first]
+        if first.alone or first.version is None:
+            return requests
+        # A worker takes fewer as the queue empties, so that all finish at the same time.
+        most = min(self.together, 1 + self._queue.qsize() // (self.count + 1))
+        for _ in range(most - 1):
             request = self._queue.get_nowait()
             if request.alone or request.version is not first.version:
                 self._queue.put_nowait(request)
@@ -148,6 +155,7 @@ class Workers:
         return requests
 
     def _distribute(self, done: Answer, requests: Sequence[_Request]) -> None:
+        """Pass on the answers, queue the jobs that were not begun again, and adapt `together` to the jobs' speed."""
         assert isinstance(done, Answers)
         for request, answer in zip(requests, done.answers, strict=False):
             if not request.answer.done():

@@ -41,7 +41,7 @@ _GPU_ROUNDING = 0.01
 
 
 class Runner:
-    """`scratch`: a folder for the state directories of the learners that exist at the moment."""
+    """Does jobs. `scratch` is a folder for the state directories of the learners that exist at the moment."""
 
     def __init__(self, setup: jobs.Setup, scratch: Path) -> None:
         self._setup = setup
@@ -52,18 +52,17 @@ class Runner:
         self._tried: set[tuple[str, bool]] = set()
         """Groups of which a learner has passed its first try with a few examples, and whether it trained privately."""
         self._kept: dict[str, KeptLearner | str] = {}
-        """By group: the instance, or why there is none."""
+        """The kept instance of each group, or the reason why it has none."""
         self._after_import: dict[GlobalGenerator, object] = {}
         """The states of the global generators after the import of a `Reusable` class."""
         self._model: ReceivedModel | None = None
         self._learner = ""
 
     def run(self, job: jobs.Job, model: ReceivedModel | None = None) -> jobs.Answer:
-        """`model`: the job's model, unless it is that of an earlier call."""
+        """Do a job. `model` is the job's model, unless it is that of an earlier call."""
         if model is not None:
-            self._model = ReceivedModel(
-                _aligned(model.model), None if model.control is None else _aligned(model.control)
-            )
+            control = None if model.control is None else _aligned(model.control)
+            self._model = ReceivedModel(_aligned(model.model), control)
         try:
             match job:
                 case jobs.Introduce():
@@ -79,7 +78,8 @@ class Runner:
             return jobs.Fatal(f"{self._learner}: {error}")
 
     def _several(self, several: jobs.Several) -> jobs.Answers:
-        began, answers = time.perf_counter(), []
+        began = time.perf_counter()
+        answers = []
         for job in several.jobs:
             answers.append(self.run(job))
             if time.perf_counter() - began >= several.seconds:
@@ -115,7 +115,8 @@ class Runner:
 
         try:
             train(kept, 1)
-            state, expected = read_state(_folder(kept)), train(kept, 2)
+            state = read_state(_folder(kept))
+            expected = train(kept, 2)
             with self._created(kept.context.learner_id, state, noise=False) as new:
                 found = train(new, 2)
             if not _uses_gpu(kept):
@@ -125,7 +126,8 @@ class Runner:
             return True  # The first real task reports it.
 
     def _measure(self, job: jobs.Measure) -> jobs.Measurements:
-        began, sizes = time.perf_counter(), []
+        began = time.perf_counter()
+        sizes = []
         for learner in job.learners:
             with self._created(learner, {}, reuses=True) as prepared:
                 _require_same_model(job.expected, prepared.description)
@@ -133,27 +135,33 @@ class Runner:
         return jobs.Measurements(sizes, time.perf_counter() - began)
 
     def _execute(self, job: jobs.Execute) -> jobs.Executed:
-        began, done, task = time.perf_counter(), jobs.Executed(failures=job.failures), job.task
+        began = time.perf_counter()
+        done = jobs.Executed(failures=job.failures)
+        task = job.task
         with self._created(job.learner, job.state, reuses=True) as prepared:
             if task.without_ties or job.initial_weights:
                 prepared = replace(prepared, without_ties=task.without_ties, untrained=job.initial_weights)
             prepared.context.warnings.round = task.round
             self._load_frozen(prepared, task)
             done.setup_seconds = time.perf_counter() - began
-            pays = task.HasField("privacy") and not job.train
-            pays |= job.evaluate and prepared.context.private_metrics
-            steps = local_steps(task, prepared, (self._terms_of(job.learner), _folder(prepared)) if pays else None)
+            pays_for_training = task.HasField("privacy") and not job.train
+            pays_for_metrics = job.evaluate and prepared.context.private_metrics
+            budget = None
+            if pays_for_training or pays_for_metrics:
+                budget = (self._terms_of(job.learner), _folder(prepared))
+            steps = local_steps(task, prepared, budget)
             try:
                 self._work(steps, job, done)
             except (LearnerError, TaskCancelled) as error:
                 failure = failure_of(steps, error, job.failures, share_text=True)
                 free_memory_of(error)
                 done.fatal = str(failure.fatal or "")
-                done.failure, done.failures, done.budget_spent = failure.message, failure.in_a_row, failure.budget_spent
+                done.failure = failure.message
+                done.failures = failure.in_a_row
+                done.budget_spent = failure.budget_spent
             done.training_seconds = time.perf_counter() - began - done.setup_seconds
-            done.warnings = list(
-                WarningSender(prepared.context.warnings, share_text=True).attach(pb.LearnerMessage()).warnings
-            )
+            message = WarningSender(prepared.context.warnings, share_text=True).attach(pb.LearnerMessage())
+            done.warnings = list(message.warnings)
             done.state = read_state(_folder(prepared))
             if done.uploads and prepared.encoder.stateful:
                 prepared.encoder.accepted(task.task_id)
@@ -161,7 +169,7 @@ class Runner:
         return done
 
     def _work(self, steps: TaskSteps, job: jobs.Execute, done: jobs.Executed) -> None:
-        """Clients have neither a policy file nor a ledger, so `TaskSteps.begin` would do nothing for them."""
+        """Do the steps of a task. `TaskSteps.begin` is left out, as clients have neither a policy nor a ledger."""
         if job.task.kind == pb.TASK_KIND_INITIALISE:
             done.uploads = _uploads(steps.initialise())
         else:
@@ -177,7 +185,8 @@ class Runner:
         done.failures = 0
 
     def _load_frozen(self, prepared: PreparedLearner, task: pb.Task) -> None:
-        own, path = prepared.description.unsent.frozen, self._setup.frozen_file
+        own = prepared.description.unsent.frozen
+        path = self._setup.frozen_file
         if own is None or task.frozen_sha256.hex() in ("", own.sha256):
             return
         if not path.exists():
@@ -189,13 +198,20 @@ class Runner:
     def _created(
         self, learner: str, state: jobs.State, *, noise: bool = True, reuses: bool = False
     ) -> Iterator[PreparedLearner]:
-        """A learner with these files in its state directory. Without `noise`, it trains without differential privacy,
-        and its results must not leave the worker. `reuses`: it may be the group's kept instance. Raises
-        FatalError."""
-        self._learner, entrypoint = learner, self._spec.learner.entrypoint
-        terms = self._terms_of(learner) if noise else replace(self._terms_of(learner), differential_privacy=None)
+        """Yield a learner with these files in its state directory. Raises FatalError.
+
+        Without `noise`, it trains without differential privacy, and its results must not leave the worker. With
+        `reuses`, it may be the group's kept instance.
+        """
+        self._learner = learner
+        entrypoint = self._spec.learner.entrypoint
+        terms = self._terms_of(learner)
+        if not noise:
+            terms = replace(terms, differential_privacy=None)
         with self._directories.containing(state) as folder:
-            learner_class, context, loaded = load_class(entrypoint), local_context(terms, {}, folder), None
+            learner_class = load_class(entrypoint)
+            context = local_context(terms, {}, folder)
+            loaded = None
             if issubclass(learner_class, Reusable):
                 self._after_import = self._after_import or generator_states()
                 if reuses:
@@ -247,7 +263,7 @@ def _uses_gpu(prepared: PreparedLearner) -> bool:
 
 
 def _aligned(buffer: Buffer) -> Buffer:
-    """With the alignment of a download, on which the rounding of some libraries depends."""
+    """Return the buffer, or a copy with the alignment of a download, on which some libraries' rounding depends."""
     if buffer.flags.writeable and buffer.ctypes.data % ALIGNMENT == 0:
         return buffer
     return _copy(buffer)
@@ -278,7 +294,7 @@ def _uploads(result: Result) -> list[jobs.Upload]:
 
 
 def _require_same_model(expected: Description, found: Description) -> None:
-    """The controller only gets the first learner's description. Raises LearnerError."""
+    """Raise LearnerError unless a learner has the model of the first one, the only one that the controller sees."""
     if differences := expected.input_names.difference(found.input_names):
         raise LearnerError("it has other input names than the first learner: " + "; ".join(differences))
     differences = expected.layout.difference(found.layout) or expected.unsent.difference(found.unsent)

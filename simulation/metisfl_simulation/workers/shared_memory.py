@@ -37,7 +37,7 @@ class _Envelope(NamedTuple):
     segment: int
     """The number of the segment with the large arrays. Its file descriptor follows if the number is new."""
     sizes: list[int]
-    """Of the large arrays, in bytes."""
+    """The sizes of the large arrays, in bytes."""
     returned: list[int]
     """The receiver's segments that the sender no longer reads."""
     closed: list[int]
@@ -64,9 +64,10 @@ class SharingConnection:
         arrays: list[memoryview] = []
 
         def stays_in_message(buffer: pickle.PickleBuffer) -> bool:
-            if large := buffer.raw().nbytes >= SHARED_BYTES:
+            is_small = buffer.raw().nbytes < SHARED_BYTES
+            if not is_small:
                 arrays.append(buffer.raw())
-            return not large
+            return is_small
 
         pickled = pickle.dumps(message, protocol=5, buffer_callback=stays_in_message)
         sizes = [array.nbytes for array in arrays]
@@ -106,7 +107,8 @@ class SharingConnection:
         return pickle.loads(envelope.pickled, buffers=arrays)
 
     def _create(self, nbytes: int) -> tuple[int, BinaryIO]:
-        file, number = _anonymous_file(), next(self._numbers)
+        file = _anonymous_file()
+        number = next(self._numbers)
         file.truncate(nbytes)
         self._own[number] = mmap.mmap(file.fileno(), nbytes)
         return number, file
@@ -119,7 +121,7 @@ def _starts(sizes: list[int]) -> list[int]:
 
 
 def _anonymous_file() -> BinaryIO:
-    """It disappears with the processes. Unlike a file in /dev/shm, it is not limited to 64 MiB in a container."""
+    """Open a file that disappears with the processes. Unlike /dev/shm, it is not limited to 64 MiB in a container."""
     if sys.platform == "linux" and hasattr(os, "memfd_create"):
         return os.fdopen(os.memfd_create("metisfl-models"), "r+b")
     return tempfile.TemporaryFile()
