@@ -38,12 +38,12 @@ def none(received, trained, strength, rng):
 
 
 def sign_flip(received, trained, strength, rng):
-    """Away from where training leads, `strength` times as far."""
+    """Move away from where training leads, `strength` times as far."""
     return received - strength * (trained - received)
 
 
 def noise(received, trained, strength, rng):
-    """Normal noise with standard deviation `strength` on the received model."""
+    """Add normal noise with standard deviation `strength` to the received model."""
     return received + strength * rng.standard_normal(trained.shape)
 
 

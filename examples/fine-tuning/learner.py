@@ -19,11 +19,12 @@ PACKAGES = ("asyncio", "email", "logging", "unittest")
 
 class DocstringLearner(TransformersLearner):
     def __init__(self, context: LearnerContext) -> None:
-        name, seed, partition = context.parameters["model"], context.integer("seed", 0), context.partition
+        name = context.parameters["model"]
+        seed = context.integer("seed", 0)
+        partition = context.partition
         train, test = load_examples(name, seed)
-        mine = dirichlet(
-            [example["labels"] for example in train], partition.index, partition.count, alpha=1.0, seed=seed
-        )
+        labels = [example["labels"] for example in train]
+        mine = dirichlet(labels, partition.index, partition.count, alpha=1.0, seed=seed)
         data = {"train": [train[i] for i in mine], "test": test[partition.index :: partition.count]}
         super().__init__(context, build_model(name, seed if context.seed is None else context.seed), data)
 

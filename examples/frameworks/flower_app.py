@@ -1,4 +1,4 @@
-"""An app of Flower as one has it: softmax regression in NumPy. Nothing in it is for this project."""
+"""An ordinary Flower app that knows nothing of MetisFL: softmax regression in NumPy."""
 
 import numpy as np
 from flwr.app import ArrayRecord, Message, MetricRecord, RecordDict
@@ -10,8 +10,10 @@ app = ClientApp()
 
 def load_data(context):
     x, y = load_digits(return_X_y=True)
-    part, parts = context.node_config["partition-id"], context.node_config["num-partitions"]
-    x, y = x[part::parts] / 16, y[part::parts]
+    part = context.node_config["partition-id"]
+    parts = context.node_config["num-partitions"]
+    x = x[part::parts] / 16
+    y = y[part::parts]
     held_out = len(x) // 5
     return (x[held_out:], y[held_out:]), (x[:held_out], y[:held_out])
 
@@ -28,7 +30,8 @@ def train(message, context):
     size = context.run_config["batch-size"]
     for _ in range(context.run_config["local-epochs"]):
         order = np.random.permutation(len(x))
-        for batch in (order[start : start + size] for start in range(0, len(x), size)):
+        for start in range(0, len(x), size):
+            batch = order[start : start + size]
             error = probabilities(weights, x[batch]) - np.eye(10)[y[batch]]
             weights = weights - message.content["config"]["lr"] * x[batch].T @ error / len(batch)
     metrics = MetricRecord({"num-examples": len(x)})

@@ -7,7 +7,8 @@ import numpy as np
 from metisfl_learner import Reusable
 from metisfl_learner.adapters.numpy import NumpyLearner
 
-FEATURES, CLASSES = 20, 10
+FEATURES = 20
+CLASSES = 10
 
 
 @cache  # load_client() runs for each task, so the data that all clients share is made or loaded only once
@@ -21,7 +22,9 @@ class Phone(NumpyLearner, Reusable):
 
     def load_client(self):
         rng = np.random.default_rng([1, self.context.partition.index])
-        y = rng.choice(rng.choice(CLASSES, 3), 20 + int(rng.lognormal(3, 0.7)))
+        own_classes = rng.choice(CLASSES, 3)
+        examples = 20 + int(rng.lognormal(3, 0.7))
+        y = rng.choice(own_classes, examples)
         x = (centres()[y] + rng.normal(size=(len(y), FEATURES))).astype(np.float32)
         self.set_examples(train=(x[10:], y[10:]), test=(x[:10], y[:10]))
 

@@ -15,10 +15,12 @@ class LinearLearner(TorchLearner):
     def __init__(self, context):
         folder = context.parameters.get("fashionMnist")
         train, test = fashion_mnist(Path(folder)) if folder else digits()
-        scale_and_partition = 255 if folder else 16, context.partition
+        brightest = 255 if folder else 16
         torch.manual_seed(context.seed or 0)
         model = torch.nn.Linear(train[0].shape[1], 10)
-        super().__init__(context, model, share(*train, *scale_and_partition), share(*test, *scale_and_partition))
+        own_train = share(*train, brightest, context.partition)
+        own_test = share(*test, brightest, context.partition)
+        super().__init__(context, model, own_train, own_test)
 
 
 def share(pixels, labels, brightest, partition):
@@ -37,6 +39,7 @@ def fashion_mnist(folder):
     def read(name, header):
         return np.frombuffer(gzip.decompress((folder / f"{name}-ubyte.gz").read_bytes()), np.uint8, offset=header)
 
-    return [
-        (read(f"{part}-images-idx3", 16).reshape(-1, 784), read(f"{part}-labels-idx1", 8)) for part in ("train", "t10k")
-    ]
+    def images_and_labels(part):
+        return read(f"{part}-images-idx3", 16).reshape(-1, 784), read(f"{part}-labels-idx1", 8)
+
+    return images_and_labels("train"), images_and_labels("t10k")

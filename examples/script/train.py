@@ -20,9 +20,11 @@ def spirals(seed, count):
 
 
 site = script.context().partition.index
-train, test = spirals(2 * site, 512), spirals(2 * site + 1, 100)
+train = spirals(2 * site, 512)
+test = spirals(2 * site + 1, 100)
 network = model = nn.Sequential(nn.Linear(2, 64), nn.ReLU(), nn.Linear(64, 64), nn.ReLU(), nn.Linear(64, 3))
-rank, ranks = int(os.environ.get("RANK", 0)), int(os.environ.get("WORLD_SIZE", 1))
+rank = int(os.environ.get("RANK", 0))
+ranks = int(os.environ.get("WORLD_SIZE", 1))
 if ranks > 1:
     torch.distributed.init_process_group("gloo")
     model = nn.parallel.DistributedDataParallel(network)
