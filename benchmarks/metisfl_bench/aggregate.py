@@ -61,7 +61,7 @@ class AggregateBench:
 
 
 def run(bench: AggregateBench, tell: Progress) -> dict[str, Any]:
-    """Run it and return the figures."""
+    """Run the benchmark and return its figures."""
     layout = LAYOUTS[bench.layout](bench.parameters)
     threads = min(bench.threads or available_cpus(), available_cpus())
     cache = last_level_cache_bytes()
@@ -81,7 +81,8 @@ def run(bench: AggregateBench, tell: Progress) -> dict[str, Any]:
     tell("comparing with float64")
     absolute, relative = _errors(layout, models, weights, [mean, engine_mean])
     nbytes = bench.learners * layout.nbytes
-    median, engine_median = statistics.median(seconds), statistics.median(engine_seconds)
+    median = statistics.median(seconds)
+    engine_median = statistics.median(engine_seconds)
     return {
         "learners": bench.learners,
         "parameters": layout.parameters,
@@ -106,12 +107,12 @@ def run(bench: AggregateBench, tell: Progress) -> dict[str, Any]:
 
 
 def _fraction(nbytes: int, seconds: list[float], reads: list[float]) -> float:
-    """The median share of what memory gave just before: its speed changes within a run by as much as a half."""
+    """Return the median share of the bandwidth measured just before each repetition, which can vary by a half."""
     return statistics.median(nbytes / each / read for each, read in zip(seconds, reads, strict=True))
 
 
 def models_of(count: int, layout: Layout) -> list[Buffer]:
-    """N(0, 1) × 0.1 in float32."""
+    """Return models whose values are drawn from N(0, 1) × 0.1, in float32."""
     generator = np.random.default_rng(SEED)
     models = []
     for _ in range(count):
@@ -136,7 +137,8 @@ def _at_once(
 
     rule = FedAvg(Encoding(layout, Codec.FLOAT32), MeanOptions(allocate=reused))
     uploads = [Staged(model, weight) for model, weight in zip(models, weights, strict=True)]
-    seconds, reads = [], []
+    seconds = []
+    reads = []
     for _ in range(rounds + 1):
         reads.append(probe.read(len(models) * layout.nbytes))
         started = time.perf_counter()
@@ -154,7 +156,9 @@ async def _as_they_arrive(
     engine = Engine(threads)
     await engine.ready()
     plan = MemoryPlan.of(1 << 62, layout, encoding.nbytes, sums_bytes(layout))
-    sections, searches, task = Sections.of(encoding), [Search(encoding)], TaskId("bench", 1, Kind.TRAIN, 0, "a-0", 1)
+    sections = Sections.of(encoding)
+    searches = [Search(encoding)]
+    task = TaskId("bench", 1, Kind.TRAIN, 0, "a-0", 1)
 
     async def upload(pool: StagingPool, model: Buffer, weight: float) -> None:
         arriving = Reassembly(model.nbytes)
@@ -168,7 +172,8 @@ async def _as_they_arrive(
         await engine.fold(Staged(slot.buffer, weight))
         slot.leave()
 
-    seconds, reads = [], []
+    seconds = []
+    reads = []
     with tempfile.TemporaryDirectory(prefix="metisfl-bench-") as name, ThreadPoolExecutor(1) as executor:
         pool = StagingPool(Path(name), plan, executor, logger("metisfl.bench"))
         for _ in range(rounds + 1):

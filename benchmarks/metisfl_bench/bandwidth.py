@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import time
 from typing import Any
 
@@ -67,7 +68,7 @@ class ReadProbe:
     """Reads the same memory repeatedly, with the threads of the kernels."""
 
     def __init__(self, nbytes: int) -> None:
-        """`nbytes`: should be at least eight times the size of the last-level cache."""
+        """Find the fastest way to read `nbytes`, which should be at least eight times the last-level cache."""
         self._values = aligned_zeros(nbytes // 4 * 4).view(np.float32)
         self._values[:] = 1
         size = self._values.size
@@ -84,7 +85,7 @@ class ReadProbe:
     def read(self, nbytes: int) -> float:
         """Current bandwidth in bytes per second, from reading at least `nbytes` with the method that was fastest in the
         first measurement."""
-        times = -(-nbytes // self._values.nbytes)
+        times = math.ceil(nbytes / self._values.nbytes)
         return times * self._values.nbytes / sum(self._seconds(self._fastest) for _ in range(times))
 
     def _seconds(self, way: tuple[int, int]) -> float:

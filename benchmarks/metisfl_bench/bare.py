@@ -10,6 +10,7 @@ import asyncio
 import gc
 import itertools
 import json
+import math
 import sys
 import time
 from collections.abc import AsyncIterator
@@ -50,8 +51,10 @@ class Bare:
 
 
 class BareServer:
-    """The same calls with the same answers as the controller's, without a state to speak of. Each task has the grant
-    for its upload, and a small model, as if the controller's memory had no limit."""
+    """Answers the same calls as the controller, with hardly any state.
+
+    Each task has the grant for its upload, and a small model, as if the controller's memory had no limit.
+    """
 
     def __init__(self, bare: Bare) -> None:
         self._bare = bare
@@ -60,7 +63,8 @@ class BareServer:
         self._starts: list[float] = []
         self._left = 0
         self.over = asyncio.Event()
-        layout, transport = LAYOUTS[bare.layout](bare.parameters), Transport(Codec(bare.codec))
+        layout = LAYOUTS[bare.layout](bare.parameters)
+        transport = Transport(Codec(bare.codec))
         down = transport.upload(layout) if transport.holds else transport.download(layout)
         self._down = _download(down, whole_model(layout).content)
         self._attached = self._down if sum(map(len, self._down)) <= ATTACHED_BYTES else []
@@ -73,11 +77,11 @@ class BareServer:
 
     @property
     def seconds(self) -> list[float]:
-        """Of each round, to the start of the next."""
+        """The duration of each round, until the start of the next."""
         return [after - before for before, after in itertools.pairwise(self._starts)]
 
     def handler(self) -> grpc.GenericRpcHandler:
-        """Bytes in, bytes out: without serialisers."""
+        """Return the handler of all calls. It takes and returns bytes, without serialisers."""
         calls = {
             rpc.JOIN.name: grpc.unary_unary_rpc_method_handler(self._join),
             rpc.TASKS.name: grpc.stream_stream_rpc_method_handler(self._tasks),
@@ -111,7 +115,8 @@ class BareServer:
     async def _upload(self, messages: AsyncIterator[bytes], context: Any) -> None:
         async for first in messages:
             if len(first) < self._upload_bytes:  # The chunks and the finish are not attached.
-                for _ in range(-(-self._upload_bytes // CHUNK_BYTES) + 1):
+                chunks = math.ceil(self._upload_bytes / CHUNK_BYTES)
+                for _ in range(chunks + 1):
                     await anext(messages)
             # Before the receipt: whoever has it may hang up, and that ends this call wherever it stands.
             self._uploads += 1
@@ -140,7 +145,7 @@ class BareServer:
 
 
 def _download(encoding: Encoding, model: Buffer) -> list[bytes]:
-    """Header, chunks, finish: the same objects for everybody, as the controller sends them."""
+    """Return the messages of a download. As in the controller, all learners get the same objects."""
     content = encoding.encode(model).data
     header = pb.DownloadHeader(sections=[encoding.section(MODEL_SECTION)])
     finish = model_pb2.Finish(section_checksums=[frames.section_checksum(content)])
@@ -152,7 +157,7 @@ def _download(encoding: Encoding, model: Buffer) -> list[bytes]:
 
 
 async def serve(bare: Bare) -> None:
-    """Until the last learner has been told to stop."""
+    """Serve until the last learner has been told to stop."""
     server = grpc.aio.server(options=rpc.SERVER_OPTIONS)
     behaviour = BareServer(bare)
     server.add_generic_rpc_handlers((behaviour.handler(),))

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from typing import assert_never
 
 import numpy as np
@@ -15,7 +16,7 @@ Doubles = NDArray[np.float64]
 
 
 def share_of_bound(codec: Codec, exact: Doubles, decoded: Doubles) -> float:
-    """The largest error of any value as a share of what the codec allows it: at most 1 when it keeps its word.
+    """Return the largest error of any value as a share of what the codec allows it, so at most 1 if the bound holds.
 
     TopK allows none for what is sent; of what is not, the largest magnitude is taken as a share of the smallest sent.
     Where no error is allowed, one makes the share infinite. `exact` holds float32 numbers.
@@ -24,7 +25,8 @@ def share_of_bound(codec: Codec, exact: Doubles, decoded: Doubles) -> float:
         sent = decoded != 0
         if not np.array_equal(decoded[sent], exact[sent]):
             return float("inf")
-        left, kept = np.abs(exact[~sent]), np.abs(exact[sent])
+        left = np.abs(exact[~sent])
+        kept = np.abs(exact[sent])
         return _largest(left, np.full(left.shape, kept.min(initial=np.inf)))
     return _largest(np.abs(decoded - exact), _bound(codec, exact))
 
@@ -45,7 +47,7 @@ def _bound(codec: Codec, exact: Doubles) -> Doubles:
             return np.maximum(2.0**-11 * np.abs(exact), 2.0**-25)
         case Codec.INT8 | Codec.INT4:
             levels = 127 if codec is Codec.INT8 else 7
-            blocks = -(-exact.size // _BLOCK)
+            blocks = math.ceil(exact.size / _BLOCK)
             padded = np.zeros(blocks * _BLOCK)
             padded[: exact.size] = np.abs(exact)
             largest = padded.reshape(blocks, _BLOCK).max(axis=1)

@@ -24,6 +24,7 @@ from metisfl_bench import rounds
 from metisfl_bench.codec_bounds import share_of_bound
 from metisfl_bench.isolation import network
 from metisfl_bench.layouts import LAYOUTS
+from metisfl_bench.rules import allocate_once
 from metisfl_controller.aggregation.kernels import conversions, runtime
 from metisfl_controller.aggregation.registry import kernels_of
 from metisfl_controller.aggregation.rule import Staged
@@ -38,7 +39,7 @@ Progress = Callable[[str], None]
 
 @dataclass(frozen=True)
 class CodecBench:
-    """`shaped`: the rate of the second link in tc's notation, or None to leave it out."""
+    """The settings of the benchmark. `shaped` is the second link's rate in tc's notation, or None to leave it out."""
 
     learners: int
     parameters: int
@@ -59,7 +60,8 @@ class _Models:
     @classmethod
     def draw(cls, layout: Layout) -> _Models:
         generator = np.random.default_rng(SEED)
-        base, trained = layout.allocate(), layout.allocate()
+        base = layout.allocate()
+        trained = layout.allocate()
         for segment in layout.segments:
             values = segment.of(base).view(np.float32)
             generator.standard_normal(dtype=np.float32, out=values)
@@ -70,7 +72,7 @@ class _Models:
 
 
 def run(bench: CodecBench, tell: Progress) -> dict[str, Any]:
-    """Run it and return the figures. Raises BenchError."""
+    """Run the benchmark and return its figures. Raises BenchError."""
     with network(bench.shaped):
         pass  # Before anything is measured: it may not be allowed here.
     layout = LAYOUTS[bench.layout](bench.parameters)
@@ -97,11 +99,12 @@ def run(bench: CodecBench, tell: Progress) -> dict[str, Any]:
 
 
 def _alone(bench: CodecBench, codec: Codec, models: _Models) -> dict[str, Any]:
-    """Rates are in bytes of the float32 model, whatever the codec makes of them."""
+    """Measure a codec without a network. Rates are in bytes of the float32 model, whatever the codec makes of them."""
     layout = models.layout
     down = Encoding(layout, codec.for_downloads)
     up = Encoding(layout, codec, updates=not codec.lossless)
-    sent, received = aligned_zeros(down.nbytes), layout.allocate()
+    sent = aligned_zeros(down.nbytes)
+    received = layout.allocate()
     base = None if codec.lossless else models.base
     upload = aligned_zeros(up.nbytes)
 
@@ -125,13 +128,9 @@ def _alone(bench: CodecBench, codec: Codec, models: _Models) -> dict[str, Any]:
             "decode_bytes_per_second": adding,
             "learner_decode_bytes_per_second": adding,
         }
-    uploads = [Staged(upload.copy() if number else upload, 1.0 + number) for number in range(bench.learners)]
-    reused: dict[int, Buffer] = {}
-    # Fresh pages would be measured with every repetition; a controller has them once.
-    rule = FedAvg(
-        up,
-        MeanOptions(allocate=lambda nbytes: reused.setdefault(nbytes, aligned_zeros(nbytes))),
-    )
+    uploads = [Staged(upload, 1.0)]
+    uploads += [Staged(upload.copy(), 1.0 + number) for number in range(1, bench.learners)]
+    rule = FedAvg(up, MeanOptions(allocate=allocate_once()))
 
     def fold() -> None:
         rule.reset()
@@ -143,7 +142,7 @@ def _alone(bench: CodecBench, codec: Codec, models: _Models) -> dict[str, Any]:
 
 
 def _share_of_bound(encoding: Encoding, model: Buffer, base: Buffer | None = None) -> float:
-    """Of the segments, each against the exact difference, or the model itself."""
+    """Return the largest share of the codec's bound in any segment, against the exact difference or the model."""
     decoded = encoding.decode(encoding.encode(model, base=base))
     shares = []
     for segment in encoding.layout.segments:

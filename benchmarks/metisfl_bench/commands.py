@@ -33,13 +33,13 @@ Command = Callable[..., Any]
 
 
 def _without_lean_client(_: click.Context, __: click.Parameter, value: str | None) -> None:
-    """The first release had learners that did not use grpcio, and they were the default."""
+    """Say that --client lean is gone. It was the default of the first release, whose learners did not use grpcio."""
     if value == "lean":
         _ERRORS.print("--client lean no longer exists: learners use grpcio, so compare with results of --client grpcio")
 
 
 def _common(command: Command) -> Command:
-    """Options of every benchmark that moves or adds models."""
+    """Add the options of every benchmark that moves or adds models."""
     for option in reversed(
         [
             click.option(
@@ -131,10 +131,10 @@ def lines_command(
     train, and the bytes in each direction relative to a model in float32.
     """
     of_run = lines.LinesBench(
-        sites,
-        parameters,
-        mbit,
-        rtt,
+        sites=sites,
+        parameters=parameters,
+        mbit=mbit,
+        rtt_ms=rtt,
         rounds=rounds_,
         masked=masked,
         memory_budget=memory_budget,
@@ -295,15 +295,26 @@ def fanin_command(
     time is sampled every 50 ms, so it is only a rough figure for rounds under a second. Learners download the model of
     the first round. Later tasks include it if it is small.
     """
-    of_run = fanin.FanInBench(learners, participants, parameters, layout, rounds_, codec, load_processes)
+    of_run = fanin.FanInBench(
+        learners=learners,
+        participants=participants,
+        parameters=parameters,
+        layout=layout,
+        rounds=rounds_,
+        codec=codec,
+        load_processes=load_processes,
+    )
     _report("fanin", as_json, lambda: fanin.run(of_run, _tell))
 
 
 def _sizes(_context: click.Context, _option: click.Parameter, texts: tuple[str, ...]) -> list[tuple[int, int]]:
-    found = [re.fullmatch(r"([1-9][0-9]*)x([1-9][0-9]*)", text) for text in texts]
-    if None in found:
-        raise click.BadParameter("write the numbers of learners and parameters as in 50x1000000")
-    return [(int(each[1]), int(each[2])) for each in found if each]
+    sizes = []
+    for text in texts:
+        found = re.fullmatch(r"([1-9][0-9]*)x([1-9][0-9]*)", text)
+        if found is None:
+            raise click.BadParameter("write the numbers of learners and parameters as in 50x1000000")
+        sizes.append((int(found[1]), int(found[2])))
+    return sizes
 
 
 @benchmarks.command("privacy", short_help="Measure the cost of masks, encryption and noise.")
@@ -374,13 +385,18 @@ def codecs_command(
     from metisfl_bench import codec_figures
 
     of_run = codec_figures.CodecBench(
-        learners, parameters, layout, rounds_, codecs or tuple(Codec), None if no_shaped else shaped
+        learners=learners,
+        parameters=parameters,
+        layout=layout,
+        rounds=rounds_,
+        codecs=codecs or tuple(Codec),
+        shaped=None if no_shaped else shaped,
     )
     _report("codecs", as_json, lambda: codec_figures.run(of_run, _tell))
 
 
 def _measured(name: str, run: Callable[[], dict[str, Any]]) -> dict[str, Any]:
-    # So that a benchmark that is told to end takes its processes and files with it.
+    # On SIGTERM, a benchmark still ends its processes and removes its files.
     signal.signal(signal.SIGTERM, lambda number, _: sys.exit(128 + number))
     try:
         return {"benchmark": name, "machine": machine(), **run()}
@@ -409,7 +425,7 @@ def _is_of_several(value: Any) -> bool:
 
 
 def _side_by_side(title: str, figures: dict[str, dict[str, Any]]) -> Table:
-    """The same figures of several things, a column each."""
+    """Return a table with the same figures of several things, in one column for each."""
     table = Table(title=title, title_justify="left")
     table.add_column("figure", overflow="fold")
     for name in figures:

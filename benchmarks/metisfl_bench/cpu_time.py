@@ -16,7 +16,7 @@ SAMPLE_SECONDS = 0.05
 
 
 def cpu_seconds(process: int) -> float:
-    """User and system time; proc(5) says which fields these are."""
+    """Return the user and system time of a process. See proc(5) for the fields."""
     fields = Path(f"/proc/{process}/stat").read_text().rpartition(")")[2].split()
     return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
 
@@ -41,8 +41,12 @@ class CpuLog:
 
     def between(self, processes: Sequence[int], start: float, end: float) -> float:
         """The CPU seconds of these processes together between two values of `time.time`."""
-        clocks = (np.interp((start, end), *np.transpose(self._samples[process])) for process in processes)
-        return float(sum(after - before for before, after in clocks))
+        total = 0.0
+        for process in processes:
+            times, seconds = np.transpose(self._samples[process])
+            before, after = np.interp((start, end), times, seconds)
+            total += after - before
+        return float(total)
 
     def _run(self) -> None:
         while not self._ended.wait(SAMPLE_SECONDS):

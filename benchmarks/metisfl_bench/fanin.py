@@ -30,7 +30,7 @@ from metisfl_bench.rounds import borders, cycles
 POLL_SECONDS = 0.5
 
 SPARE_FILES = 1000
-"""Files a process has open besides its connections; far fewer, in truth."""
+"""A generous estimate of the files that a process has open besides its connections."""
 
 Progress = Callable[[str], None]
 
@@ -53,16 +53,19 @@ class FanInBench:
 
 
 def run(bench: FanInBench, tell: Progress) -> dict[str, Any]:
-    """Run it and return the figures. Raises BenchError."""
+    """Run the benchmark and return its figures. Raises BenchError."""
     if bench.learners < 2:
         raise BenchError("fan-in takes two learners or more: the last one starts the round")
     layout = LAYOUTS[bench.layout](bench.parameters)
     with tempfile.TemporaryDirectory(prefix="metisfl-bench-") as name, open_files(bench.learners + SPARE_FILES):
         seconds, of_participants = _rounds(bench, _folder(name, "rounds"), tell)
         bare = _bare(bench, _folder(name, "bare"), tell)
-        # Last, when the kernels lie compiled: what a compiler leaves behind would be room for connections.
+        # This comes last, when the kernels are compiled: connections would otherwise reuse the compiler's freed memory.
         memory, of_first, of_second = _memory(bench, _folder(name, "memory"), tell)
-    median, bare_median = statistics.median(seconds), statistics.median(bare)
+    median = statistics.median(seconds)
+    bare_median = statistics.median(bare)
+    per_participant = median / bench.participants
+    per_learner_of_all = memory["second_round_of_all_seconds"] / bench.learners
     return {
         **{name: value for name, value in asdict(bench).items() if name != "timeout_seconds"},
         "parameters": layout.parameters,
@@ -73,16 +76,14 @@ def run(bench: FanInBench, tell: Progress) -> dict[str, Any]:
         "bare_seconds_median": bare_median,
         "bare_seconds": bare,
         "fraction_of_bare": bare_median / median,
-        "round_seconds_per_learner": median / bench.participants,
+        "round_seconds_per_learner": per_participant,
         "milliseconds_per_learner": {
             "participants": of_participants,
             "first_of_all": of_first,
             "second_of_all": of_second,
         },
         "first_over_second_round": of_first["round"] / of_second["round"],
-        "per_learner_all_over_participants": memory["second_round_of_all_seconds"]
-        / bench.learners
-        / (median / bench.participants),
+        "per_learner_all_over_participants": per_learner_of_all / per_participant,
     }
 
 
@@ -207,8 +208,10 @@ def _until(
     wanted: int,
     **labels: str,
 ) -> None:
-    """Until a metric of the controller has come so far. It is asked for its metrics only: the documents on its REST
-    side list all learners, and would be measured with them."""
+    """Wait until a metric of the controller has reached `wanted`.
+
+    Only the metrics are requested, because the REST documents list all learners, and their cost would be measured.
+    """
     told = -1
     while (value := int(running.metric(metric, **labels))) < wanted:
         for load in loads:
@@ -222,7 +225,7 @@ def _until(
 
 
 def _ended(loads: list[Process], seconds: float) -> None:
-    """Until all loads have been told to stop, and none has failed. Raises BenchError."""
+    """Wait until all loads have ended without a failure. Raises BenchError."""
     deadline = time.monotonic() + seconds
     for load in loads:
         while load.popen.poll() is None:
@@ -237,13 +240,14 @@ def _ended(loads: list[Process], seconds: float) -> None:
 
 @contextlib.contextmanager
 def open_files(wanted: int) -> Iterator[None]:
-    """As many open files as connections need, for the processes started meanwhile. Raises BenchError."""
+    """Allow this many open files for the processes that are started in the block. Raises BenchError."""
     before = resource.getrlimit(resource.RLIMIT_NOFILE)
     soft, hard = before
     unlimited = resource.RLIM_INFINITY
     try:
         if soft != unlimited and soft < wanted:
-            hard = hard if hard == unlimited or hard >= wanted else wanted
+            if hard != unlimited:
+                hard = max(hard, wanted)
             resource.setrlimit(resource.RLIMIT_NOFILE, (wanted, hard))
     except (OSError, ValueError) as error:
         raise BenchError(

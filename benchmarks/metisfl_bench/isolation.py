@@ -1,4 +1,4 @@
-"""What the kernel lends for a measurement: a memory cgroup, and a network whose link is as slow as asked for."""
+"""Isolates a measurement with a memory cgroup, or with a network link of a given rate."""
 
 from __future__ import annotations
 
@@ -54,7 +54,8 @@ def network(rate: str | None) -> Iterator[Network]:
         yield Network("127.0.0.1", ())
         return
     name = f"metisfl{os.getpid() % 100_000}"
-    inside, outside = f"{name}i", f"{name}o"
+    inside = f"{name}i"
+    outside = f"{name}o"
     try:
         _ip("netns", "add", name)
         _ip("link", "add", outside, "type", "veth", "peer", "name", inside, "netns", name)
@@ -68,7 +69,7 @@ def network(rate: str | None) -> Iterator[Network]:
         _run("ip", "netns", "exec", name, "tc", "qdisc", "add", "dev", inside, *shape)
         yield Network("10.203.0.2", ("ip", "netns", "exec", name))
     finally:
-        # Takes both ends of the pair with it.
+        # Deleting the namespace removes both ends of the pair.
         subprocess.run(["ip", "netns", "del", name], capture_output=True, check=False)
         subprocess.run(["ip", "link", "del", outside], capture_output=True, check=False)
 

@@ -58,7 +58,7 @@ class LinesBench:
 
 
 def run(bench: LinesBench, tell: Progress) -> dict[str, Any]:
-    """Run it and return the figures. Raises BenchError."""
+    """Run the benchmark and return its figures. Raises BenchError."""
     if bench.masked and bench.sites < FEWEST_MASKED:
         raise BenchError(f"secure aggregation needs {FEWEST_MASKED} sites or more")
     if bench.masked and bench.codec == Codec.TOPK:
@@ -86,16 +86,19 @@ def run(bench: LinesBench, tell: Progress) -> dict[str, Any]:
         ports = _ports(stack.enter_context(process(relay.arguments(target, bench.lines), directory)))
         tell(f"starting the sites; a round takes at least {limit:.3g} s")
         addresses = [(ordinal, f"{relay.HOST}:{port}") for ordinal, port in enumerate(ports)]
-        count, tls, state = min(bench.sites, usable_processors()), certificates.learners(GROUP), directory / "sites"
+        count = min(bench.sites, usable_processors())
+        tls = certificates.learners(GROUP)
+        state = directory / "sites"
         groups = [
-            Sites(addresses[n::count], bench.layout, bench.parameters, str(tls), str(state), bench.train_seconds)
-            for n in range(count)
+            Sites(addresses[first::count], bench.layout, bench.parameters, str(tls), str(state), bench.train_seconds)
+            for first in range(count)
         ]
         sites = [
             stack.enter_context(process(["-m", "metisfl_bench.sites", each.to_json()], directory)) for each in groups
         ]
         wait_for_rounds(running, sites, setup.rounds, 600 + 2 * bench.sites * setup.rounds * limit, tell)
-        documents, peak = running.rounds(), running.memory("VmHWM")
+        documents = running.rounds()
+        peak = running.memory("VmHWM")
         if len(documents) != setup.rounds:
             raise BenchError(f"{len(documents)} of {setup.rounds} rounds were committed:\n{running.process.tail()}")
         share = training_share(state)

@@ -64,7 +64,7 @@ class Load:
 
 
 class LoadLearner:
-    """One of the learners."""
+    """One learner of the load."""
 
     def __init__(
         self,
@@ -109,7 +109,7 @@ class LoadLearner:
         self._held = b"" if transport.holds else None
 
     async def work(self) -> None:
-        """From Ready to STOP."""
+        """Report Ready, and do tasks until STOP."""
         tasks = self._tasks()
         ready = pb.Ready(lease_id=self._lease, train_examples=100, test_examples=10, layout=self._layout.to_proto())
         await tasks.write(pb.LearnerMessage(ready=ready))
@@ -154,7 +154,7 @@ class LoadLearner:
         return received
 
     def _note_held(self, header: bytes) -> None:
-        """These learners take part in every round, so one step of Int4 is enough."""
+        """Record which model the learner holds. It takes part in every round, so one step of Int4 is enough."""
         if self._held is not None:
             self._held = pb.DownloadResponse.FromString(header).header.held.after
 
@@ -193,7 +193,7 @@ class LoadLearner:
 
 
 class Payloads:
-    """What is uploaded, once it is agreed on how."""
+    """The uploads that all learners of the process share."""
 
     def __init__(self, layout: Layout) -> None:
         self.whole = whole_model(layout)
@@ -204,7 +204,7 @@ class Payloads:
         self._agreed: Transport | None = None
 
     def agree(self, transport: Transport) -> None:
-        """The controller says the same to every learner."""
+        """Encode the uploads for a transport. Only the first call counts, as all learners get the same terms."""
         if self._agreed is not None:
             return
         self._agreed = transport

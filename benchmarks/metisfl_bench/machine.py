@@ -1,4 +1,4 @@
-"""On what something was measured, without names or paths of the machine."""
+"""Describes the machine on which something was measured, without its names or paths."""
 
 from __future__ import annotations
 

@@ -51,7 +51,7 @@ class PrivacyBench:
 
 
 def run(bench: PrivacyBench, tell: Progress) -> dict[str, Any]:
-    """Run it and return the figures, for one learner and round. Raises BenchError."""
+    """Run the benchmark and return its figures, for one learner and round. Raises BenchError."""
     if bench.learners < FEWEST:
         raise BenchError(f"{FEWEST} learners or more are needed, so that enough are left when one is lost")
     layout = LAYOUTS[bench.layout](bench.parameters)
@@ -110,12 +110,12 @@ def _measure(bench: PrivacyBench, name: str, tell: Progress) -> dict[str, Any]:
         controller(setup, Path(folder), cgroup=cgroup) as running,
     ):
         load = WholeLearners(
-            running.grpc,
-            running.process.popen.pid,
-            bench.learners,
-            bench.layout,
-            bench.parameters,
-            lost,
+            controller=running.grpc,
+            controller_process=running.process.popen.pid,
+            learners=bench.learners,
+            layout=bench.layout,
+            parameters=bench.parameters,
+            lost=lost,
             encrypted=name in ("ckks", "swarm"),
         )
         with process(["-m", "metisfl_bench.whole_learners", load.to_json()], Path(folder)) as learners:
@@ -127,7 +127,8 @@ def _measure(bench: PrivacyBench, name: str, tell: Progress) -> dict[str, Any]:
             raise BenchError(f"{len(documents)} of {setup.rounds} rounds were committed:\n{running.process.tail()}")
         peak = running.memory("VmHWM")
     sent = bench.learners * bench.rounds
-    learner, server = figures["learner_cpu_seconds"] / sent, figures["controller_cpu_seconds"] / bench.rounds
+    learner = figures["learner_cpu_seconds"] / sent
+    server = figures["controller_cpu_seconds"] / bench.rounds
     exchanged = figures["exchanged_bytes"] / sent
     lines = [list(of_round.values()) for of_round in figures["line_bytes"].values()]
     busiest = statistics.mean(map(max, lines)) + exchanged

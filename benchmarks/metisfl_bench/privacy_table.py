@@ -16,7 +16,7 @@ SCHEMES = {
         "a model with noise",
     ),
 }
-"""By column of the benchmark: the name, what the controller can read, and what sites can read."""
+"""The name of each column of the benchmark, what the controller can read with it, and what sites can read."""
 
 
 def _rounded(value: float) -> str:
@@ -27,7 +27,8 @@ def _power(value: float) -> str:
     if value >= 0.001 or not value:
         return _rounded(value)
     digit, exponent = f"{value:.0e}".split("e")
-    return f"{digit} · 10{str(int(exponent)).translate(str.maketrans('-0123456789', '⁻⁰¹²³⁴⁵⁶⁷⁸⁹'))}"
+    superscript = str(int(exponent)).translate(str.maketrans("-0123456789", "⁻⁰¹²³⁴⁵⁶⁷⁸⁹"))
+    return f"{digit} · 10{superscript}"
 
 
 _FIGURES: Mapping[str, tuple[str, Callable[[float], str]]] = {
@@ -45,7 +46,9 @@ def markdown(results: Sequence[Mapping[str, Any]]) -> str:
     for column, words in SCHEMES.items():
         if all(column in result["privacy"] for result in results):
             measured = [result["privacy"][column] for result in results]
-            cells = [" / ".join(shown(each[name]) for each in measured) for name, shown in _FIGURES.values()]
+            cells = []
+            for name, shown in _FIGURES.values():
+                cells.append(" / ".join(shown(figures[name]) for figures in measured))
             rows.append([*words, *cells])
     head, *body = (f"| {' | '.join(row)} |" for row in rows)
     return "\n".join([head, "|---" * len(rows[0]) + "|", *body])

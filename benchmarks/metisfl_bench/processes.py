@@ -39,13 +39,13 @@ class Process:
     errors: Path
 
     def check(self) -> None:
-        """Raises BenchError when it has ended badly."""
+        """Raise BenchError if the process has ended with an error."""
         code = self.popen.poll()
         if code not in (None, 0):
             raise BenchError(f"{self.popen.args!r} ended with status {code}:\n{self.tail()}")
 
     def wait(self, seconds: float) -> None:
-        """Raises BenchError unless it ends well in time."""
+        """Wait for the process. Raises BenchError unless it ends in time and without an error."""
         try:
             self.popen.wait(seconds)
         except subprocess.TimeoutExpired:
@@ -65,7 +65,7 @@ def process(
     prefix: Sequence[str] = (),
     cgroup: Path | None = None,
 ) -> Iterator[Process]:
-    """`python` with `arguments`, until the end of the block, behind a `prefix` and in a `cgroup`."""
+    """Run `python` with `arguments` until the end of the block, behind a `prefix` and in a `cgroup`."""
     errors = directory / f"stderr-{len(list(directory.glob('stderr-*')))}"
     with errors.open("w") as stderr:
         popen = subprocess.Popen(
@@ -106,12 +106,12 @@ class Setup:
     threads: int | None = None
     checkpoint: bool = False
     evaluation: bool = False
-    """Of every version. Otherwise, a round is training only."""
+    """Whether every version is evaluated. Otherwise, a round is training only."""
     group: str = "load"
     min_learners: int | None = None
     quorum_percent: int | None = None
     masked: bool = False
-    """With secure aggregation."""
+    """Whether secure aggregation is used."""
     overlap: bool = False
     spec: Mapping[str, Any] = field(default_factory=dict)
     """Further parts of the Federation's spec."""
@@ -153,7 +153,7 @@ class Controller:
     process: Process
     grpc: str
     rest: httpx.Client
-    """Of the REST side; one for all requests, as making one would disturb what is measured."""
+    """The client for all REST requests, because creating one would disturb what is measured."""
 
     def get(self, path: str) -> Any:
         """A document of the REST side. Raises BenchError."""
@@ -162,8 +162,10 @@ class Controller:
     def rounds(self) -> list[dict[str, Any]]:
         """All committed rounds, oldest first. Raises BenchError."""
         found: list[dict[str, Any]] = []
-        while page := self.get(f"/v1/rounds?limit=1000&after={found[-1]['number'] if found else 0}"):
+        last = 0
+        while page := self.get(f"/v1/rounds?limit=1000&after={last}"):
             found += page
+            last = page[-1]["number"]
         return found
 
     def metric(self, name: str, **labels: str) -> float:
@@ -177,7 +179,7 @@ class Controller:
         return 0.0
 
     def memory(self, what: str) -> int:
-        """`VmRSS`, `VmHWM` or `RssAnon`, in bytes."""
+        """Return the controller's `VmRSS`, `VmHWM` or `RssAnon`, in bytes."""
         self.process.check()
         try:
             return memory_bytes(self._pid, what)
@@ -193,7 +195,7 @@ class Controller:
 
     @property
     def _pid(self) -> int:
-        """`ip netns exec` replaces itself by its command, so the child's id is the controller's."""
+        """The controller's process id. `ip netns exec` replaces itself by its command, so this is the child's."""
         return self.process.popen.pid
 
 
@@ -206,8 +208,9 @@ def controller(
     prefix: Sequence[str] = (),
     cgroup: Path | None = None,
 ) -> Iterator[Controller]:
-    """The real controller process on a Federation of its own."""
-    endpoint, federation = directory / "endpoint.json", directory / "federation.json"
+    """Run the real controller process, with a Federation of its own, until the end of the block."""
+    endpoint = directory / "endpoint.json"
+    federation = directory / "federation.json"
     federation.write_text(json.dumps(setup.federation()))
     environment = {
         ControllerVariable.FEDERATION_FILE: str(federation),

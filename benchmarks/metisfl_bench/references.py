@@ -54,13 +54,14 @@ class Exchange:
     tls: Tls | None = None
 
     def bytes_per_second(self, measured: list[float]) -> float:
-        """Both directions together, by the median cycle; the first warms up."""
+        """Return the rate of both directions together in the median cycle, without the first, which warms up."""
         return 2 * self.count * self.nbytes / statistics.median(measured[1:] or measured)
 
 
 def measure(reference: Reference, exchange: Exchange, directory: Path, seconds: float = 600.0) -> list[float]:
     """Seconds of every cycle of all downloads and uploads. Raises BenchError."""
-    program, argument = ["-m", f"metisfl_bench.{reference}"], json.dumps(asdict(exchange))
+    program = ["-m", f"metisfl_bench.{reference}"]
+    argument = json.dumps(asdict(exchange))
     configuration = directory / "openssl.cnf"
     configuration.write_text(_OPENSSL_CONFIGURATION)
     environment = {"OPENSSL_CONF": str(configuration)}

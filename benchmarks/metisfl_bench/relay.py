@@ -26,7 +26,7 @@ QUEUE_SECONDS = 0.05
 
 @dataclass(frozen=True)
 class Line:
-    """`mbit`: megabits per second in each direction. `rtt_ms`: the time of a round trip. `port`: 0 for any."""
+    """A site's line, with `mbit` megabits per second each way and round trips of `rtt_ms`. Port 0 is any free one."""
 
     mbit: float
     rtt_ms: float
@@ -66,7 +66,7 @@ class _End(asyncio.Protocol):
         self._direction = direction
         self._loop = asyncio.get_running_loop()
         self._under_way: deque[bytes | None] = deque()
-        """None ends the connection."""
+        """The data that is on its way to the peer. None ends the connection."""
         self._arrived = 0
         """How many of them are due. They wait if the peer is not connected yet."""
         self.connected = False
@@ -103,7 +103,7 @@ class _End(asyncio.Protocol):
             self.transport.resume_reading()
 
     def _send(self, data: bytes | None) -> float:
-        """Returns the time until it will have left."""
+        """Send data through the line, and return the time until it will have left."""
         now = time.monotonic()
         queued = self._direction.send(len(data or b""), now) - now
         # Timers with nearly the same time may run in any order, so each one delivers the oldest data.
@@ -118,7 +118,8 @@ class _End(asyncio.Protocol):
     def flush(self) -> None:
         while self._arrived and self.peer.connected:
             self._arrived -= 1
-            data, transport = self._under_way.popleft(), self.peer.transport
+            data = self._under_way.popleft()
+            transport = self.peer.transport
             if data is None:
                 transport.close()
             elif not transport.is_closing():
@@ -130,7 +131,8 @@ class _SiteEnd(_End):
 
     def __init__(self, up: Direction, down: Direction, target: int) -> None:
         super().__init__(up)
-        self.peer, self._target = _End(down), target
+        self._target = target
+        self.peer = _End(down)
         self.peer.peer = self
 
     def connection_made(self, transport: Any) -> None:
@@ -146,8 +148,9 @@ class _SiteEnd(_End):
 
 async def listen(line: Line, target: int) -> asyncio.Server:
     """Relay the connections to a line's port to the port `target`."""
-    up, down, loop = Direction(line), Direction(line), asyncio.get_running_loop()
-
+    up = Direction(line)
+    down = Direction(line)
+    loop = asyncio.get_running_loop()
     return await loop.create_server(lambda: _SiteEnd(up, down, target), HOST, line.port)
 
 

@@ -52,7 +52,7 @@ class RoundBench:
 
 
 def run(bench: RoundBench, tell: Progress) -> dict[str, Any]:
-    """Run it and return the figures. Raises BenchError."""
+    """Run the benchmark and return its figures. Raises BenchError."""
     if bench.tls or bench.process_per_learner:
         bench = replace(bench, shared_connection=False)
     layout = LAYOUTS[bench.layout](bench.parameters)
@@ -117,13 +117,14 @@ def _clear_text(bench: RoundBench, directory: Path, tell: Progress) -> dict[str,
 
 @dataclass(frozen=True)
 class _Measured:
-    """What the controller and the system told. `kernel_seconds`: of all rounds together; `anonymous_bytes`: the most
-    that was seen when looking now and then, as the system keeps no peak of it."""
+    """What the controller and the system have reported about the rounds."""
 
     documents: list[dict[str, Any]]
     kernel_seconds: float
+    """The time in the aggregation's kernels, for all rounds together."""
     peak_bytes: int
     anonymous_bytes: int
+    """The most anonymous memory in any sample. The system keeps no peak of it."""
     state: str
     cpu_seconds: float
     """The controller's CPU time in all rounds after the first."""
@@ -165,7 +166,15 @@ def _rounds(bench: RoundBench, directory: Path, tell: Progress) -> _Measured:
         _, start, *_, end = borders(documents)
         cpu_seconds = cpu.between(processes, start.timestamp(), end.timestamp())
         dispatch = _dispatch_seconds(documents, directory)
-        return _Measured(documents, kernel_seconds, running.memory("VmHWM"), anonymous, state, cpu_seconds, dispatch)
+        return _Measured(
+            documents=documents,
+            kernel_seconds=kernel_seconds,
+            peak_bytes=running.memory("VmHWM"),
+            anonymous_bytes=anonymous,
+            state=state,
+            cpu_seconds=cpu_seconds,
+            dispatch_seconds=dispatch,
+        )
 
 
 def _dispatch_seconds(documents: list[dict[str, Any]], directory: Path) -> list[float]:
@@ -180,12 +189,12 @@ def _dispatch_seconds(documents: list[dict[str, Any]], directory: Path) -> list[
 def _loads(bench: RoundBench, address: str, tls_dir: str | None, directory: Path) -> list[Load]:
     def load(first: int, count: int) -> Load:
         return Load(
-            address,
-            first,
-            count,
-            bench.layout,
-            bench.parameters,
-            bench.shared_connection,
+            controller=address,
+            first=first,
+            count=count,
+            layout=bench.layout,
+            parameters=bench.parameters,
+            shared_connection=bench.shared_connection,
             tls_dir=tls_dir,
             arrivals_file=str(directory / f"arrivals-{first}"),
         )
@@ -196,8 +205,10 @@ def _loads(bench: RoundBench, address: str, tls_dir: str | None, directory: Path
 
 
 def wait_for_rounds(running: Controller, loads: list[Process], rounds: int, seconds: float, tell: Progress) -> int:
-    """Until all rounds are done and the loads have ended. Returns the most anonymous memory that was seen."""
-    deadline, told, anonymous = time.monotonic() + seconds, -1, running.memory("RssAnon")
+    """Wait until all rounds are done and the loads have ended. Returns the most anonymous memory that was seen."""
+    deadline = time.monotonic() + seconds
+    told = -1
+    anonymous = running.memory("RssAnon")
     while any(load.popen.poll() is None for load in loads):
         for load in loads:
             load.check()
@@ -207,8 +218,9 @@ def wait_for_rounds(running: Controller, loads: list[Process], rounds: int, seco
         if committed != told:
             tell(f"round {committed} of {rounds}")
             told = committed
+        unfinished = next((load for load in loads if load.popen.poll() is None), loads[0])
         with contextlib.suppress(BenchError):
-            next((load for load in loads if load.popen.poll() is None), loads[0]).wait(POLL_SECONDS)
+            unfinished.wait(POLL_SECONDS)
         anonymous = max(anonymous, running.memory("RssAnon"))
     for load in loads:
         load.check()
@@ -228,6 +240,8 @@ def borders(documents: list[dict[str, Any]]) -> list[datetime]:
 
 
 def phases(documents: list[dict[str, Any]]) -> dict[str, float]:
-    """Medians of what the controller tells of each round."""
-    names = documents[-1]["phaseSeconds"]
-    return {name: statistics.median(document["phaseSeconds"][name] for document in documents) for name in names}
+    """Return the median duration of each phase of the rounds, as the controller reports them."""
+    medians = {}
+    for name in documents[-1]["phaseSeconds"]:
+        medians[name] = statistics.median(document["phaseSeconds"][name] for document in documents)
+    return medians

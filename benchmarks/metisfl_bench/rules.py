@@ -1,7 +1,7 @@
 """`metisfl bench rules`: what each aggregation rule costs, beside FedAvg in the same run.
 
 All uploads are whole float32 models in memory, and are aggregated at once, as at the end of a round in which nothing
-was folded before. Repetitions go round and round the rules, so that a machine that gets slower is slower for all.
+was folded before. Each repetition measures all rules in turn, so that a machine that gets slower is slower for all.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ from metisfl_controller.aggregation.rule import Rule, RuleContext, Staged
 from metisfl_controller.cpus import available_cpus
 
 RULES = tuple(rule for rule in AggregationRule if rule not in (AggregationRule.SCAFFOLD, AggregationRule.CUSTOM))
-"""Scaffold is FedAvg of uploads that have two sections."""
+"""The rules that can be measured. Scaffold is left out, because it is FedAvg of uploads that have two sections."""
 
 Progress = Callable[[str], None]
 
@@ -45,12 +45,12 @@ class RulesBench:
 
     @property
     def byzantine(self) -> int:
-        """As many attackers as all rules withstand."""
+        """The largest number of attackers that all rules withstand."""
         return (self.learners - 3) // 4
 
 
 def run(bench: RulesBench, tell: Progress) -> dict[str, Any]:
-    """Run it and return the figures. Raises BenchError for too few learners."""
+    """Run the benchmark and return its figures. Raises BenchError for too few learners."""
     if bench.learners < 3:
         raise BenchError("Krum and Bulyan need at least three learners")
     layout = LAYOUTS[bench.layout](bench.parameters)
@@ -124,7 +124,7 @@ def spec_of(rule: AggregationRule, byzantine: int, learners: int) -> Aggregation
 
 
 def allocate_once() -> Callable[[int], Buffer]:
-    """Fresh pages for the model would be measured with every repetition; a controller has them once."""
+    """Return an allocator that reuses its buffers as a controller does, so that fresh pages are not measured."""
     buffers: dict[int, Buffer] = {}
 
     def reused(nbytes: int) -> Buffer:

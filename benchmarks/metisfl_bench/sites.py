@@ -23,12 +23,12 @@ from metisfl_learner.process.settings import Settings
 from metisfl_learner.user_code.worker import Worker
 
 _TRAININGS = "trainings.txt"
-"""In a site's state directory: when each training began and ended."""
+"""The file in a site's state directory that says when each training began and ended."""
 
 
 @dataclass(frozen=True)
 class Sites:
-    """`addresses`: the ordinal of each site, and where it reaches the controller."""
+    """The sites of one process. `addresses` has the ordinal of each site, and where it reaches the controller."""
 
     addresses: list[tuple[int, str]]
     layout: str
@@ -46,7 +46,8 @@ class Site(Learner):
 
     def __init__(self, context: LearnerContext) -> None:
         super().__init__(context)
-        self.train_examples, self.test_examples = 100, 1
+        self.train_examples = 100
+        self.test_examples = 1
 
     def initial_weights(self) -> Weights:
         return _model(self.context.parameters["layout"], int(self.context.parameters["parameters"]))
@@ -82,7 +83,7 @@ def _model(layout: str, parameters: int) -> Weights:
 
 
 async def run(sites: Sites) -> None:
-    """All sites until STOP. Raises what one of them raises."""
+    """Run all sites until STOP. Raises what one of them raises."""
     async with asyncio.TaskGroup() as group:
         for ordinal, address in sites.addresses:
             settings = Settings(

@@ -26,7 +26,8 @@ class _TlsSocket:
         """Does the handshake. `server_name` is None on the server's side."""
         self._connection = connection
         self._batch = memoryview(bytearray(_BATCH_BYTES))
-        self._incoming, self._outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
+        self._incoming = ssl.MemoryBIO()
+        self._outgoing = ssl.MemoryBIO()
         self._tls = context.wrap_bio(self._incoming, self._outgoing, server_name is None, server_name)
         while True:
             try:
@@ -66,7 +67,8 @@ def _serve(exchange: Exchange) -> None:
     with socket.create_server(("127.0.0.1", 0)) as listener:
         print(listener.getsockname()[1], flush=True)
         connections = [_secured(listener.accept()[0], exchange.tls, server=True) for _ in range(exchange.count)]
-    model, update = memoryview(bytes(exchange.nbytes)), memoryview(bytearray(exchange.nbytes))
+    model = memoryview(bytes(exchange.nbytes))
+    update = memoryview(bytearray(exchange.nbytes))
     for _ in range(exchange.cycles):
         for connection in connections:
             connection.sendall(model)
@@ -80,7 +82,8 @@ def _drive(port: int, exchange: Exchange) -> list[float]:
     connections = [
         _secured(socket.create_connection(address), exchange.tls, server=False) for _ in range(exchange.count)
     ]
-    model, done = memoryview(bytearray(exchange.nbytes)), memoryview(bytearray(len(_DONE)))
+    model = memoryview(bytearray(exchange.nbytes))
+    done = memoryview(bytearray(len(_DONE)))
     seconds = []
     for _ in range(exchange.cycles):
         started = time.perf_counter()

@@ -25,7 +25,7 @@ _CYCLES = "/bench.Stream/Cycles"
 
 
 async def _serve_learner(exchange: Exchange, everybody: asyncio.Barrier, _: object, context: Any) -> None:
-    """As in a round, a small model takes three messages, and no upload waits for the downloads of others."""
+    """Serve one learner. As in a round, a small model takes three messages, and no upload waits for other downloads."""
     model = _messages(exchange.nbytes)
     for _cycle in range(exchange.cycles):
         await everybody.wait()
@@ -95,9 +95,12 @@ _CHUNK = bytes(CHUNK_BYTES)
 
 
 def _messages(nbytes: int) -> list[bytes]:
-    """The very same objects each time, as a model's chunk messages are."""
+    """Return messages with so many bytes in all. Like a model's chunk messages, they are the same objects each time."""
     whole, rest = divmod(nbytes, CHUNK_BYTES)
-    return [_CHUNK] * whole + ([_CHUNK[:rest]] if rest else [])
+    messages = [_CHUNK] * whole
+    if rest:
+        messages.append(_CHUNK[:rest])
+    return messages
 
 
 def main() -> None:

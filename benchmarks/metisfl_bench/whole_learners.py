@@ -56,7 +56,10 @@ T = TypeVar("T")
 
 @dataclass(frozen=True)
 class WholeLearners:
-    """With masks, `lost` learners fail in every round but the first, as soon as they could send their update."""
+    """The settings of the load.
+
+    With masks, `lost` learners fail in every round but the first, as soon as they could send their update.
+    """
 
     controller: str
     controller_process: int
@@ -84,17 +87,17 @@ class _Masker(Masks):
 
 @dataclass
 class Figures:
-    """Of all learners together, from the second round on."""
+    """The measurements of all learners together, from the second round on."""
 
     controller_process: int
     learner_cpu_seconds: float = 0.0
     controller_cpu_seconds: float = 0.0
     exchanged_bytes: int = 0
-    """Messages of secure aggregation, both ways."""
+    """The size of the messages of secure aggregation, both ways."""
     largest_error: float = 0.0
-    """Of a committed model's parameters, from the mean computed in float64."""
+    """The largest difference between a committed model's parameters and the mean computed in float64."""
     upload_bytes: int = 0
-    """Of one update."""
+    """The size of one update."""
     line_bytes: dict[int, dict[int, int]] = field(default_factory=dict)
     """The models that each learner has received and sent, by round and ordinal."""
     _aside: float = 0.0
@@ -102,7 +105,7 @@ class Figures:
 
     @contextmanager
     def aside(self) -> Iterator[None]:
-        """What is done here, in one thread, is training or part of the measurement."""
+        """Leave the CPU time of this thread in the block out, because it is training or part of the measurement."""
         before = time.thread_time()
         yield
         self._aside += time.thread_time() - before
@@ -149,11 +152,12 @@ class _Training:
         return (model.view(np.float32) + change).view(np.uint8)
 
     def error(self, before: Buffer, after: Buffer, lost: int) -> float:
-        """The largest one, where the first `lost` learners took no part."""
+        """Return the largest error of the version `after`, in whose round the first `lost` learners took no part."""
         ordinals = range(lost, self.load.learners)
         weights = [self.examples(ordinal) for ordinal in ordinals]
         share = np.average([(ordinal + 1) / self.load.learners for ordinal in ordinals], weights=weights)
-        largest, block = 0.0, 1 << 20
+        largest = 0.0
+        block = 1 << 20
         for at in range(0, self.vector.size, block):
             part = slice(at, at + block)
             expected = before.view(np.float32)[part].astype(np.float64) + share * self.vector[part]
@@ -163,7 +167,7 @@ class _Training:
 
 @dataclass
 class _Learner:
-    """One of them. The last one compares each version with the one before."""
+    """One learner of the load. The last one compares each version with the one before."""
 
     load: WholeLearners
     ordinal: int
@@ -182,10 +186,10 @@ class _Learner:
     _trained: pb.Task | None = None
     _seen: tuple[int, Buffer] | None = None
     _is_lost: bool = False
-    """In this round."""
+    """Whether it fails in this round."""
 
     async def live(self) -> None:
-        """From Join to STOP."""
+        """Join, and do tasks until STOP."""
         async with self.client:
             await self._take_part()
 
@@ -265,7 +269,8 @@ class _Learner:
     async def _train(self, task: pb.Task) -> None:
         assert self._encoder is not None
         async with self.turn:
-            self._trained, self.training.base = task, await self._receive(task)
+            self.training.base = await self._receive(task)
+            self._trained = task
             result = await self._result(task, self.training.base)
             warms_up = task.round == 1 and isinstance(self._protection, Ckks)
             if warms_up and self.training.warm_up is not None:
@@ -286,7 +291,8 @@ class _Learner:
         return Result(task.task_id, task.model_version, task.round, content, report, trained_from=trained_from)
 
     async def _merge(self, task: pb.Task) -> None:
-        swarm, encoder = self._protection, self._encoder
+        swarm = self._protection
+        encoder = self._encoder
         assert isinstance(swarm, Swarm)
         assert encoder is not None
         assert self._trained is not None
@@ -312,18 +318,20 @@ class _Learner:
         download = Download(version, sections)
         await self.client.download(self._lease, download)
         self.figures.transferred(task, self.ordinal, sections.nbytes)
-        model = (await self._protection.read(await asyncio.to_thread(download.received), version, self.layout)).model
+        received = await asyncio.to_thread(download.received)
+        model = (await self._protection.read(received, version, self.layout)).model
         if self._compares:
             await asyncio.to_thread(self._aside, lambda: self._compare(version, model))
         return model
 
     async def _send(self, task: pb.Task, result: Result) -> int:
-        """Returns the number of bytes."""
+        """Upload a result, and return its size in bytes."""
         assert self._encoder is not None
         receipt = await self.client.upload(self._lease, result, self._encoder.transport.packer)
         if receipt.outcome != pb.OUTCOME_ACCEPTED:
             raise RuntimeError(f"the upload was not accepted: {receipt}")
-        self.figures.transferred(task, self.ordinal, nbytes := sum(result.content.sections.sizes))
+        nbytes = sum(result.content.sections.sizes)
+        self.figures.transferred(task, self.ordinal, nbytes)
         return nbytes
 
     @property
@@ -331,7 +339,8 @@ class _Learner:
         return self.ordinal == self.load.learners - 1
 
     def _compare(self, version: int, model: Buffer) -> None:
-        if self._seen is not None and self._seen[0] == version - 1 > 0:
+        # Version 1 comes from the round that warms up.
+        if version > 1 and self._seen is not None and self._seen[0] == version - 1:
             error = self.training.error(self._seen[1], model, self.load.lost)
             self.figures.largest_error = max(self.figures.largest_error, error)
         self._seen = version, model.copy()
@@ -342,11 +351,13 @@ class _Learner:
 
 
 async def run(load: WholeLearners) -> dict[str, Any]:
-    """All learners until STOP. Raises what one of them raises."""
+    """Run all learners until STOP, and return the figures. Raises what one of them raises."""
     layout = LAYOUTS[load.layout](load.parameters)
     vector = np.random.default_rng(1).normal(0, CHANGE, layout.nbytes // 4).astype(np.float32)
-    figures, turn = Figures(load.controller_process), asyncio.Semaphore(AT_A_TIME)
-    training, key = _Training(load, vector), ModelKey.new() if load.encrypted else None
+    figures = Figures(load.controller_process)
+    turn = asyncio.Semaphore(AT_A_TIME)
+    training = _Training(load, vector)
+    key = ModelKey.new() if load.encrypted else None
     async with asyncio.TaskGroup() as group:
         for ordinal in range(load.learners):
             client = ControllerClient(load.controller)
