@@ -62,9 +62,8 @@ def results(
     from metisfl_driver.display.analyses import FOR_THE_TEAM
 
     path = Path(name)
-    looks_like_path = "/" in name or path.suffix or path.exists()
     publication_folder = Path("publication")
-    if namespace is not None or kube_context is not None or not looks_like_path:
+    if namespace is not None or kube_context is not None or not _looks_like_path(name):
         found = _of_federation(name, namespace, kube_context, with_statistics=publication)
     elif path.is_dir():
         found = _of_run(path)
@@ -87,6 +86,10 @@ def results(
         click.echo(f"\n{FOR_THE_TEAM}", err=True)
     if output is not None:
         _write(lambda: write_files(document.root, output), output)
+
+
+def _looks_like_path(name: str) -> bool:
+    return "/" in name or bool(Path(name).suffix) or Path(name).exists()
 
 
 def _show(document: AnalysesDocument, *, as_json: bool) -> None:
