@@ -19,9 +19,9 @@ from metisfl_simulation.workers.shared_memory import SharingConnection
 
 def gpus_of_workers(spec: FederationSpec, environment: Mapping[str, str]) -> list[str]:
     """Return the GPUs that are divided among workers. There are none if parameter `device` names one by its number."""
-    for part in (spec.learner, *spec.learner_groups):
-        if ":" in part.parameters.get("device", ""):
-            return []
+    parameters = [spec.learner.parameters, *(group.parameters for group in spec.learner_groups)]
+    if any(":" in each.get("device", "") for each in parameters):
+        return []
     return visible_gpus(environment)
 
 

@@ -83,9 +83,10 @@ def _run_sites_here(groups: list[dict[str, Any]], spec: FederationSpec) -> None:
 
 def named_files(federation: Federation) -> list[str]:
     """The parameters of a mock run that still name real files."""
+    of_groups = [group.parameters for group in federation.spec.learner_groups]
     names = set()
-    for part in (federation.spec.learner, *federation.spec.learner_groups):
-        for name, value in part.parameters.items():
+    for parameters in (federation.spec.learner.parameters, *of_groups):
+        for name, value in parameters.items():
             looks_like_path = "/" in value or "." in value
             if name != "data" and looks_like_path and os.path.exists(value):  # noqa: PTH110
                 names.add(name)
