@@ -119,7 +119,10 @@ class Estimate:
         return np.asarray(self._small(self._remaining) | ((self._remaining == 0) & self._small(last).any()))
 
     def _shown_cells(self) -> list[int]:
-        """Return the cells that are shown. No few events lie between two, and none leaves a few events or rows."""
+        """Return the cells that are shown.
+
+        No small number of events lies between two of them, and none leaves a small number of events or rows.
+        """
         if self._small(self._ended[-1]):
             return []
         # If few rows have no event, the last level of the curve shows their number, also after they are censored.

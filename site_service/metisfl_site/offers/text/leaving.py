@@ -38,7 +38,7 @@ _LIMITS = (
     "two results whose rows or groups differ by one person can show that person",
     "the digits of curves and means can give a hidden count or a rare value",
     "some sums of a few sites are not withheld, such as counts of missing values",
-    "the manual's page 'Limits of the rules on disclosure' lists the other limits",
+    "the manual's page 'What results can show' lists the other limits",
 )
 """The chief ones of "Limits" in docs/privacy/disclosure.md."""
 _TRUSTED = "the coordinator sees exact totals, also of groups that results hide, and is trusted with them"
