@@ -32,7 +32,7 @@ from metisfl.variables import ControllerVariable
 from metisfl.wire import rpc
 from metisfl_controller.aggregation.compiler_process import CompilerProcess
 from metisfl_controller.aggregation.engine import Engine
-from metisfl_controller.aggregation.memory import ModelMemory, default_budget, streams_that_fit
+from metisfl_controller.aggregation.memory import ModelMemory, default_budget, largest_budget, streams_that_fit
 from metisfl_controller.aggregation.registry import kept_bytes, learner_state, maker_of_state, max_slots, stored_updates
 from metisfl_controller.clock import Clock, steady_clock
 from metisfl_controller.conductor.assembly import assemble_conductor
@@ -180,7 +180,8 @@ async def create_conductor(
         configuration = configuration.with_earlier_defaults()
     spec = configuration.federation.spec
     transport = transport_of(spec)
-    budget = _budget(federation, log)
+    available = available_memory()
+    budget = _budget(federation, available, log)
     memory = ModelMemory(
         budget=budget,
         directory=settings.state_dir / "staging",
@@ -189,7 +190,8 @@ async def create_conductor(
         travelling=travelling_models(transport, spec.protocol),
         stored=transport.stored,
         stored_updates=stored_updates(aggregation, spec.total_learners),
-        streams=streams_that_fit(available_memory(), budget),
+        streams=streams_that_fit(available, budget),
+        limit=available,
     )
     committed = CommittedState(store, memory, transport, Weighing.of(spec))
     try:
@@ -334,15 +336,21 @@ def _not_listening(setting: str, address: Address, why: str) -> SettingsError:
     return SettingsError(f"{setting}: cannot listen on {address}: {why}; port 0 picks a free one")
 
 
-def _budget(federation: Federation, log: ContextLogger) -> int:
-    """The memory budget for models, in bytes."""
-    available, wanted = available_memory(), federation.spec.controller.memory_budget
+def _budget(federation: Federation, available: int, log: ContextLogger) -> int:
+    """Return the memory budget for models in a process that may use `available` bytes."""
+    wanted = federation.spec.controller.memory_budget
     if wanted is None:
         return default_budget(available)
-    budget = quantity_bytes(wanted)
-    if budget > available:
-        log.warning("memoryBudget %s is more than the %d MiB that this process may use", wanted, available >> 20)
-    return budget
+    largest = largest_budget(available)
+    if quantity_bytes(wanted) <= largest:
+        return quantity_bytes(wanted)
+    log.warning(
+        "memoryBudget %s is lowered to %dMi, because this process may use only %dMi in all",
+        wanted,
+        largest >> 20,
+        available >> 20,
+    )
+    return largest
 
 
 def _stored_uid(state_dir: Path, new: bool) -> str:

@@ -33,6 +33,12 @@ DEFAULT_SHARE = 0.6
 PROCESS_BYTES = 300 << 20
 """The memory that a controller needs without models and transfers."""
 
+ON_DISK_BYTES = 512 << 20
+"""The least memory that a controller needs if its models are in files, because the page cache counts as well."""
+
+SMALLEST_BUDGET = 16 << 20
+"""A tight memory limit never lowers the budget below this, so that small models stay in memory."""
+
 FEWEST_STREAMS = 16
 """This number of uploads and of downloads is allowed even if the budget leaves no memory for their buffers."""
 
@@ -66,7 +72,13 @@ def sums_bytes(layout: Layout) -> int:
 
 def default_budget(available: int) -> int:
     """The budget if the Federation sets none. `available`: bytes of memory."""
-    return int(available * DEFAULT_SHARE)
+    return min(int(available * DEFAULT_SHARE), largest_budget(available))
+
+
+def largest_budget(available: int) -> int:
+    """Return the budget that leaves enough of `available` bytes for the process and the fewest transfers."""
+    for_transfers = 2 * FEWEST_STREAMS * STREAM_BYTES
+    return max(SMALLEST_BUDGET, available - PROCESS_BYTES - for_transfers)
 
 
 def streams_that_fit(available: int, budget: int) -> int:
@@ -140,7 +152,7 @@ class ModelMemory:
     `kept_bytes`: memory that the aggregation rule needs for a layout. `max_slots`: maximum number of uploads in memory.
     `travelling`: number of versions that are kept in encoded form. `stored`: the layout of a model's versions as the
     controller has them, which differs if they are encrypted. `stored_updates`: see `MemoryPlan.of`. `streams`: see
-    `streams_that_fit`.
+    `streams_that_fit`. `limit`: the bytes that the whole process may use, if that is known.
     """
 
     budget: int
@@ -151,6 +163,17 @@ class ModelMemory:
     stored: Callable[[Layout], Layout] = lambda layout: layout
     stored_updates: int = 0
     streams: int = MOST_STREAMS
+    limit: int | None = None
+
+    def shortage(self, layout: Layout) -> str | None:
+        """Return a message if the process would be killed for lack of memory with this model, and otherwise None."""
+        if self.limit is None or self.limit >= ON_DISK_BYTES or not self.plan(layout).on_disk:
+            return None
+        return (
+            f"the controller's memory limit of {self.limit >> 20}Mi is too small for a model of "
+            f"{layout.parameters:,} parameters; raise it to at least {ON_DISK_BYTES >> 20}Mi, in a cluster with "
+            "spec.controller.resources.limits.memory"
+        )
 
     def plan(self, layout: Layout, upload_bytes: int | None = None) -> MemoryPlan:
         """Return the plan for models with this layout. By default, encoded uploads have the size of the model."""

@@ -28,6 +28,7 @@ from itertools import islice
 from typing import Generic, TypeAlias, TypeVar
 
 from metisfl_controller.aggregation.memory import MOST_STREAMS
+from metisfl_controller.transfers.arrivals import Arrivals
 from metisfl_controller.transfers.width import Width
 
 Key = TypeVar("Key", bound=Hashable)
@@ -105,11 +106,7 @@ class Admission(Generic[Key]):
         may arrive at once, beyond one for each slot."""
         self._streams = streams
         self._width = Width(max(slots, UNMEASURED_BYTES // max(1, nbytes)))
-        self._arriving: dict[Key, int] = {}
-        """The uploads that were admitted and are being received, with the bytes that they had when that began."""
-        self._arriving_slowly: set[Key] = set()
-        self._arrived_bytes = 0
-        """What was received of the uploads that are no longer in `_arriving`."""
+        self._arrivals = Arrivals(received)
         self._usual = slots
         self._slots = slots + spare_slots
         self._slow_pace = min(nbytes / SLOW_SECONDS, SLOW_BYTES_PER_SECOND)
@@ -141,7 +138,7 @@ class Admission(Generic[Key]):
     def leave(self, key: Key) -> None:
         """The upload has been folded, was refused, or has been cancelled. Can be called repeatedly."""
         self._waiting.pop(key, None)
-        self._stop_arriving(key)
+        self._arrivals.stop(key)
         self._in_files.discard(key)
         self._in_use.discard(key)
         if key in self._moving:
@@ -152,9 +149,9 @@ class Admission(Generic[Key]):
     def set_use(self, key: Key, use: Use, now: float) -> None:
         """Change the use of an upload. One that is being moved or is in a file stays there."""
         is_admitted = key in self._held or key in self._in_files
-        self._stop_arriving(key)
+        self._arrivals.stop(key)
         if use is Use.FILLING and is_admitted:
-            self._arriving[key] = self._received(key)
+            self._arrivals.start(key)
         if use is Use.IN_USE and is_admitted:
             self._in_use.add(key)
         else:
@@ -194,7 +191,7 @@ class Admission(Generic[Key]):
         if key in self._held:
             self._free_slot(key)
             self._closed_until = now + FULL_DISK_SECONDS
-        self._stop_arriving(key)
+        self._arrivals.stop(key)
         self._in_files.discard(key)
         self._no_files_until = now + FULL_DISK_SECONDS
         self._waiting = {key: now, **self._waiting}
@@ -235,7 +232,7 @@ class Admission(Generic[Key]):
     def widen(self, now: float) -> list[Decision[Key]]:
         """The controller could receive more than it does: admit more uploads to spare slots."""
         if self._step > self._free_width:
-            self._width.observe(now, self._all_received())
+            self._width.observe(now, self._arrivals.total_bytes())
         return self._admit_to_slots(self._step_within_width, now)
 
     def wants_files(self, now: float) -> bool:
@@ -266,26 +263,12 @@ class Admission(Generic[Key]):
     @property
     def _free_width(self) -> int:
         """Slow uploads do not count, because they would keep faster ones from being admitted."""
-        return self._width.uploads - (len(self._arriving) - len(self._arriving_slowly))
+        return self._width.uploads - self._arrivals.fast_count
 
     @property
     def _free_streams(self) -> int:
         """How many more uploads may arrive. The budget covers the buffers of one upload for each slot."""
-        return max(0, self._slots + self._streams - len(self._arriving))
-
-    def _all_received(self) -> int:
-        """The number of bytes of all uploads so far."""
-        return self._arrived_bytes + sum(map(self._received_since_start, self._arriving))
-
-    def _received_since_start(self, key: Key) -> int:
-        # An upload that has started again can have fewer bytes than before.
-        return max(0, self._received(key) - self._arriving[key])
-
-    def _stop_arriving(self, key: Key) -> None:
-        if key in self._arriving:
-            self._arrived_bytes += self._received_since_start(key)
-            del self._arriving[key]
-            self._arriving_slowly.discard(key)
+        return max(0, self._slots + self._streams - self._arrivals.count)
 
     def _full(self, now: float) -> bool:
         return len(self._held) >= self._slots or now < self._closed_until
@@ -298,7 +281,7 @@ class Admission(Generic[Key]):
 
     def _admit(self, key: Key, to_file: bool, now: float) -> Admit[Key]:
         del self._waiting[key]
-        self._arriving[key] = self._received(key)
+        self._arrivals.start(key)
         if to_file:
             self._in_files.add(key)
         else:
@@ -332,7 +315,7 @@ class Admission(Generic[Key]):
                 self._watch(key, held, now)
                 if arrived < self._slow_pace * seconds:
                     self._slow.add(key)
-                    self._arriving_slowly.add(key)
+                    self._arrivals.mark_slow(key)
                     self._movable[key] = None
 
     def _make_room(self) -> list[Decision[Key]]:
@@ -353,5 +336,6 @@ class Admission(Generic[Key]):
         patient = [key for key, since in self._waiting.items() if now - since >= WATCH_SECONDS]
         without_slot = patient[len(self._held) :]
         admitted = without_slot[: self._free_streams]
-        self._arriving_slowly.update(admitted)
+        for key in admitted:
+            self._arrivals.mark_slow(key)
         return [self._admit(key, True, now) for key in admitted]

@@ -173,11 +173,11 @@ class Connections:
         outbox: asyncio.Queue[pb.Task | Exception] | None = None,
     ) -> TaskStream:
         """Open the task stream of a learner that is ready. Raises StreamRefusedError if its model does not match the
-        federation's."""
+        federation's, or is too large for this controller."""
         learner.layout = layout
         learner.unsent = unsent
         learner.input_names = names
-        if message := self._mismatch(learner):
+        if message := self._mismatch(learner) or self.committed.memory.shortage(layout):
             learner.departure = LearnerState.REFUSED
             self._mark_lost(learner, message)
             raise StreamRefusedError(message)

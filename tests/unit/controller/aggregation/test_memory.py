@@ -25,6 +25,7 @@ from metisfl_controller.aggregation.memory import (
     STREAM_BYTES,
     MemoryPlan,
     ModelMemory,
+    default_budget,
     sums_bytes,
 )
 from metisfl_controller.memory_limit import available_memory
@@ -79,6 +80,22 @@ def test_what_lies_in_memory_fits_the_budget(parameters: int, budget: int, share
     else:
         in_streams = (found.spare_slots + found.advance_grants + found.downloads) * min(2 * layout.nbytes, STREAM_BYTES)
         assert beside_slots + (found.slots + found.spare_slots) * upload + in_streams <= budget
+
+
+@pytest.mark.parametrize(("limit", "budget"), [(2560, 1536), (1000, 600), (512, 116), (256, 16)])
+def test_the_default_budget_leaves_room_for_the_process_and_its_transfers(limit: int, budget: int) -> None:
+    assert default_budget(limit * MIB) == budget * MIB
+
+
+@pytest.mark.parametrize(
+    ("limit", "parameters", "is_too_small"), [(384, 10_000_000, True), (384, 100_000, False), (512, 10**9, False)]
+)
+def test_a_limit_is_too_small_only_if_the_model_fits_neither_memory_nor_files(
+    limit: int, parameters: int, is_too_small: bool, tmp_path: Path
+) -> None:
+    memory = ModelMemory(default_budget(limit * MIB), tmp_path, limit=limit * MIB)
+
+    assert (memory.shortage(floats(parameters)) is not None) == is_too_small
 
 
 def test_every_task_of_a_tiny_model_gets_a_grant_if_the_budget_has_room() -> None:
