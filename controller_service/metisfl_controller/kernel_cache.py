@@ -2,7 +2,7 @@
 
 Numba's own cache has three limitations, which are solved here before Numba is imported: it does not notice changes in
 functions that a cached function calls, it needs a writable folder, and kernels compiled on one processor cannot be used
-on another model of processor. See docs/internals/engine.md.
+on another model of processor. See docs/internals/architecture.md.
 
 For the default location, the parent folders and the group's permissions are checked, too. They are not checked for
 `NUMBA_CACHE_DIR`, because a pod's volumes are writable for its group or for everyone.

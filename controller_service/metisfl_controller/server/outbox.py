@@ -1,4 +1,9 @@
-"""The tasks that wait to be written to a learner's stream."""
+"""The tasks that wait to be written to a learner's stream.
+
+A task's deadline is shortened by the time that it has waited here, which exceeds a second with a thousand learners. The
+learner also reserves time for its upload, from the speed of its last download. A fixed safety margin could not replace
+this: at 1 Mbit/s, a model of 1 MiB takes 17 s down and up, which would waste much of a short round for fast learners.
+"""
 
 from __future__ import annotations
 
