@@ -220,6 +220,7 @@ bench: $(READY) ## Measure this project for docs/measurements/benchmarks.md (lon
 	$(BIN)/python -m benchmarks.suite; status=$$?; $(BIN)/python -m benchmarks.report; exit $$status
 
 bench-compare: $(READY) ## Compare with MetisFL 1.0, Flower and NVIDIA FLARE, from PyPI
+	$(BIN)/python -m benchmarks.compare.training
 	$(BIN)/python -m benchmarks.compare
 	$(BIN)/python -m benchmarks.report
 

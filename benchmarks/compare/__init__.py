@@ -4,4 +4,6 @@
 a file benchmarks/results/compare-PART.json for each part. Modules of `systems` that measure another system run
 in its environment, so they and what they import (`work`, `arrays`) need NumPy and that system only. Of MetisFL 1.0
 only the controller does: its learners speak through this project's client.
+
+In these parts, the learners do not train. The package `training` has the benchmark in which they do.
 """

@@ -36,6 +36,10 @@ class Package:
     pythons: tuple[str, ...] = ()
     """Interpreters that it has wheels for, where it names the wrong one itself. None: that which runs this will do."""
 
+    @property
+    def name(self) -> str:
+        return self.requirement.partition("==")[0]
+
 
 PEERS = {
     "metisfl_cpp": Package("metisfl==1.0.0", ("grpcio", "protobuf<5"), ("python3.10", "python3.9")),
@@ -79,6 +83,16 @@ def python_of(system: str, tell: Callable[[str], None]) -> Path:
     return python
 
 
+def add_package(python: Path, name: str, version: str, tell: Callable[[str], None]) -> None:
+    """Install this release of a package for an interpreter, unless it is there. Raises CompareError."""
+    release = _release(version)
+    if _release(versions(python, name)[name] or "") == release:
+        return
+    requirement = f"{name}=={release}"
+    tell(f"installing {requirement}, a minute or two")
+    _install([str(python), "-m", "pip", "install", "--quiet", requirement], requirement)
+
+
 def versions(python: Path, *packages: str) -> dict[str, str | None]:
     """Versions of packages in an interpreter's environment; None where one is missing."""
     result = subprocess.run([python, "-c", _VERSIONS, *packages], stdout=subprocess.PIPE, text=True, check=True)
@@ -91,7 +105,8 @@ def measure(python: Path, mode: str, setup: Setup, work: Work) -> list[dict[str,
     options = setup.options
     if setup.system == "metisfl_cpp":
         # Its learners speak through this project's client; only its controller needs the other interpreter.
-        python, options = Path(sys.executable), (str(python),)
+        options = (str(python),)
+        python = Path(sys.executable)
     if mode == "lines":
         # The relay is this project's.
         options = (sys.executable,)
@@ -120,6 +135,11 @@ def _results(command: list[str], environment: dict[str, str], work: Work) -> lis
         raise CompareError(answer["error"])
     results: list[dict[str, Any]] = answer["results"]
     return results
+
+
+def _release(version: str) -> str:
+    """A version without its local part, such as +cpu, which PyPI does not know."""
+    return version.partition("+")[0]
 
 
 def _first_that_runs(pythons: Sequence[str]) -> str:

@@ -86,8 +86,9 @@ QUICK_RULES_SIZE = (15, 10_000)
 
 
 def aggregations(repetitions: int, quick: bool) -> list[Work]:
-    size, layouts = (QUICK_SIZE, ("uniform16",)) if quick else (AGGREGATION_SIZE, tuple(LAYOUTS))
-    return [_work(size, layout, repetitions) for layout in layouts]
+    if quick:
+        return [_work(QUICK_SIZE, "uniform16", repetitions)]
+    return [_work(AGGREGATION_SIZE, layout, repetitions) for layout in LAYOUTS]
 
 
 def rules(repetitions: int, quick: bool) -> list[Work]:
@@ -95,11 +96,13 @@ def rules(repetitions: int, quick: bool) -> list[Work]:
 
 
 def rounds(repetitions: int, quick: bool) -> list[Work]:
-    return [_work(size, ROUND_LAYOUT, repetitions) for size in ((QUICK_SIZE,) if quick else ROUND_SIZES)]
+    sizes = (QUICK_SIZE,) if quick else ROUND_SIZES
+    return [_work(size, ROUND_LAYOUT, repetitions) for size in sizes]
 
 
 def stress(repetitions: int, quick: bool) -> list[Work]:
-    return [_work(size, "housing", repetitions) for size in ((QUICK_SIZE,) if quick else STRESS_SIZES)]
+    sizes = (QUICK_SIZE,) if quick else STRESS_SIZES
+    return [_work(size, "housing", repetitions) for size in sizes]
 
 
 def lines(repetitions: int, quick: bool) -> list[Work]:

@@ -31,12 +31,14 @@ class Results:
     @property
     def measured(self) -> set[tuple[Any, ...]]:
         """What each entry of `results` is a measurement of, beginning with the system."""
-        return {tuple(entry.get(name) for name in _IDENTITY) for entry in self.results}
+        return {tuple(map(entry.get, _IDENTITY)) for entry in self.results}
 
 
 def read_runs(path: Path) -> list[Results]:
     """The runs in a file, the newest first; none if there is no such file."""
-    return [Results(**run) for run in json.loads(path.read_text())] if path.exists() else []
+    if not path.exists():
+        return []
+    return [Results(**run) for run in json.loads(path.read_text())]
 
 
 def write_runs(path: Path, runs: Iterable[Results]) -> None:

@@ -8,6 +8,7 @@ from typing import Any
 
 import numpy as np
 
+import metisfl
 from benchmarks.compare.children import CompareError
 from benchmarks.compare.environments import NoInterpreterError, measure, python_of, versions
 from benchmarks.compare.plan import AGGREGATIONS, LINES, ROUNDS, RULES, STRESS, SYSTEMS, Setup
@@ -67,6 +68,9 @@ class Comparison:
 
     def _run(self, mode: str, setups: Sequence[Setup], works: Sequence[Work], path: Path) -> Results:
         found = {system: versions(python, *PACKAGES[system]) for system, python in self._pythons.items()}
+        if "metisfl" in found:
+            # The metadata of an editable installation can be older than the checkout.
+            found["metisfl"]["metisfl-operator"] = metisfl.__version__
         about = machine()
         results = Results(f"compare-{mode}", self._command, {k: v for k, v in about.items() if k != "versions"}, found)
         earlier = read_runs(path)

@@ -60,9 +60,9 @@ def follow(
 def seconds_of(notes: Notes) -> dict[str, Any]:
     """Seconds of the rounds after the first, from the start of one to the start of the next; the last ends with its
     aggregation. `aggregation_seconds_median`: from the last reply to the new model."""
-    at = {
-        event: [note["at"] for note in notes if note["event"] == event] for event in ("start", "received", "aggregated")
-    }
+    at: dict[str, list[float]] = {"start": [], "received": [], "aggregated": []}
+    for note in notes:
+        at[note["event"]].append(note["at"])
     rounds = len(at["aggregated"])
     borders = at["start"][: rounds + 1] if len(at["start"]) > rounds else [*at["start"], at["aggregated"][-1]]
     aggregations = [after - before for before, after in zip(at["received"], at["aggregated"], strict=False)][1:]

@@ -10,7 +10,8 @@ from benchmarks.report import page
 from benchmarks.suite.records import RESULTS
 
 ROOT = Path(__file__).resolve().parents[2]
-PAGE, README = ROOT / "docs" / "measurements" / "benchmarks.md", ROOT / "README.md"
+PAGE = ROOT / "docs" / "measurements" / "benchmarks.md"
+README = ROOT / "README.md"
 _PATH = click.Path(path_type=Path)
 
 

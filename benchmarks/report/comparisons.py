@@ -44,7 +44,8 @@ class Comparison:
 
     def seconds(self, **query: Any) -> float | None:
         """The median of the newest run that has measured this."""
-        return next((seconds for run in self.runs if (seconds := _seconds(run, query))), None)
+        entry = self.entry(**query)
+        return None if entry is None else float(entry["seconds_median"])
 
     def factor(self, query: Query, reference: Query) -> float | None:
         """The median of the newest run that has measured `query`, divided by that of `reference` in the same run."""
@@ -69,14 +70,13 @@ def name(system: str, how: str = "") -> str:
 
 def own_rounds(rounds: Comparison) -> str:
     """The times of this project's set-ups and of bare sockets."""
-    rows = [
-        [
-            setup.words if setup.system == OWN or setup.options else plan.SYSTEMS[setup.system],
-            *(words.optional_seconds(rounds.seconds(**of(setup), **size)) for size in SIZES.values()),
-        ]
-        for setup in plan.ROUNDS
-        if setup not in plan.OTHERS_ROUNDS
-    ]
+    rows = []
+    for setup in plan.ROUNDS:
+        if setup in plan.OTHERS_ROUNDS:
+            continue
+        is_plain_baseline = setup.system != OWN and not setup.options
+        label = plan.SYSTEMS[setup.system] if is_plain_baseline else setup.words
+        rows.append([label, *_round_times(rounds, setup, SIZES)])
     return words.table(["Set-up", *SIZES], rows)
 
 
@@ -87,50 +87,44 @@ def round_factors(rounds: Comparison, setup: plan.Setup) -> list[float | None]:
 
 def others_rounds(rounds: Comparison) -> str:
     """The times of the other systems at the sizes that any of them has."""
-    sizes = {
-        label: size
-        for label, size in SIZES.items()
-        if any(rounds.seconds(**of(setup), **size) for setup in plan.OTHERS_ROUNDS)
-    }
-    rows = [
-        [
-            name(setup.system, setup.words),
-            *(words.optional_seconds(rounds.seconds(**of(setup), **size)) for size in sizes.values()),
-        ]
-        for setup in plan.OTHERS_ROUNDS
-    ]
+    sizes = {}
+    for label, size in SIZES.items():
+        if any(rounds.seconds(**of(setup), **size) for setup in plan.OTHERS_ROUNDS):
+            sizes[label] = size
+    rows = [[name(setup.system, setup.words), *_round_times(rounds, setup, sizes)] for setup in plan.OTHERS_ROUNDS]
     return words.table(["System", *sizes], rows)
 
 
 def aggregation(means: Comparison) -> str:
     """A row for each function of each system, and a column for each layout."""
     layouts = means.values("layout")
-    rows = [
-        [
-            name(system, path),
-            *(
-                _cell(means, {"system": system, "path": path, "layout": each}, {**ENGINE, "layout": each})
-                for each in layouts
-            ),
-        ]
-        for system in plan.SYSTEMS
-        for path in means.values("path", system=system)
-    ]
+    rows = []
+    for system in plan.SYSTEMS:
+        for path in means.values("path", system=system):
+            function = {"system": system, "path": path}
+            cells = [_cell(means, {**function, "layout": each}, {**ENGINE, "layout": each}) for each in layouts]
+            rows.append([name(system, path), *cells])
     return words.table(["Function", *layouts], rows) if rows else words.NOT_MEASURED
 
 
 def rules(robust: Comparison) -> str:
     """A row for each robust rule, and a column for each system."""
     systems = [setup.system for setup in plan.RULES]
-    rows = [
-        [rule, *(_cell(robust, {"system": each, "path": rule}, {"system": OWN, "path": rule}) for each in systems)]
-        for rule in robust.values("path")
-    ]
+    rows = []
+    for rule in robust.values("path"):
+        own = {"system": OWN, "path": rule}
+        cells = [_cell(robust, {"system": system, "path": rule}, own) for system in systems]
+        rows.append([rule, *cells])
     return words.table(["Rule", *map(name, systems)], rows) if rows else words.NOT_MEASURED
 
 
+def _round_times(rounds: Comparison, setup: plan.Setup, sizes: Mapping[str, Query]) -> list[str]:
+    return [words.optional_seconds(rounds.seconds(**of(setup), **size)) for size in sizes.values()]
+
+
 def _cell(comparison: Comparison, query: Query, reference: Query) -> str:
-    seconds, factor = comparison.seconds(**query), comparison.factor(query, reference)
+    seconds = comparison.seconds(**query)
+    factor = comparison.factor(query, reference)
     if seconds is None:
         return MISSING
     if factor is None or query["system"] == OWN:
@@ -143,4 +137,8 @@ def _seconds(run: Results, query: Query) -> float | None:
 
 
 def _entries(run: Results, query: Query) -> list[dict[str, Any]]:
-    return [entry for entry in run.results if all(entry.get(key) == value for key, value in query.items())]
+    return [entry for entry in run.results if _matches(entry, query)]
+
+
+def _matches(entry: Mapping[str, Any], query: Query) -> bool:
+    return all(entry.get(key) == value for key, value in query.items())

@@ -8,11 +8,14 @@ from pathlib import Path
 import jinja2
 
 from benchmarks.compare import plan
+from benchmarks.compare.training import records
 from benchmarks.report import comparisons, plots, sources, stress, tables, words
 from benchmarks.report.comparisons import Comparison
+from benchmarks.report.training import Training
 from benchmarks.suite.records import figures_of
 
-BEGIN, END = "<!-- figures: written by make bench-report -->\n", "<!-- end of figures -->\n"
+BEGIN = "<!-- figures: written by make bench-report -->\n"
+END = "<!-- end of figures -->\n"
 
 
 def write(results: Path, page: Path) -> None:
@@ -44,6 +47,8 @@ def _render(template: str, results: Path, **context: Path) -> str:
         results=results,
         figures=partial(figures_of, results),
         compared={part: Comparison.read(results, part) for part in plan.PARTS},
+        training=Training.read(results),
+        records=records,
         plan=plan,
         comparisons=comparisons,
         plots=plots,

@@ -23,7 +23,9 @@ from benchmarks.suite import plan
 from benchmarks.suite.records import figures_of
 
 _STYLE = {"svg.hashsalt": "metisfl", "svg.fonttype": "none", "font.size": 10, "axes.axisbelow": True}
-_BLUE, _GREY, _ORANGE = "#0b4f8a", "#b5b5b5", "#b3510a"
+_BLUE = "#0b4f8a"
+_GREY = "#b5b5b5"
+_ORANGE = "#b3510a"
 _OTHERS = ("#7b3294", "#f2a55f", _ORANGE, "#33691e", "#a4cf7c")
 """One colour for each of OTHERS_ROUNDS."""
 _STRESS = (_BLUE, "#7fb2dd", "#7b3294", "#f2a55f", "#a4cf7c")
@@ -79,10 +81,10 @@ def others_rounds(rounds: Comparison, images: Path) -> str:
 
 def stress_rounds(rounds: Comparison, images: Path) -> str:
     """The rounds of all systems in the stress test."""
-    series = [
-        Bars(name, colour, [rounds.seconds(**comparisons.of(setup), **size) for size in stress.SIZES.values()])
-        for (setup, name), colour in zip(stress.NAMES.items(), _STRESS, strict=True)
-    ]
+    series = []
+    for (setup, name), colour in zip(stress.NAMES.items(), _STRESS, strict=True):
+        times = [rounds.seconds(**comparisons.of(setup), **size) for size in stress.SIZES.values()]
+        series.append(Bars(name, colour, times))
     if not any(any(bars.values) for bars in series):
         return ""
     with _axis(images / "compare-stress.svg") as axis:
@@ -120,14 +122,19 @@ def _draw(
 ) -> None:
     """Draw labelled bars, without the series and the groups that have no value."""
     drawn = [bars for bars in series if any(bars.values)]
-    used = [group for group in range(len(groups)) if any(bars.values[group] for bars in drawn)]
+    used = [group for group in range(len(groups)) if _has_value(drawn, group)]
     width = _WIDTH / len(drawn)
     for number, bars in enumerate(drawn):
         shift = (number - (len(drawn) - 1) / 2) * width
-        shown = {position + shift: value for position, group in enumerate(used) if (value := bars.values[group])}
+        values = [bars.values[group] for group in used]
+        shown = {position + shift: value for position, value in enumerate(values) if value}
         rectangles = axis.bar(list(shown), list(shown.values()), width * 0.94, color=bars.colour, label=bars.label)
         axis.bar_label(
             rectangles, [spoken(value) for value in shown.values()], fontsize=8, padding=2, rotation=rotation
         )
     axis.set_xticks(range(len(used)), [groups[group] for group in used])
     axis.margins(x=0.02, y=0.1)
+
+
+def _has_value(series: Sequence[Bars], group: int) -> bool:
+    return any(bars.values[group] for bars in series)

@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import Any, NamedTuple
 
 from benchmarks.compare.plan import PARTS, SYSTEMS
 from benchmarks.compare.results import file_of, read_runs
+from benchmarks.compare.training import records
 from benchmarks.report import words
 from benchmarks.suite import plan
 from benchmarks.suite.records import read
@@ -31,15 +33,29 @@ class _Result(NamedTuple):
 
 def describe(results: Path) -> str:
     """A sentence if all results have the same source. Otherwise, a table with a row for each, the newest first."""
-    found = [*_of_suite(results), *_of_comparisons(results)]
+    found = [*_of_training(results), *_of_suite(results), *_of_comparisons(results)]
     sources = sorted({result.source for result in found}, reverse=True)
     if len(sources) == 1:
         (source,) = sources
         peers = dict.fromkeys(peer for result in found for peer in result.peers)
         others = f" The other systems were {', '.join(peers)}." if peers else ""
         return f"All figures are from commit {source.commit}, on {source.day}. The machine: {source.machine}.{others}"
-    rows = [[", ".join(result.label for result in found if result.source == source), *source] for source in sources]
+    rows = []
+    for source in sources:
+        labels = [result.label for result in found if result.source == source]
+        rows.append([", ".join(labels), *source])
     return words.table(["Results", "Day", "Commit", "Machine"], rows, left=4) if rows else words.NOT_MEASURED
+
+
+def _of_training(results: Path) -> Iterator[_Result]:
+    """One result for each source, which names the systems with their versions."""
+    names: dict[_Source, set[str]] = defaultdict(set)
+    for run in records.read(results):
+        package = _PEERS.get(run.system, "metisfl-operator")
+        names[_source(run.day, run.commit, run.machine)].add(f"{package} {run.versions[package]}")
+    for source, systems in names.items():
+        peers = tuple(name for name in sorted(systems) if not name.startswith("metisfl-operator"))
+        yield _Result(source, f"`compare-training` ({', '.join(sorted(systems))})", peers)
 
 
 def _of_suite(results: Path) -> Iterator[_Result]:

@@ -37,7 +37,8 @@ def phases(stress: Comparison) -> str:
     rows = []
     for label, size in SIZES.items():
         if entry := stress.entry(**comparisons.of(plan.DEFAULT), **size):
-            dispatch, phase = entry["dispatch_seconds"], entry["phase_seconds"]
+            dispatch = entry["dispatch_seconds"]
+            phase = entry["phase_seconds"]
             parts = (dispatch, phase["train"] - dispatch, phase["aggregate"], phase["commit"])
             rows.append([label, *map(words.seconds, parts)])
     return words.table(["Size", "Dispatch", "Uploads", "Aggregation", "Commit"], rows) if rows else words.NOT_MEASURED
@@ -58,9 +59,12 @@ def ahead(stress: Comparison, own: plan.Setup) -> str:
 
 
 def _table(stress: Comparison, field: str, spoken: Callable[[float], str]) -> str:
+    def cell(entry: Query | None) -> str:
+        return spoken(entry[field]) if entry else words.MISSING
+
     rows = []
     for label, size in SIZES.items():
         entries = [stress.entry(**comparisons.of(setup), **size) for setup in NAMES]
         if any(entries):
-            rows.append([label, *(spoken(entry[field]) if entry else words.MISSING for entry in entries)])
+            rows.append([label, *map(cell, entries)])
     return words.table(["Size", *NAMES.values()], rows) if rows else words.NOT_MEASURED

@@ -92,7 +92,8 @@ def fanin(results: Path) -> str:
     if record is None or record.result is None:
         return _absent(record)
     result = record.result
-    everyone, some = f"{result['connections']:,} learners", f"{result['participants']:,} learners"
+    everyone = f"{result['connections']:,} learners"
+    some = f"{result['participants']:,} learners"
     rows = [
         [f"Time until {everyone} are connected", words.seconds(result["connect_seconds"])],
         ["Controller's memory for an idle connection", words.kib(result["bytes_per_connection_idle"])],

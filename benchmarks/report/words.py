@@ -53,7 +53,7 @@ def count(number: int) -> str:
 
 def table(head: Sequence[str], rows: Sequence[Sequence[str]], left: int = 1) -> str:
     """The first `left` columns are words; the others are figures, and stand right."""
-    borders = ["---" if number < left else "--:" for number in range(len(head))]
+    borders = ["---"] * left + ["--:"] * (len(head) - left)
     return "\n".join("| " + " | ".join(row) + " |" for row in [head, borders, *rows])
 
 

@@ -45,7 +45,7 @@ def aggregation(work: Work) -> list[dict[str, Any]]:
 def _strategy(work: Work, inputs: list[arrays.Model]) -> dict[str, Any]:
     tell("FedAvg.aggregate_train")
     # Messages name the task that makes them; in a ServerApp, Flower sets this.
-    TaskIdentity.run_id, TaskIdentity.task_id, TaskIdentity.node_id = 1, 1, 1
+    TaskIdentity.run_id = TaskIdentity.task_id = TaskIdentity.node_id = 1
     replies = [_reply(model, weight) for model, weight in zip(inputs, arrays.weights(work), strict=True)]
     strategy = FedAvg()
 
@@ -80,7 +80,8 @@ def rules(work: Work) -> list[dict[str, Any]]:
     inputs = arrays.models(work)
     # The same weight for all, because only some systems weight the models that Multi-Krum has chosen.
     received: list[Any] = [(model, 1) for model in inputs]
-    attackers, chosen = work.byzantine, work.learners - work.byzantine
+    attackers = work.byzantine
+    chosen = work.learners - attackers
     calls = {
         "Median": lambda: aggregate_median(received),
         "TrimmedMean": lambda: aggregate_trimmed_avg(received, attackers / work.learners),
@@ -115,7 +116,8 @@ def rounds(work: Work, *options: str) -> dict[str, Any]:
     with tempfile.TemporaryDirectory(prefix="compare-flower-") as name:
         directory = Path(name)
         link, *ports = free_ports(1 + 2 * work.learners)
-        nodes, lines = ports[: work.learners], ports[work.learners :]
+        nodes = ports[: work.learners]
+        lines = ports[work.learners :]
         (directory / "config.toml").write_text(
             f'[superlink]\ndefault = "here"\n[superlink.here]\naddress = "127.0.0.1:{link}"\ninsecure = true\n'
         )

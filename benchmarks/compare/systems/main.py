@@ -16,7 +16,8 @@ Aggregations = Callable[[Work], list[dict[str, Any]]]
 def main(aggregation: Aggregations, rounds: Callable[..., dict[str, Any]], rules: Aggregations | None = None) -> None:
     """Print the results, or why there are none, as one JSON object: {"results": [...]} or {"error": "..."}."""
     exit_on_sigterm()
-    mode, work, options = sys.argv[1], Work.from_json(sys.argv[2]), sys.argv[3:]
+    mode, work_json, *options = sys.argv[1:]
+    work = Work.from_json(work_json)
     try:
         if mode in ("round", "stress", "lines"):
             results = [rounds(work, *options)]

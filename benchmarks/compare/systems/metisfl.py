@@ -54,7 +54,8 @@ def aggregation(work: Work) -> list[dict[str, Any]]:
     from metisfl_controller.aggregation.rule import Staged
     from metisfl_controller.aggregation.rules.fedavg import FedAvg
 
-    layout, inputs = _layout(work), arrays.models(work)
+    layout = _layout(work)
+    inputs = arrays.models(work)
     # Models arrive in one buffer each, so that is where they lie before the clock starts.
     uploads = [
         Staged(_packed(layout, model), float(weight))
@@ -96,7 +97,8 @@ def rules(work: Work) -> list[dict[str, Any]]:
     from metisfl_controller.aggregation.registry import kernels_of, rule_of
     from metisfl_controller.aggregation.rule import RuleContext, Staged
 
-    layout, inputs = _layout(work), arrays.models(work)
+    layout = _layout(work)
+    inputs = arrays.models(work)
     uploads = [Staged(_packed(layout, model), 1.0, f"a-{number}") for number, model in enumerate(inputs)]
     base = layout.allocate()
     runtime.configure(len(os.sched_getaffinity(0)))

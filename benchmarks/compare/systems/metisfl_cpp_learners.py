@@ -54,7 +54,8 @@ async def rounds(work: Work, controller: str, descriptors: bytes) -> dict[str, A
             stack.push_async_callback(learner.server.stop, None)
         last = await _last_model(work, learners, messages, update)
     _check(messages["metisfl.TrainRequest"].FromString(last).model, update, work.learners)
-    borders = [min(each) for each in zip(*(learner.called for learner in learners), strict=True)]
+    calls = [learner.called for learner in learners]
+    borders = [min(of_round) for of_round in zip(*calls, strict=True)]
     return {**times.seconds_between(borders), "span": (borders[1], borders[-1])}
 
 

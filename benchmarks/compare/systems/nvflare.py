@@ -9,29 +9,30 @@ import time
 from pathlib import Path
 from typing import Any
 
+from nvflare.apis.executor import Executor
 from nvflare.apis.fl_constant import WorkspaceConstants
 from nvflare.app_common.aggregators.weighted_aggregation_helper import WeightedAggregationHelper
 from nvflare.app_common.default_component_policy import DEFAULT_CLASS_ALLOW_LIST
 from nvflare.app_common.widgets.component_path_authorizer import CLASS_ALLOW_LIST
+from nvflare.app_common.workflows.fedavg import FedAvg
 from nvflare.job_config.api import FedJob
 from nvflare.recipe.sim_env import SimEnv
 
 from benchmarks.compare import arrays, times
-from benchmarks.compare.attempts import AttemptError, first_success
+from benchmarks.compare.attempts import check_nvflare_log, first_success
 from benchmarks.compare.children import children
 from benchmarks.compare.output import tell
 from benchmarks.compare.systems.main import main
 from benchmarks.compare.systems.nvflare_app import Returns, TimedFedAvg
 from benchmarks.compare.work import Work
 
-LOST = "Communication error with client"
-
 
 def aggregation(work: Work) -> list[dict[str, Any]]:
     """What its FedAvg does with each result that arrives, and at the end of the round."""
     inputs = arrays.models(work)
     weights = arrays.weights(work)
-    named = [{str(number): array for number, array in enumerate(model)} for model in inputs]
+    names = [str(number) for number in range(len(work.shapes))]
+    named = [dict(zip(names, model, strict=True)) for model in inputs]
 
     def average() -> dict[str, Any]:
         helper = WeightedAggregationHelper()
@@ -46,11 +47,8 @@ def aggregation(work: Work) -> list[dict[str, Any]]:
 
 
 def rounds(work: Work) -> dict[str, Any]:
-    """Rounds in its simulator: a server process, and a process for each client, which talk over loopback.
-
-    The simulator picks a port for every client without keeping it, so that two at times get the same one, and one of
-    them is lost; the simulator would wait for it for ever. Such starts are tried again.
-    """
+    """Rounds in its simulator: a server process, and a process for each client, which talk over loopback. A
+    start at which a client is lost is tried again."""
     deadline = time.monotonic() + work.seconds
     return first_success(lambda: _rounds(work, deadline))
 
@@ -64,34 +62,41 @@ def _rounds(work: Work, deadline: float) -> dict[str, Any]:
             log = directory / "0.log"
 
             def check() -> None:
-                if LOST in log.read_text(errors="replace"):
-                    raise AttemptError("its simulator lost a client at start")
+                check_nvflare_log(log.read_text(errors="replace"))
 
             return times.follow(work, directory / "times", started, deadline, check)
 
 
 def simulate(work: Work, directory: Path) -> None:
-    job = FedJob(name="compare", min_clients=work.learners)
-    job.set_app_packages(["benchmarks"])
-    job.to_server(
-        TimedFedAvg(
-            num_clients=work.learners,
-            num_rounds=work.repetitions + 1,
-            shapes=json.dumps(work.shapes),
-            times=str(directory / "times"),
-        )
+    workflow = TimedFedAvg(
+        num_clients=work.learners,
+        num_rounds=work.repetitions + 1,
+        shapes=json.dumps(work.shapes),
+        times=str(directory / "times"),
     )
-    job.to_clients(Returns(), tasks=["train"])
-    workspace = directory / "work"
-    _allow_own_classes(workspace / job.name)
-    SimEnv(num_clients=work.learners, num_threads=work.learners, workspace_root=str(workspace)).deploy(job)
+    run_job(workflow, Returns(), work.learners, directory / "work")
 
 
-def _allow_own_classes(workspace: Path) -> None:
+def run_job(
+    workflow: FedAvg, executor: Executor, clients: int, workspace: Path, settings: dict[str, Any] | None = None
+) -> None:
+    """Run a job in the simulator, with a process for each client. `settings` apply to the server and the clients."""
+    job = FedJob(name="compare", min_clients=clients)
+    job.set_app_packages(["benchmarks"])
+    job.to_server(workflow)
+    job.to_clients(executor, tasks=["train"])
+    if settings:
+        job.to_server(settings)
+        job.to_clients(settings)
+    _allow_classes(workspace / job.name, type(workflow), type(executor))
+    SimEnv(num_clients=clients, num_threads=clients, workspace_root=str(workspace)).deploy(job)
+
+
+def _allow_classes(workspace: Path, *classes: type) -> None:
     """A site loads only classes that its policy names."""
     policy = workspace / WorkspaceConstants.SITE_FOLDER_NAME / WorkspaceConstants.DEFAULT_RESOURCES_CONFIG
     policy.parent.mkdir(parents=True)
-    own = [f"{each.__module__}.{each.__qualname__}" for each in (TimedFedAvg, Returns)]
+    own = [f"{each.__module__}.{each.__qualname__}" for each in classes]
     policy.write_text(json.dumps({"format_version": 2, CLASS_ALLOW_LIST: [*DEFAULT_CLASS_ALLOW_LIST, *own]}))
 
 

@@ -1,0 +1,78 @@
+"""What is measured: which systems, which models, and how many learners. Standard library only."""
+
+from __future__ import annotations
+
+import os
+from dataclasses import dataclass
+
+SYSTEMS = {
+    "run": "`metisfl run`",
+    "simulate": "`metisfl simulate`",
+    "flower": "Flower",
+    "nvflare": "NVIDIA FLARE",
+}
+"""The name of each system on the command line and in tables."""
+
+RESNET = "ResNet-18"
+
+TIMED_TASKS = {"100k": 120, "1M": 80, "10M": 30, RESNET: 20}
+"""The number of tasks that are timed with each model. A task is the work of one learner in one round."""
+
+WARM_UP_ROUNDS = 2
+FEWEST_TIMED_ROUNDS = 2
+MOST_TIMED_ROUNDS = 12
+
+SPARE_ROUNDS = 2
+"""Systems are stopped during these extra rounds, so that all their processes still exist when the timed rounds end.
+There are no more of them, because this project keeps only the last three versions of the model."""
+
+CASE_VARIABLE = "COMPARE_CASE"
+"""The environment variable that names the case. Unlike an argument, it also reaches the systems' own workers."""
+
+
+@dataclass(frozen=True)
+class Case:
+    """A number of learners, and the model that they train, which is a key of TIMED_TASKS."""
+
+    learners: int
+    model: str
+
+    @classmethod
+    def parse(cls, name: str) -> Case:
+        """Read a name such as 10x1M. Raises ValueError."""
+        learners, _, model = name.partition("x")
+        if not learners.isdecimal() or int(learners) < 2 or model not in TIMED_TASKS:
+            models = ", ".join(TIMED_TASKS)
+            raise ValueError(
+                f"{name!r} is not a case; write LEARNERSxMODEL with 2 or more learners and one of {models}"
+            )
+        return cls(int(learners), model)
+
+    @classmethod
+    def given(cls) -> Case:
+        """The case that this process was started for."""
+        return cls.parse(os.environ[CASE_VARIABLE])
+
+    @property
+    def name(self) -> str:
+        return f"{self.learners}x{self.model}"
+
+    @property
+    def timed_rounds(self) -> int:
+        rounds = TIMED_TASKS[self.model] // self.learners
+        return min(max(rounds, FEWEST_TIMED_ROUNDS), MOST_TIMED_ROUNDS)
+
+    @property
+    def last_round(self) -> int:
+        """The number of the last timed round. The systems' models are compared after it."""
+        return WARM_UP_ROUNDS + self.timed_rounds
+
+    @property
+    def most_rounds(self) -> int:
+        """The number of rounds that the systems are configured for."""
+        return self.last_round + SPARE_ROUNDS
+
+
+FEW = 10
+CASES = (*(Case(FEW, model) for model in TIMED_TASKS), Case(50, "100k"), Case(50, "1M"), Case(25, "10M"))
+"""The larger cases have about as many learners as fit into 24 GiB when each learner is a process with PyTorch."""

@@ -1,0 +1,36 @@
+"""How the servers of Flower and FLARE show their progress: as this project does, with a file for each round."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Callable, Mapping
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+
+from benchmarks.compare.training.cases import Case
+
+FOLDER_VARIABLE = "COMPARE_FOLDER"
+"""The environment variable that names the folder of a run."""
+
+MODEL_FILE = "model.npz"
+
+
+def given_folder() -> Path:
+    return Path(os.environ[FOLDER_VARIABLE])
+
+
+def marker(folder: Path, number: int) -> Path:
+    """The empty file that exists once this round has ended."""
+    return folder / f"round-{number}"
+
+
+def end_round(number: int, arrays: Callable[[], Mapping[str, Any]]) -> None:
+    """Note that a round has ended. After the last timed round, also save the model that `arrays` returns."""
+    folder = given_folder()
+    marker(folder, number).touch()
+    if number == Case.given().last_round:
+        partial = folder / "partial.npz"
+        np.savez(partial, **arrays())
+        partial.replace(folder / MODEL_FILE)

@@ -1,0 +1,150 @@
+"""The benchmark with learners that train: its cases, its file of results, and its tables."""
+
+from __future__ import annotations
+
+import math
+import subprocess
+import sys
+from dataclasses import replace
+
+import pytest
+
+from benchmarks.compare.training import records, usage
+from benchmarks.compare.training.cases import CASES, Case
+from benchmarks.compare.training.records import Run
+from benchmarks.report import page, sources
+from benchmarks.report.training import Training
+from metisfl.spec.controller import ControllerSpec
+from metisfl_bench.memory import memory_bytes
+from tests.support.comparison_samples import MACHINE
+
+CHANGES = {"weights": [0.001, -0.002], "outputs": [4.0, 1.0]}
+VERSIONS = {"metisfl-operator": "0.6.0", "flwr": "1.42.0", "nvflare": "2.9.0"}
+
+
+def run(system, seconds=1.0, **fields):
+    usual = Run(
+        system=system,
+        learners=10,
+        model="1M",
+        rounds=10,
+        first_round_seconds=12.0,
+        round_seconds=seconds,
+        task_cpu_seconds=0.09,
+        plain_cpu_seconds=0.05,
+        memory_bytes=10**9,
+        day="2026-01-31",
+        commit="0123abc",
+        versions=VERSIONS,
+        machine=MACHINE,
+        changes=CHANGES,
+    )
+    return replace(usual, **fields)
+
+
+def rows(table):
+    return table.splitlines()[2:]
+
+
+def test_each_case_is_found_by_its_name():
+    assert Case.parse("200x1M") == Case(200, "1M")
+    assert [Case.parse(case.name) for case in CASES] == list(CASES)
+
+
+@pytest.mark.parametrize("name", ["1M", "x1M", "1x1M", "-3x1M", "10x2M"])
+def test_an_unknown_case_is_refused_with_the_choices(name):
+    with pytest.raises(ValueError, match="100k, 1M, 10M, ResNet-18"):
+        Case.parse(name)
+
+
+def test_more_learners_get_fewer_timed_rounds_within_bounds():
+    assert [Case(learners, "1M").timed_rounds for learners in (2, 10, 20, 500)] == [12, 8, 4, 2]
+
+
+def test_the_compared_model_is_among_the_versions_that_the_controller_keeps():
+    case = Case(10, "1M")
+    assert 0 < case.most_rounds - case.last_round < ControllerSpec().keep_versions
+
+
+def test_parts_are_merged_and_a_new_commit_replaces_only_what_it_has_measured(tmp_path):
+    assert records.read(tmp_path) == []
+    kept = [run("flower"), run("run", model="10M"), run("run", 0.5, commit="newer"), run("run", 0.6, commit="newer")]
+    for each in [run("run"), *kept]:
+        records.append(tmp_path, each)
+
+    assert records.read(tmp_path) == kept
+
+
+def fractions(*runs):
+    return {each.kind: each.fraction for each in records.differences(runs)}
+
+
+def test_small_changes_of_weights_are_not_hidden_by_large_changes_of_outputs():
+    other = run("flower", changes={**CHANGES, "weights": [0.0015, -0.002]})
+    assert fractions(run("run"), other) == {"weights": pytest.approx(0.25), "outputs": 0}
+
+
+@pytest.mark.parametrize("value", [0.0, math.nan, math.inf])
+def test_untrained_or_diverged_models_do_not_count_as_the_same(value):
+    changes = {**CHANGES, "outputs": [value, value]}
+    assert fractions(run("run", changes=changes), run("flower", changes=changes))["outputs"] == math.inf
+
+
+def test_only_different_systems_in_the_same_case_are_compared():
+    assert records.differences([run("run"), run("run"), run("flower", model="10M")]) == []
+
+
+def test_only_the_resnet_may_amplify_rounding_errors():
+    assert records.Difference("ResNet-18", "weights", 0.08).is_rounding
+    assert not records.Difference("10M", "weights", 0.08).is_rounding
+    assert not records.Difference("ResNet-18", "outputs", 0.24).is_rounding
+
+
+def test_the_tables_show_medians_and_leave_gaps_for_missing_runs():
+    own = [run("run", seconds) for seconds in (0.4, 9.0, 0.5)]
+    others = [run("simulate", 0.25), run("flower", 1.0), run("nvflare", 8.0, learners=50, model="100k")]
+    training = Training([*others, *own])
+
+    assert rows(training.rounds()) == [
+        "| 10 × 1M | 500 ms | 250 ms | 1 s | — | 2.00 × | 4.00 × |",
+        "| 50 × 100k | — | — | — | 8 s | — | — |",
+    ]
+    assert rows(training.cpu()) == ["| 10 × 1M | 1.8 × | 1.8 × | 1.8 × | — |"]
+    assert rows(training.start()) == ["| 10 × 1M | 12 s | 12 s | 12 s | — |"]
+    assert training.repeats() == "Each figure is the median of 1 to 3 runs."
+
+
+@pytest.mark.parametrize(
+    ("output", "verdict"), [(3.9992, "end with the same model"), (3.0, "ended with different models")]
+)
+def test_the_page_and_the_readme_say_whether_the_models_agree(tmp_path, output, verdict):
+    records.append(tmp_path, run("run", 0.5))
+    assert "not been compared yet" in page.render(tmp_path, tmp_path / "images")
+    records.append(tmp_path, run("flower", changes={**CHANGES, "outputs": [output, 1.0]}))
+
+    for text in (page.render(tmp_path, tmp_path / "images"), page.with_figures(page.BEGIN + page.END, tmp_path)):
+        assert verdict in text
+        assert "| 10 × 1M | 500 ms | — | 1 s | — | 2.00 × | — |" in text
+
+
+def test_the_sources_name_each_commit_with_its_systems(tmp_path):
+    for each in (run("run", commit="fff0000"), run("simulate", commit="fff0000"), run("flower")):
+        records.append(tmp_path, each)
+
+    newer, older = rows(sources.describe(tmp_path))
+
+    assert newer.startswith("| `compare-training` (metisfl-operator 0.6.0) | 2026-01-31 | fff0000 |")
+    assert older.startswith("| `compare-training` (flwr 1.42.0) | 2026-01-31 | 0123abc |")
+
+
+def test_the_memory_of_a_system_includes_its_grandchildren():
+    size = 64 << 20
+    grandchild = f"held = b'x' * {size}; print(flush=True); input()"
+    child = f"import subprocess, sys; subprocess.run([sys.executable, '-c', {grandchild!r}])"
+    with subprocess.Popen([sys.executable, "-c", child], stdin=subprocess.PIPE, stdout=subprocess.PIPE) as process:
+        process.stdout.readline()
+        own = memory_bytes(process.pid, "VmRSS")
+        total = usage.total_memory_bytes(process.pid)
+        process.communicate(b"\n", timeout=60)
+
+    assert own < size < total
