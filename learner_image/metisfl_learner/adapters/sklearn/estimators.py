@@ -257,7 +257,7 @@ def _means(step: Any) -> list[tuple[str, str]]:
 
 
 def _least_variance(step: Any, weights: Weights, prefix: str) -> float:
-    """Return gaussianNB's `epsilon_` for the examples of all learners. Rounding can leave a variance below it."""
+    """Return GaussianNB's `epsilon_` for the examples of all learners. Rounding can leave a variance below it."""
     examples = max(float(weights[f"{prefix}class_count_"].sum()), _TINY)
     mean, square = (weights[f"{prefix}{name}"].sum(axis=0) / examples for name in ("theta_", "var_"))
     return max(float(step.var_smoothing * (square - mean**2).max()), _TINY)
