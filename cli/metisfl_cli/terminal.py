@@ -11,7 +11,7 @@ _HANDLER = "metisfl.instead"
 
 
 def replace_unsupported_characters() -> None:
-    """From now on, standard output and error write something else where they would raise UnicodeEncodeError."""
+    """Make standard output and error replace the characters that they cannot encode, instead of raising an error."""
     codecs.register_error(_HANDLER, _replace)
     for stream in (sys.stdout, sys.stderr):
         if isinstance(stream, io.TextIOWrapper):

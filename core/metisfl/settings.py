@@ -38,7 +38,7 @@ class SettingsReader:
         self.problems: list[str] = []
 
     def check(self) -> None:
-        """Raises SettingsError if there were problems."""
+        """Raise SettingsError with all problems that were found while reading the settings, if there are any."""
         if self.problems:
             raise SettingsError(*self.problems)
 

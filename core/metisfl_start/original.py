@@ -15,7 +15,7 @@ MIXED = (
 
 
 def original_is_installed() -> bool:
-    """Only the original has a package `metisfl.driver`."""
+    """Whether the original MetisFL is installed. Only it has a package `metisfl.driver`."""
     spec = find_spec("metisfl")
     locations = spec.submodule_search_locations if spec else None
     return any((Path(location) / "driver").is_dir() for location in locations or ())

@@ -122,7 +122,10 @@ class Terms:
 
     @property
     def protected_person(self) -> str | None:
-        """With unit Person: `table.person` in its comparable form, or empty if it is not set. Otherwise None."""
+        """The column `table.person` in its comparable form, if the unit of privacy is Person.
+
+        It is empty if that field is not set, and None for other units.
+        """
         if not self.protects_persons:
             return None
         if not self.table:

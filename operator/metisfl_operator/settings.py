@@ -41,7 +41,7 @@ class NetworkSettings:
 
     @classmethod
     def parse(cls, text: str) -> NetworkSettings | None:
-        """From JSON such as {"httpFrom": […]}; None if the text is empty. Raises SettingsError."""
+        """Parse JSON such as {"httpFrom": […]}; None if the text is empty. Raises SettingsError."""
         if not text.strip():
             return None
         try:
@@ -100,7 +100,7 @@ class Settings:
 
     @classmethod
     def from_environment(cls, environment: Mapping[str, str]) -> Settings:
-        """Raises SettingsError, which lists all problems."""
+        """Read the operator's settings from environment variables. Raises SettingsError, which lists all problems."""
         reader = SettingsReader(environment)
         image = "the image that pods run when a Federation names none"
         settings = cls(

@@ -388,7 +388,10 @@ def _option_variables(options: _Options) -> dict[str, str]:
 
 
 def _with_allowed_columns(parameters: dict[str, str], policy: PolicySpec | None, folder: Path | None) -> dict[str, str]:
-    """With a folder, copy the allowed columns into it, and return the parameters for reading that copy."""
+    """Copy the columns that the policy allows into `folder`, and return the parameters for reading that copy.
+
+    Without a folder or a policy, the parameters are returned unchanged.
+    """
     if folder is None or policy is None:
         return parameters
     from metisfl_site.offers import OfferError, allowed_columns

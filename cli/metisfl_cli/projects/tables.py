@@ -46,7 +46,7 @@ def unchecked_draft(
 
 
 def check_draft(drafted: Mapping[str, Any], source: str) -> None:
-    """Raises click.ClickException if this is no valid `spec.table`. `source` names the files."""
+    """Raise click.ClickException if `drafted` is not a valid `spec.table`. `source` names the files in the message."""
     from pydantic import ValidationError
 
     from metisfl.spec.table import TableSpec

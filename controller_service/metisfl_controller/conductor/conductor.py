@@ -123,6 +123,7 @@ class Conductor:
             if self.uploads.failure is not None:
                 raise self.uploads.failure
             self.connections.end_expired()
+            # These sums are for statistics and analyses, not for a round's updates.
             if (sums := self.tables.sums) is not None:
                 self.handle(m.Summing(frozenset(sums.rounds.present), sums.rounds.awaited))
             self.tick()
@@ -197,10 +198,11 @@ class Conductor:
             self.handle(await self.versions.commit(command, versions_in_use, closed_at))
         else:
             self.handle(failure)
+        # A failure of this kind, such as a masked sum that has overflowed, makes the machine repeat the round.
         is_repeated = isinstance(failure, m.SummationEvent)
         if not is_repeated:
             self.monitor.after_round(command)
-        self.delivery.notify()
+        self.delivery.notify()  # It copies committed versions to the output destination.
 
     async def _record_metrics(self, command: m.RecordMetrics) -> None:
         """Store the metrics of a version, and show them in the gauges and the log."""
@@ -228,7 +230,7 @@ class Conductor:
             self.handle(m.PlanChanged(self.specs.latest_plan(members)))
 
     def _save_changes(self) -> None:
-        """Begin to store what has changed between commits."""
+        """Begin to store the warnings, code digests, members and active time, which also change between commits."""
         if self.committed.warnings.has_new_entries:
             self.background.start(self.committed.save_warnings())
         if self.committed.code.changed:

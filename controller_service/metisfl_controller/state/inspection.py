@@ -54,8 +54,12 @@ def check_history(directory: Path, database: sqlite3.Connection) -> list[int]:
 
 
 def _check_versions(directory: Path, database: sqlite3.Connection, models: int | None) -> list[int]:
-    """Check the listed versions against the files, and return the lost ones. `models` is the newest version that has a
-    file."""
+    """Check the versions in the history against the model files, and return those whose file is missing or has another
+    size.
+
+    `models` is the newest version that has a file. Raises StateError if the history is incomplete, or if the newest
+    model, the published one or the frozen tensors are lost.
+    """
     has_layout, published = database.execute("SELECT layout IS NOT NULL, published_version FROM federation").fetchone()
     versions, newest, rounds = database.execute(
         "SELECT count(*), max(version), (SELECT count(*) FROM rounds) FROM versions"

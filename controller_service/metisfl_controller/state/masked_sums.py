@@ -42,7 +42,8 @@ class MaskedSums:
         )
 
     def read(self) -> MaskedSum | None:
-        """The description of the last sum that is in no version."""
+        """Return the description of the stored masked sum, whose round has not been committed; None if there is
+        none."""
         row = self._database.execute("SELECT description FROM masked_sums").fetchone()
         return _read(json.loads(row[0])) if row else None
 

@@ -56,7 +56,7 @@ class FrozenUpload:
         """Wait until all received data have been written."""
 
     def finish(self, message: model_pb2.Finish) -> None:
-        """Raises FrameError unless the file has exactly what was sent."""
+        """End the upload. Raises FrameError unless the file has exactly what was sent."""
         self.arriving.finish(message)
 
     def _write(self, chunk: ChunkFrame) -> None:

@@ -18,7 +18,7 @@ def rounded_counts(counts: ArrayLike) -> NDArray[np.int64]:
 
 
 def rounded_count(count: float) -> int:
-    """As `rounded_counts`, for a count that is shown. Only an empty group gets 0."""
+    """Round one count for display, as `rounded_counts` does, except that only an empty group gets 0."""
     return max(int(rounded_counts(count)), ROUNDING) if count > 0 else 0
 
 

@@ -111,10 +111,10 @@ def table_of(spec: FederationSpec) -> str:
 
 
 def trained_on(spec: FederationSpec, evaluators: str) -> dict[str, bool]:
-    """For the values of an evaluator group's parameters, as normalised paths: whether learners train on that file.
+    """Return whether learners train on each file that the evaluator group `evaluators` has as a parameter.
 
-    A value is left out if the spec does not show it: learners have a path that ends alike, or the same path on other
-    volumes or machines.
+    The keys are normalised paths. A path is left out if the spec does not give the answer: learners have a path that
+    ends alike, or the same path on other volumes or machines.
     """
     own = next((group for group in spec.learner_groups if group.name == evaluators and group.evaluates_only), None)
     if spec.table is None or own is None:

@@ -59,7 +59,10 @@ class Preparation(BaseModel):
 
     @classmethod
     def of(cls, table: TableSpec, statistics: StatisticsDocument | None) -> Self:
-        """Raises ValueError if the scaling needs statistics that a column does not have."""
+        """Derive the preparation of a table from its declaration and statistics.
+
+        Raises ValueError if the scaling needs statistics that a column does not have.
+        """
         columns = statistics.columns if statistics else []
         known = {column.name: column for column in columns}
         numbers = (column for column in table.inputs if column.is_number)
@@ -87,8 +90,11 @@ class Preparation(BaseModel):
         return own
 
     def other_formula(self, table: TableSpec) -> str | None:
-        """In words: how this model derives a column that `table` derives in another way, which gives one name two
-        meanings. It is no difference if the files of one have the column itself."""
+        """Describe a column that this model derives with another formula than `table`; None if there is none.
+
+        Such a column gives one name two meanings. A column that only one of them derives, and the other reads from its
+        files, is no difference.
+        """
         ours = recipe_of(self.table).formulas
         theirs = recipe_of(table)
         inputs = theirs.behind(each.name for each in table.inputs)

@@ -81,7 +81,10 @@ class PrivateQuestion(BaseModel):
         return Shape(1 + self._size(table), 1)
 
     def exact_answer(self, units: Units) -> Summands:
-        """Without noise, so it must not leave the site. Raises SumError if the question does not fit the table."""
+        """Return the answer without noise, which must not leave the site.
+
+        Raises SumError if the question does not fit the table.
+        """
         count, shares = units.shares()
         return Summands((count, *map(int, self._values(units, shares))), np.ones(1, np.int64))
 

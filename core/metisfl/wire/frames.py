@@ -316,8 +316,10 @@ def _varint(value: int) -> bytes:
 
 
 def _read_varint(buffer: memoryview, position: int) -> tuple[int, int]:
-    """The value and the position after it. Raises IndexError if it does not end within nine bytes, which contain 63
-    bits."""
+    """Decode the protobuf varint at `position`, and return its value and the position after it.
+
+    Raises IndexError if it does not end within nine bytes, which contain 63 bits.
+    """
     value = shift = 0
     while shift < 63:
         byte: int = buffer[position]

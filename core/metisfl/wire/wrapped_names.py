@@ -42,7 +42,7 @@ def renamed(layout: Layout, names: Mapping[str, str]) -> Layout:
 
 
 def with_names_of(other: Layout, layout: Layout) -> Layout:
-    """`layout`, with the names in `other` for tensors that differ from these by wrappers."""
+    """Return `layout` with its tensors renamed to their names in `other`, where these differ only by wrappers."""
     names = [tensor.name for tensor in layout.tensors]
     other_names = [tensor.name for tensor in other.tensors]
     return renamed(layout, counterparts(names, other_names))

@@ -15,7 +15,8 @@ def columns_of(x: Any) -> list[str]:
 
 
 def check_same_columns(train: list[str], test: list[str]) -> None:
-    """Raise ValueError if both have names, and these differ."""
+    """Raise ValueError if the training and the test data both have column names, and the names or their order
+    differ."""
     if train and test and train != test:
         difference = NameList.of(train, as_text=True).difference(NameList.of(test, as_text=True))
         raise ValueError(f"test has other columns than train: {difference}")

@@ -49,8 +49,11 @@ def _is_given(task: TrainingTask, name: str) -> bool:
 def warn_if_given(
     context: LearnerContext, task: TrainingTask, name: str, cause: str, own: Iterable[float] = ()
 ) -> None:
-    """Warn that a training ignores the task's attribute `name`, if the federation has set it. `own` has the values that
-    the training uses, if they are known."""
+    """Warn that the training setting `name`, an attribute of the task, has no effect because of `cause`.
+
+    There is no warning if the federation has not set it, or if its value is among `own`, the values that the training
+    uses instead.
+    """
     if not _is_given(task, name) or any(is_same(value, getattr(task, name)) for value in own):
         return
     context.ignored_settings[name] = f"training.{_FIELDS[name]} has no effect, because {cause}"

@@ -91,7 +91,7 @@ class LearnerCertificate:
 
     @classmethod
     def of(cls, pair: KeyPair) -> LearnerCertificate:
-        """Raises PemError or IdentityError."""
+        """Read the learner's identity and the certificate's dates from a key pair. Raises PemError or IdentityError."""
         leaf = pair.authority().certificate
         identity = identity_of(leaf)
         if not isinstance(identity, LearnerIdentity):

@@ -48,7 +48,10 @@ class TaskStream:
         self._tasks: AsyncIterator[pb.Task] = aiter(call)
 
     async def send(self, message: pb.LearnerMessage) -> None:
-        """Raises AioRpcError or asyncio.InvalidStateError if the stream is broken."""
+        """Enter a message in the ledger, and send it to the controller.
+
+        Raises AioRpcError or asyncio.InvalidStateError if the stream is broken.
+        """
         await self._ledger.message(message)
         async with asyncio.timeout(WRITE_SECONDS):
             await self._call.write(message)
@@ -84,7 +87,10 @@ class SumStream:
             raise StreamClosedError("the controller accepts no messages") from None
 
     async def receive(self) -> pb.SumTask:
-        """Raises AioRpcError if the stream is broken, and StreamClosedError if it was closed."""
+        """Wait for the controller's next task for a sum.
+
+        Raises AioRpcError if the stream is broken, and StreamClosedError if it was closed.
+        """
         task = await asyncio.shield(self._call.read())
         if not isinstance(task, pb.SumTask):
             raise StreamClosedError("the controller closed the stream")

@@ -69,7 +69,7 @@ class StepDownload:
         self.arriving = Reassembly() if content is None else content.arriving
 
     def chunk(self, chunk: ChunkFrame) -> None:
-        """Raises FrameError unless this is the next chunk."""
+        """Receive a chunk of the download. Raises FrameError unless it is the next one."""
         if self._content is None:
             raise FrameError("a chunk arrived, although the header has no sections")
         self._content.chunk(chunk)

@@ -63,7 +63,7 @@ class Retries:
         self.unanswered = 0
 
     def start_over(self) -> None:
-        """Use the shortest delay next."""
+        """Forget earlier failures, so that the next retry has the shortest delay."""
         self._failures = 0
 
     def delay(self) -> float | None:

@@ -128,8 +128,11 @@ class Download:
         )
 
     def header(self, message: pb.DownloadHeader) -> None:
-        """Raises TransferError if the header is for another version, and FatalError if the model cannot belong to this
-        learner."""
+        """Check the header of a model's download.
+
+        Raises TransferError if the header is for another version, and FatalError if the model cannot belong to this
+        learner.
+        """
         if message.model_version != self.version:
             raise TransferError(f"requested version {self.version}, but received something else")
         for (_, encoding), section in zip(self.sections.encodings, message.sections, strict=False):
@@ -202,7 +205,7 @@ class FrozenDownload:
         )
 
     def header(self, message: pb.DownloadHeader) -> None:
-        """Raises TransferError if the header is not for this file."""
+        """Check the header of the frozen tensors' download. Raises TransferError if it is for something else."""
         if list(message.sections) != FrozenSection(self.arriving.nbytes).announce():
             raise TransferError("asked for the frozen tensors, and something else came")
 

@@ -173,7 +173,10 @@ class Masks(Protection):
         return pb.LearnerMessage(masking=session.reply)
 
     def _check_releases(self, roster: Roster) -> None:
-        """Raises SecureAggregationError if the policy refuses a member."""
+        """Check for members of the roster, or a controller, whose release does not support attestations.
+
+        Raises SecureAggregationError if the policy refuses a member.
+        """
         if self._identities is None:
             return
         if self._comparison.is_controller_outdated:

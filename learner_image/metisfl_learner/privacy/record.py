@@ -24,7 +24,10 @@ def fatal_if_unusable() -> Iterator[None]:
 
 @dataclass(frozen=True)
 class SiteRecord:
-    """A data set's record, as one learner uses it. Without `record`, only this process's tasks count."""
+    """One learner's access to the site's record of how much a data set has been used.
+
+    Without `record`, only this process's tasks count towards the policy's limits.
+    """
 
     record: Record | None = None
     source: str = ""

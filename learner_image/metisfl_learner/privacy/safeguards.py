@@ -64,7 +64,11 @@ class Safeguards:
         return "" if self._key is None else self._key.fingerprint
 
     def accept(self, terms: Terms, log: ContextLogger) -> None:
-        """Raises FatalError if the learner must not take part on these terms."""
+        """Check a federation's terms against this learner's keys and earlier guarantees, and remember the new
+        guarantees.
+
+        Raises FatalError if the learner must not take part on these terms.
+        """
         self._check_encryption(terms)
         if terms.evaluator:
             # Evaluators refuse every task that would send a model, but their metrics are exact.

@@ -128,7 +128,7 @@ class Settings:
 
     @classmethod
     def from_environment(cls, environment: Mapping[str, str]) -> Settings:
-        """Raises SettingsError, which lists all problems."""
+        """Read the learner's settings from environment variables. Raises SettingsError, which lists all problems."""
         reader = SettingsReader(environment)
         settings = cls(
             controller=reader.required(Variable.CONTROLLER, "host:port", r".+:[0-9]{1,5}"),

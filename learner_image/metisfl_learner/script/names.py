@@ -23,7 +23,10 @@ class ScriptNames:
     tokenizer: Any = None
 
     def declared(self, model: Model, examples: LearnerExamples) -> InputNames:
-        """Raises ValueError if the given names have the wrong form."""
+        """Return the input names that the script has given, completed by those found in the model and the examples.
+
+        Raises ValueError if the given names have the wrong form.
+        """
         if self.given is None:
             return InputNames.of(self._found(model, examples))
         given = InputNames.of(self.given)

@@ -123,6 +123,7 @@ def _slurm(*command: str) -> str:
 
 
 def _end(process: subprocess.Popen[bytes]) -> None:
+    """End the process and all descendants with SIGTERM, and with SIGKILL if they outlast the grace period."""
     for number in (signal.SIGTERM, signal.SIGKILL):
         # torchrun starts each rank in a process group of its own.
         targets = _descendants()

@@ -90,8 +90,12 @@ class Rounds(TrainerCallback):
         self._loop.load_published_again()
 
     def _continue(self, args: Any, state: Any, loader: Any) -> None:
-        """Make up for the Trainer's own evaluation after a restart, once the random numbers are restored. The state was
-        saved before that evaluation, which draws random numbers and gives ReduceLROnPlateau its metric."""
+        """After a restart, repeat the Trainer's own evaluation if one was due at the restored step.
+
+        The state was saved before that evaluation, which draws random numbers and gives ReduceLROnPlateau its metric.
+        It must run after the Trainer has restored the random generators, so it is attached to `_load_rng_state`. Also
+        warns if the restart may not be exact.
+        """
         trainer = self._trainer
         flow = DefaultFlowCallback()
         due = TrainerControl()

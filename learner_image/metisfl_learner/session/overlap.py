@@ -115,7 +115,8 @@ class OverlappingHandlers(TaskHandlers):
     async def _finish(
         self, steps: TaskSteps, encode: Callable[[], Result], evaluation: pb.Evaluation | None, start: Buffer
     ) -> Result:
-        """Start the next training, and encode the result meanwhile."""
+        """Encode a task's result, and return it with `evaluation`. If the task announces a next one, its training
+        begins meanwhile, from the model `start`."""
         # An encoder's state follows the timeline, which the next training advances.
         run: Callable[[Callable[[], Result]], Awaitable[Result]]
         run = self._worker.run if steps.prepared.encoder.stateful else asyncio.to_thread

@@ -229,7 +229,10 @@ class TableAccess:
         return rows if self.group is None else self.group.part_of(rows)
 
     def read_for_analyses(self, file: str, options: FileOptions, log: ContextLogger, warn: Warn) -> NoReturn:
-        """Raises StatisticsNeeded with all rows of the file, or else ValueError, ImportError or CodeError."""
+        """Read all rows of the file for analyses, and pass them on by raising StatisticsNeeded.
+
+        Raises ValueError, ImportError or CodeError if they cannot be read.
+        """
         if problem := lacking("tables", *TABLES):
             raise ImportError(f"spec.analyses {problem}")
         from metisfl.spec.derived import read_table, recipe_of

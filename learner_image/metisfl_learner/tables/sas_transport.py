@@ -33,8 +33,10 @@ def check_members(content: bytes) -> None:
 
 
 def check_end(content: bytes, row_bytes: int) -> None:
-    """Raises TableError if the file is cut off. In version 5, a cut at the end of both a row and a record leaves no
-    trace."""
+    """Raise TableError if a SAS transport file is cut off.
+
+    In version 5 of the format, a cut at the end of both a row and a record cannot be detected.
+    """
     starts = _headers(content, b"OBS     |OBSV8   ")
     if starts and row_bytes and not len(content) % _RECORD:
         header = content[starts[0] : starts[0] + _RECORD]

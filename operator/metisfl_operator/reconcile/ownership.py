@@ -61,7 +61,7 @@ def take_over(kube: Kube, owner: Owner, federation: Federation) -> Problem | Non
 
 
 def with_identity(kube: Kube, owner: Owner) -> Owner:
-    """The owner with the UID that it had before it was restored, if it was."""
+    """Return the owner with `original_uid` set to its UID before a restore; unchanged if it was never restored."""
     selector = f"{names.LABEL_FEDERATION}={owner.name}"
     for kind in ("ConfigMap", _CLAIM, "Secret"):
         for found in kube.list(kind, owner.namespace, labels=selector):

@@ -164,7 +164,7 @@ class Reconciler:
         settings = upgrade.pods.applied_to(self.settings)
 
         # Decide the stage from the spec and the controller's status, and assign the data to the groups.
-        is_busy = self._keeps_status(owner, facts.observed, facts.previous)
+        is_busy = self._is_controller_busy(owner, facts.observed, facts.previous)
         decision = decide_stage(self.kube, subject, facts, self.now(), controller_is_busy=is_busy)
         observed = decision.facts.observed
         try:
@@ -236,7 +236,8 @@ class Reconciler:
 
     def _report_and_schedule(self, situation: Situation, previous: FederationStatus) -> float:
         """Write the status, and return the seconds until the next pass."""
-        is_kept = self._keeps_status(situation.owner, situation.observed, situation.previous)
+        # A controller that is only busy has told nothing new, so the last status is kept.
+        is_kept = self._is_controller_busy(situation.owner, situation.observed, situation.previous)
         status = situation.previous if is_kept else status_of(situation)
         self._report(situation.owner, previous, status)
         if is_kept and _is_starting(previous):
@@ -331,7 +332,7 @@ class Reconciler:
             return None
         return adopt(self.kube, owner, federation, name, observed.child("PersistentVolumeClaim", name), plan)
 
-    def _keeps_status(self, owner: Owner, observed: Observed, previous: FederationStatus) -> bool:
+    def _is_controller_busy(self, owner: Owner, observed: Observed, previous: FederationStatus) -> bool:
         """Whether a controller that does not respond is probably just busy: it responded a moment ago, or it has only
         just become ready and is not reachable from every node yet."""
         memory = self._memory(owner)

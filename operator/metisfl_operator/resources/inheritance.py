@@ -25,6 +25,8 @@ _RESERVED = (
 
 
 def with_chosen_metadata(owner: Owner, federation: Manifest, settings: MetadataSettings) -> Owner:
+    """Return the owner with the labels and annotations for its objects: the operator's own, and those that are
+    inherited from the Federation."""
     meta = federation["metadata"]
     return replace(
         owner,

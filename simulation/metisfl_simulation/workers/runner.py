@@ -41,7 +41,10 @@ _GPU_ROUNDING = 0.01
 
 
 class Runner:
-    """Does jobs. `scratch` is a folder for the state directories of the learners that exist at the moment."""
+    """Runs the jobs of simulated learners in a worker.
+
+    `scratch` is a folder for the state directories of the learners that exist at the moment.
+    """
 
     def __init__(self, setup: jobs.Setup, scratch: Path) -> None:
         self._setup = setup

@@ -41,7 +41,10 @@ def serve(listener: socket.socket, handle: Callable[[socket.socket], None]) -> N
 
 
 def _is_from_own_process(connection: socket.socket) -> bool:
-    """Whether this process or a descendant has connected. With the gap UnixSockets, other studies can connect, too."""
+    """Whether the peer of a Unix socket is this process or one of its descendants.
+
+    Other studies can connect, too, if the machine has the confinement gap UnixSockets.
+    """
     process = os.getpid()
     if sys.platform == "linux":
         process, _, _ = struct.unpack("iII", connection.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, 12))

@@ -61,7 +61,7 @@ _MICROSECOND = timedelta(microseconds=1)
 
 
 class DamageError(OfferError):
-    """A file of the site cannot be used, which says nothing about an offer that has just arrived."""
+    """One of the site's own files cannot be used. This is no reason to reject an offer that has just arrived."""
 
 
 class _Exceptions(SpecModel):

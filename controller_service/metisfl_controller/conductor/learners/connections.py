@@ -155,6 +155,7 @@ class Connections:
         return learner
 
     def _lease_for(self, request: pb.JoinRequest) -> Learner:
+        """Register a joining learner. If another process is connected as the same learner, end its stream."""
         learner = self.registry.join(request.group, request.ordinal, request.framework[:63], self.clock())
         learner.wants_model = request.wants_model
         if self.is_connected(learner):

@@ -193,6 +193,8 @@ class Monitor:
             )
 
     def after_round(self, commit: m.CommitRound) -> None:
+        """Update the warnings after a round: about the final version, lost learners, and parameters that nobody
+        reads."""
         for reason in FINAL_REASONS:
             self._warnings.withdraw(reason, "")
         for learner in commit.contributors:

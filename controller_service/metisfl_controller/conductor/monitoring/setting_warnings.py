@@ -73,8 +73,11 @@ class UnreadParameters:
             self._warnings.add(warning.reason, warning.message, learner=warning.learner, round=warning.round)
 
     def _read_parameters(self, trained: Container[str]) -> set[tuple[str, str | None]]:
-        """Return the names and values of the parameters that were read. An evaluator counts as reading all of its
-        parameters until it reports otherwise."""
+        """Return the name and value of each parameter that some learner has read, or is assumed to have read.
+
+        A learner without a report of unread parameters counts as reading all of them if it is an evaluator, or if it is
+        in `trained` and so could have reported.
+        """
         read: set[tuple[str, str | None]] = set()
         for learner in self._registry.learners.values():
             if report := self._reports.get(learner.id):

@@ -117,6 +117,7 @@ class RequestedRound:
 
 
 def _evaluation(metrics: Mapping[str, Mean], totals: Mapping[str, Total]) -> EvaluationSummary:
+    """Summarise a version's metrics. Pooled metrics are given as sums, and the others as means."""
     means = {name: mean for name, mean in metrics.items() if not mean.pooled}
     examples = max(each.examples for some in (metrics, totals) for each in some.values())
     return EvaluationSummary(

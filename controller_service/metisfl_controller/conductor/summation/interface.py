@@ -37,4 +37,7 @@ class Summation(Protocol):
         """Another learner's upload, while this learner downloads it; None if it may not."""
 
     async def before_finish(self, commit: m.CommitRound) -> m.Event | None:
-        """Make the sum usable for the rule. Returns the failure, if there is one."""
+        """Prepare the round's sum for the aggregation rule, for example by removing its masks.
+
+        Returns the event that reports a failure, or None if the version can be committed.
+        """

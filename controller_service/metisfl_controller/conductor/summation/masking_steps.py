@@ -20,7 +20,7 @@ MAX_SHARE_BYTES = 256
 
 @dataclass(eq=False)
 class StepEncoder:
-    """Creates the task messages for the steps."""
+    """Encodes the steps of secure aggregation (roster, shares, contributors) as task messages for learners."""
 
     _roster: Roster | None = None
     _members: pb.Roster | None = None

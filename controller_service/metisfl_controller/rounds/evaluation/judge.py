@@ -27,7 +27,10 @@ class EvaluationJudge:
         return version is not None and self._known == version
 
     def record(self, evaluation: Evaluation, conclusive: bool) -> Conclusion | None:
-        """Record final metrics. Those that are not conclusive are only shown, and cannot end the federation."""
+        """Record a version's final metrics, and return the conclusion if they end the federation.
+
+        Metrics that are not `conclusive` are only shown, and cannot end it.
+        """
         evaluation.settled = True
         if evaluation.reports:
             self._known = max(evaluation.version, self._known or 0)

@@ -36,7 +36,7 @@ class EvaluationReport:
 
     @property
     def own_metrics(self) -> dict[str, float]:
-        """`metrics`, and the pooled metrics of this learner's examples alone."""
+        """Return this learner's reported metrics, together with the pooled metrics of its examples alone."""
         found = {**self.metrics, **values_of(self.sums)}
         if CALIBRATION in found and AT_MOST in found:
             found[CALIBRATION] = found[AT_MOST]

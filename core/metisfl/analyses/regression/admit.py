@@ -269,7 +269,11 @@ class Admission(Rules):
         return len(self.model.terms) + (not self.model.has_intercept)
 
     def _judged_outcomes(self, totals: Arrays) -> list[int]:
-        """`outcome_groups`, and the persons and the effective rows of these groups."""
+        """Return the sizes of the outcome groups, each of which must reach minCount.
+
+        A group is measured in rows, and also in persons and effective rows if `totals` has them. A stratified model
+        with two outcomes adds the counts in `rarer_outcome`.
+        """
         groups = self.model.outcome_groups(totals)
         effective = effective_rows(totals["outcome_weights"]) if "outcome_weights" in totals else ()
         return [

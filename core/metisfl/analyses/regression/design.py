@@ -54,7 +54,11 @@ class Design:
                 yield line
 
     def cells(self, values: Callable[[str], Floats]) -> Iterator[tuple[str, NDArray[np.intp], int]]:
-        """For each interaction of categories: its entry, the cell of each row, and the number of cells."""
+        """Yield each interaction of two or more categorical columns: its name, each row's cell, and the number of
+        cells.
+
+        A cell is one combination of the columns' values. `values` returns a column by its name.
+        """
         for entry, columns in self.interactions.items():
             categories = [column for column in columns if column.values]
             if len(categories) > 1:

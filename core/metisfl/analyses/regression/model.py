@@ -150,7 +150,7 @@ class Model(ABC):
         return bool(outcome.any() and not has_only_events)
 
     def persons(self, rows: Rows) -> NDArray[np.intp] | None:
-        """With clustered errors, the person of each used row, from 0."""
+        """Return the person of each used row, numbered from 0; None unless the standard errors are clustered."""
         if self.errors is not Errors.CLUSTERED:
             return None
         if "persons" not in rows.cache:
@@ -174,6 +174,8 @@ class Model(ABC):
         return "with the rarer outcome of their site" if self.is_stratified else "with the rarer outcome"
 
     def outcome_groups(self, totals: Arrays) -> list[int]:
+        """Return the number of rows with an event, and also without one if both outcomes count; empty without
+        events."""
         events = int(totals["events"])
         if self.both_outcomes:
             return [events, int(totals["rows"]) - events]

@@ -209,9 +209,11 @@ class Results(Rules):
         return terms, [Problem(reason=ProblemReason.COUNTS_WITHHELD, message=message, terms=names)]
 
     def _review_of_events(self, rows: Rows, scaling: Scaling) -> dict[str, ArrayLike]:
-        """Return a histogram of each term in the rows with an event, in which a person counts once.
+        """Return the sums with which the terms are reviewed in the rows with an event. A person counts once.
 
-        The test of a term that only a few events have, or lack, would tell when these happened.
+        These are a histogram and power sums for each term and each category's reference value, and the number of
+        persons in each group of an interaction. The test of a term that only a few events have, or lack, would tell
+        when these happened.
         """
         chosen = np.flatnonzero(self.model.outcome(rows))
         persons = self.model.persons(rows)

@@ -68,7 +68,7 @@ class Fitting:
 def stage_of(
     question: Question, design: Design, hidden_coefficients: int, *, has_intercept: bool
 ) -> Describing | Reviewing | Fitting:
-    """Raises AnalysisError if the question does not fit this design."""
+    """Decode the stage of a question. Raises AnalysisError if the question does not fit this design."""
     if "beta" not in question:
         return Describing(question)
     coding = Coding.of(question, design, has_intercept=has_intercept)

@@ -35,7 +35,8 @@ class Counted(NamedTuple):
     is_rounded: bool = False
 
     def fields(self, index: int, reference: int) -> dict[str, int | None]:
-        """The fields of the `Term` of this value."""
+        """Return the counts of rows and events of a category's value and of its reference value, as fields of
+        `Term`."""
         return {
             "rows": self.rows[index],
             "events": self.events[index],

@@ -29,7 +29,7 @@ draw a fall that did not happen."""
 
 
 def estimate_of_rounded(counts: Counts | Floats) -> tuple[Floats, Floats]:
-    """As `product_limit`, after the running totals of `counts` are rounded."""
+    """Return the `product_limit` estimate of `counts` after their running totals have been rounded."""
     running = rounded_counts(counts.cumsum(axis=1))
     steps = np.diff(running, axis=1, prepend=0)
     risk = rounded_count(float(counts.sum())) - (running - steps).sum(axis=0)

@@ -96,7 +96,8 @@ class _WeightedEstimate(Estimate):
         return shown
 
     def _at_chosen(self, cell: int) -> SurvivalAt:
-        """Return the estimate at a chosen time, without the bounds that hold only if all rows have the same weight."""
+        """Return the survival estimate at a chosen time, without the bounds that hold only if all rows have the same
+        weight."""
         unknown = []
         if not self._shows_events:
             unknown += ["at_risk_least", "at_risk_most"]

@@ -16,7 +16,10 @@ from metisfl.analyses.built_in import Counts, Floats
 
 
 def _octaves(first: int, steps: list[int]) -> Floats:
-    """From 2^first on, each octave with its number of even steps. All are exact, and so equal on every processor."""
+    """Return a grid from 2^first on, in which octave i is divided into `steps[i]` equal steps.
+
+    All values are exact, and so equal on every processor.
+    """
     return np.concatenate([np.ldexp(1 + np.arange(count) / count, first + i) for i, count in enumerate(steps)])
 
 

@@ -27,7 +27,7 @@ class Binning:
 
 @dataclass(frozen=True)
 class CheckingCuts:
-    """Sites say on which sides of each cut they have rows."""
+    """The stage in which sites say, for each cut between two bins of a feature, on which sides they have rows."""
 
 
 @dataclass(frozen=True)

@@ -34,7 +34,10 @@ class TrainingData:
 
     @property
     def accepts_class_weight(self) -> bool:
-        """`fit` has no class weights for a generator, which is what it gets for a part of a DataLoader."""
+        """Whether Keras's `fit` takes class weights for these examples.
+
+        It takes none for a generator, which is what it gets for a part of a DataLoader.
+        """
         return isinstance(self._examples, tuple | keras.utils.PyDataset) or is_tf_dataset(self._examples)
 
     def epoch_batches(self, task: TrainingTask) -> int:

@@ -217,7 +217,11 @@ class SklearnLearner(Learner):
         return pooled.sums
 
     def _fit(self, estimator: Any, x: Any, y: Any, task: TrainingTask, weight: float) -> int:
-        """Train for a task. Returns the number of steps. `weight`: that of an example, for estimators that count."""
+        """Train the estimator for a task, and return the number of steps.
+
+        `weight` is the sample weight of each example. It is only used for estimators that count examples, such as naive
+        Bayes.
+        """
         task.report(0.0)
         if task.privacy is not None:
             private_steps.descend(estimator, x, y, task, task.privacy)

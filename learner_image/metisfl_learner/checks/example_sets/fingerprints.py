@@ -187,6 +187,11 @@ def as_loader_reads(describe: Callable[[Any], Fingerprints], dataset: Any, loade
 
 
 def _by_position(read: Callable[[int], Any], count: int) -> Fingerprints:
+    """Return fingerprints for `count` examples without reading them all: each one's position plus a hash of a sample.
+
+    Raises NoFingerprintsError if the sampled examples are all equal, or differ when they are read again.
+    """
+
     def sample() -> list[int]:
         positions = random.Random(0).sample(range(count), min(count, _SAMPLED_EXAMPLES))
         with fixed_random_numbers():

@@ -217,7 +217,11 @@ class Gate:
         return Placement(self.owner.name, workload.admission, updates)
 
     def _priority(self, pod_sets: list[Manifest]) -> Manifest:
-        """As for a Job: the class in the label, or else the first class of a pod, or else the cluster's default."""
+        """Return the Workload's priority fields.
+
+        As for a Job, they come from the class in the label, or else the first class of a pod, or else the cluster's
+        default.
+        """
         of_pods = (each["template"]["spec"].get("priorityClassName") for each in pod_sets)
         group = KUEUE
         kind = "WorkloadPriorityClass"

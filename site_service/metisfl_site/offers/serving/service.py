@@ -450,7 +450,10 @@ class Service:
 
 
 def _checked(folder: SiteFolder, site: Site) -> Site:
-    """Raises OfferError if this machine cannot confine studies as the site requires."""
+    """Return `site` after checking and logging how its studies are confined.
+
+    Raises OfferError if this machine cannot confine studies as the site requires.
+    """
     confining.check(site)
     if site.spec.confines:
         confining.remember_gaps(folder)

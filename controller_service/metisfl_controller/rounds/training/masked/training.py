@@ -320,8 +320,11 @@ class MaskedTraining(RoundTraining):
         return BeginAgain()
 
     def _repeat_wrapped(self, commit: m.CommitRound) -> BeginAgain:
-        """Repeat a round whose packed sum has wrapped. The controller knows this sum except for its highest bits, so
-        the rule of `_repeat` applies. Nobody has failed, so the round is also repeated after its last attempt."""
+        """Begin a round again with 32 bits, because its sum of 16-bit values has overflowed.
+
+        The controller knows that sum except for its highest bits, so the contributors must stay the same, as `_repeat`
+        explains. Nobody has failed, so the round is repeated even after its last attempt.
+        """
         message = (
             f"round {commit.number}: the sum of the masked updates grew too much for 16 bits, and was discarded; the "
             "round begins again with 32 bits and the same contributors"

@@ -135,8 +135,12 @@ def _trial(group: list[Pair]) -> Iterator[Pair]:
 
 
 def _couplings(loss: Loss, outputs: Any, targets: Any, draw: Callable[[Tensor], Tensor]) -> Iterator[Coupling]:
-    """Change half of the rows at a time, and yield how the gradients of the others react. Each pair of rows is
-    separated once."""
+    """Test whether the loss couples the rows of a batch, and yield the result of each trial.
+
+    The outputs are replaced by values from `draw`. A trial changes about half of the rows, and checks how the gradients
+    of the other rows react. The halves follow the bits of the row index, so any two rows are in different halves at
+    least once.
+    """
     rows = batch_size(outputs)
     like = list(filter(_has_float_rows, tensors_in(outputs)))
     first = [draw(each).to(_as_leaf(each)) for each in like]

@@ -95,7 +95,7 @@ class ExampleGradients:
 
     @contextmanager
     def hooks(self) -> Iterator[None]:
-        """Let Opacus observe the model, whose tensors keep their names."""
+        """Attach Opacus's hooks for per-example gradients during the block. The model's tensors keep their names."""
         from opacus.grad_sample import GradSampleHooks
 
         # The hooks do not allow changing a layer's output in place.
