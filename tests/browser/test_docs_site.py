@@ -105,8 +105,8 @@ def test_code_has_colours_and_a_copy_button(chromium: Chrome, site: str) -> None
     [
         ("privacy/", "privacy/overview/"),
         ("privacy/budget/#a-sites-own-budget", "privacy/site-policy/#a-sites-own-budget"),
-        ("codecs/#compression", "training/codecs/#compression"),
-        ("learners/#batches", "learners/pytorch/#batches"),
+        ("training/codecs/", "training/slow-lines/"),
+        ("learners/#loss-and-metrics", "learners/pytorch/#loss-and-metrics"),
     ],
 )
 def test_old_addresses_redirect(chromium: Chrome, site: str, old: str, new: str) -> None:
