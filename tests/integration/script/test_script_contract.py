@@ -93,7 +93,8 @@ def test_a_refusal_ends_the_learner_with_its_cause_and_without_a_restart(tmp_pat
 
 
 @pytest.mark.parametrize("place", ["before the steps", "after the steps", "evaluate", "nowhere"])
-def test_only_a_checkpoint_of_the_local_model_causes_a_warning(tmp_path, place):
+@pytest.mark.parametrize("by_hand", [False, True])
+def test_only_a_checkpoint_of_the_local_model_causes_a_warning(tmp_path, place, by_hand):
     model = torch.nn.Linear(3, 2)
     optimizer = torch.optim.Adam(model.parameters())
 
@@ -105,7 +106,10 @@ def test_only_a_checkpoint_of_the_local_model_causes_a_warning(tmp_path, place):
     def main():
         for _ in script.rounds(model, examples=40, test_examples=1, evaluate=lambda: reach("evaluate")):
             reach("before the steps")
-            step(optimizer, model(X))
+            if by_hand:
+                model.weight.data.add_(0.1)
+            else:
+                step(optimizer, model(X))
             reach("after the steps")
             copy.deepcopy(model.state_dict())
             torch.save(optimizer.state_dict(), tmp_path / "optimizer.pt")

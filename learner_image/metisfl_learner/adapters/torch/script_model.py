@@ -181,10 +181,13 @@ class ScriptModule:
         return None
 
     def _note_saved(self, address: int) -> None:
-        if self._hook is None or not self._steps or "MetricOfLocalModel" in self.warnings:
+        """Warn if the storage at `address` holds parameters that this round has changed."""
+        if self._hook is None or "MetricOfLocalModel" in self.warnings:
             return
-        plain = (each for each in self._trained().values() if type(each) is nn.Parameter and each.numel())
-        if any(parameter.untyped_storage().data_ptr() == address for parameter in plain):
+        plain = {name: each for name, each in self._trained().items() if type(each) is nn.Parameter and each.numel()}
+        saved = {name: each for name, each in plain.items() if each.untyped_storage().data_ptr() == address}
+        # The optimisers' steps would not show this, because a script may update its parameters by hand.
+        if changed(self._before, checksums(saved)):
             self.warnings["MetricOfLocalModel"] = (
                 "the script saves a checkpoint inside its loop, where the model is this site's own, before averaging; "
                 "save the global model after the loop or in the function `evaluate`, or set evaluation.best"
