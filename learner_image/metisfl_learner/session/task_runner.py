@@ -296,6 +296,10 @@ class TaskRunner:
                 self._running = None
                 self.carry_out(self.tracker.trained(result))
             self._failures = 0
+        except asyncio.CancelledError:
+            # After a signal, this comes before `cancel_all`. A script that is then stopped must not count as crashed.
+            running.steps.progress.cancel()
+            raise
         except (LearnerError, TaskCancelled) as error:
             # Cancelling the task ends this coroutine. Here, the learner's code raised TaskCancelled itself.
             await self._fail(running, error)

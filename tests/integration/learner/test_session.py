@@ -296,6 +296,27 @@ async def test_discard_cancels_training(controller: Any, attach: Any) -> None:
     assert [upload.header.task_id for upload in controller.uploads] == ["new"]
 
 
+async def test_a_learner_that_is_stopped_cancels_its_training(controller: Any, attach: Any) -> None:
+    """Otherwise, a script that ends with its learner would count as crashed, and be started again."""
+    tasks = []
+    begun = threading.Event()
+    stopped = threading.Event()
+
+    class Waiting(AddOne):
+        def train(self, weights: Any, task: Any) -> TrainingResult:
+            tasks.append(task)
+            begun.set()
+            stopped.wait(60)
+            return super().train(weights, task)
+
+    controller.serve(0, model(0))
+    async with attach(controller.address, Waiting):
+        controller.tasks.put_nowait(train("t", 0))
+        assert await asyncio.to_thread(begun.wait, 60)
+    stopped.set()
+    assert [task.cancelled for task in tasks] == [True]
+
+
 async def test_lost_version_is_reported_and_the_learner_lives_on(controller: Any, attach: Any) -> None:
     controller.serve(1, model(0))
     async with attach(controller.address, AddOne):
