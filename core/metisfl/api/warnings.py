@@ -42,9 +42,9 @@ class WarningReason(StrEnum):
     four times the lowest loss. If the training loss has risen too, 1.5 times the lowest loss is enough. (4) The
     training loss has grown tenfold, and the held-out loss has fallen by less than 10 %. If different learners evaluate
     each version, as with partial participation, a limit of ten times the first loss replaces (2) and (3). The check
-    uses the metric `loss`, or the only metric whose name ends with `loss`, or else the training loss of the first and
-    last round. A run is not checked if it reports no loss, as with private metrics, or several of which none is named
-    `loss`."""
+    uses the metric `loss`, or the only metric whose name ends with `loss` or `loss_epoch`, or else the training loss of
+    the first and last round. A run is not checked if it reports no loss, as with private metrics, or several of which
+    none is named `loss`."""
     UPDATE_REFUSED = "UpdateRefused"
     """The controller, or in a swarm the learner that merges, could not use a learner's update."""
     EVALUATION_FAILED = "EvaluationFailed"

@@ -56,6 +56,12 @@ def test_the_training_loss_distinguishes_a_collapse_from_overfitting(losses, tra
     assert bool(divergence(history(*losses), 2, same_learners=True, training=TrainingLoss(*training))) is warns
 
 
+@pytest.mark.parametrize("name", ["val_loss", "val_loss_epoch"])
+def test_the_only_loss_is_judged_under_the_names_that_lightning_gives_it(name):
+    metrics = {version: {name: Mean(value, 100)} for version, value in enumerate((20, 12, 900))}
+    assert divergence(metrics, 2, same_learners=True)
+
+
 @pytest.mark.parametrize(("total", "warns"), [("total_loss", False), ("loss", True)])
 def test_among_several_losses_only_the_one_named_loss_is_judged(total, warns):
     def of_autoencoder(*totals):

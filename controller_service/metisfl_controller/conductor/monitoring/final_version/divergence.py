@@ -27,6 +27,9 @@ NEAR_START = 0.9
 COLLAPSE_WITHOUT_OVERFITTING = 1.5
 """The multiple of the lowest loss if the training loss has risen too."""
 
+_LOSS_ENDINGS = ("loss", "loss_epoch")
+"""Lightning appends `_epoch` to the name of a metric that a module also logs at each step."""
+
 
 @dataclass(frozen=True)
 class TrainingLoss:
@@ -93,7 +96,7 @@ def loss_name(metrics: Mapping[int, Mapping[str, Mean]]) -> str | None:
 
     Among several others, none is chosen: one term of a loss, such as `kl_loss`, can rise while the model improves.
     """
-    names = {name for means in metrics.values() for name in means if name.lower().endswith("loss")}
+    names = {name for means in metrics.values() for name in means if name.lower().endswith(_LOSS_ENDINGS)}
     if "loss" in names:
         return "loss"
     return names.pop() if len(names) == 1 else None
