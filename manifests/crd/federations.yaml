@@ -2300,12 +2300,13 @@ spec:
                     description: 'Memory for models: sums, incoming uploads, the model that learners download and the next
                       one. What does not fit is written to files on the controller''s volume, so a model may be larger than
                       the budget. The process needs about 300Mi in addition. By default, 60 percent of the pod''s memory limit,
-                      or of the machine''s memory. The budget also covers the state of server optimisers, and small models
-                      that are sent with tasks. Sums take 8 bytes per parameter. For models larger than the budget, the process
-                      needs 512Mi in addition, because the page cache counts towards its limit. The volume then needs room
-                      for 8 bytes per parameter and ten models, and one more model for each slow upload. An upload fails for
-                      lack of disk space only if no other upload will free any. gRPC''s buffers take up to 3Mi for each transfer
-                      of a large model. If the memory that is left cannot hold them for all sites, transfers take turns.'
+                      or of the machine''s memory. A budget that leaves less than 396Mi of the limit is lowered. The budget
+                      also covers the state of server optimisers, and small models that are sent with tasks. Sums take 8 bytes
+                      per parameter. For models larger than the budget, the process needs 512Mi in addition, because the page
+                      cache counts towards its limit. The volume then needs room for 8 bytes per parameter and ten models,
+                      and one more model for each slow upload. An upload fails for lack of disk space only if no other upload
+                      will free any. gRPC''s buffers take up to 3Mi for each transfer of a large model. If the memory that
+                      is left cannot hold them for all sites, transfers take turns.'
                 type: object
                 default:
                   protectFromEviction: false
