@@ -44,7 +44,7 @@ def main() -> int:
     with ExitStack() as stack:
         try:
             folder = kernel_cache.prepare(os.environ)
-            # Only for an empty cache, because the process would otherwise have nothing to compile.
+            # The compiler process is only started if the cache is empty. Otherwise, it would have nothing to compile.
             new = not any(folder.iterdir()) and _has_rounds(settings.federation_file)
             compiler = stack.enter_context(CompilerProcess(settings.federation_file)) if new else None
         except OSError as error:

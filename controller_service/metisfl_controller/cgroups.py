@@ -10,8 +10,7 @@ PROC = Path("/proc")
 
 
 def folders(controller: str, root: Path = ROOT, proc: Path = PROC) -> Iterator[tuple[int, Path]]:
-    """The version of cgroups, 1 or 2, and the folder of each cgroup of this process that `controller` ("cpu", "memory")
-    may limit.
+    """Yield the cgroup version (1 or 2) and folder of each cgroup that may limit this process's "cpu" or "memory".
 
     Limits are nested, so those of parents count as well. In a container, parents are not visible, and the container's
     own cgroup is at the root.

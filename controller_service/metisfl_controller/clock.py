@@ -9,7 +9,9 @@ Clock = Callable[[], float]
 
 
 def steady_clock() -> Clock:
-    """Starts at the wall-clock time and advances with the monotonic clock. So leases and deadlines are not affected
-    when the system clock is corrected, and times can still be shown to users."""
+    """Return a clock that starts at the wall-clock time, and advances with the monotonic clock.
+
+    Corrections of the system clock then do not affect leases and deadlines, and times can still be shown to users.
+    """
     offset = time.time() - time.monotonic()
     return lambda: time.monotonic() + offset

@@ -10,8 +10,10 @@ from metisfl_controller import cgroups
 
 
 def available_cpus(root: Path = cgroups.ROOT, proc: Path = cgroups.PROC) -> int:
-    """The minimum of the CPU affinity and the cgroup quotas (version 1 or 2) of this process, rounded up, at least
-    1."""
+    """Return the number of CPUs that this process may use, which is at least 1.
+
+    It is the smallest of its CPU affinity and its cgroup quotas (version 1 or 2), rounded up.
+    """
     limits = [float(usable_processors())]
     for version, folder in cgroups.folders("cpu", root, proc):
         quota = _quota_v2(folder) if version == 2 else _quota_v1(folder)

@@ -120,8 +120,11 @@ def _release_folder(base: Path, seed: str | None) -> Path:
 
 
 def _release() -> str:
-    """Identifies the kernels' sources and the compiler, because compiled kernels are only valid for these, and the
-    sources' folder, because Numba finds kernels by its path."""
+    """Return the name of the cache folder: a digest of everything on which compiled kernels depend.
+
+    These are the kernels' sources, the compiler's version, and the path of the sources, by which Numba finds its cached
+    kernels.
+    """
     digest = hashlib.sha256(f"numba {version('numba')} llvmlite {version('llvmlite')} {_SOURCES}".encode())
     for source in sorted(_SOURCES.glob("*.py")):
         digest.update(source.name.encode() + b"\0" + source.read_bytes())
@@ -164,8 +167,11 @@ def _has_baseline(processor: Path) -> bool:
 
 
 def _compile(federations: Sequence[str]) -> None:
-    """`python -m metisfl_controller.kernel_cache [FILE]`: compile the kernels that the Federation in FILE usually needs
-    and write a line after each, or compile all kernels, for the controller image."""
+    """Compile kernels into the cache, for `python -m metisfl_controller.kernel_cache [FILE]`.
+
+    With a Federation file, compile the kernels that it usually needs, and print a line after each. Without one, compile
+    all kernels, as the build of the controller image does.
+    """
     prepare(os.environ)
     configure_libraries(os.environ)
     # Imported after the variables for Numba have been set.
@@ -181,7 +187,7 @@ def _compile(federations: Sequence[str]) -> None:
 
 
 def _compile_in_two_processes(kernels: Iterable[Kernel]) -> None:
-    """Write a line to standard output after each kernel."""
+    """Compile the kernels in this process and a forked one, and print an empty line after each."""
     gc.disable()
     first, *others = dict.fromkeys(kernels)
     # This also initialises the compiler, for both processes.

@@ -16,7 +16,7 @@ them."""
 
 
 def configure_libraries(environment: MutableMapping[str, str]) -> None:
-    """Set `environment`, which is this process's, where the user has not.
+    """Set the libraries' variables in this process's `environment`, unless the user has set them.
 
     By default, OpenMP's threads spin between two folds, on the same cores that receive the next uploads. NumPy's linear
     algebra, which is not used, would start threads, too. gRPC would encrypt models on the event loop, which limits the

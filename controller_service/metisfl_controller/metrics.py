@@ -172,7 +172,10 @@ class ControllerMetrics:
         self._output_uploads.labels(self._federation, outcome).inc()
 
     def model_metrics(self, values: Mapping[str, float], source: str) -> None:
-        """The metrics of one version. Those that it lacks become NaN, so that a diverged model shows no old loss."""
+        """Export the metrics of one version.
+
+        Earlier metrics that it lacks become NaN, so that a diverged model does not show an old loss.
+        """
         lacking = dict.fromkeys(self._model_metrics.get(source, ()), math.nan)
         for name, value in {**lacking, **values}.items():
             self.model_metric(name, value, source)

@@ -151,12 +151,15 @@ async def create_conductor(
     plan: Plan | None = None,
     simulated: bool = False,
 ) -> Conductor:
-    """A conductor with the state in `settings.state_dir`, which the caller starts and closes. A simulation has its own
-    `registry` and `plan`, because only some of its learners are connected. `simulated`: the times of
-    rounds are results, and are recorded also if participants are secret. Raises StateError and OSError."""
+    """Create a conductor with the state in `settings.state_dir`. The caller starts and closes it.
+
+    A simulation passes its own `registry` and `plan`, because only some of its learners are connected. With
+    `simulated`, the times of rounds are recorded even if participants are secret, because they are among the results.
+    Raises StateError and OSError.
+    """
     federation = configuration.federation
     aggregation = federation.spec.aggregation
-    # First, because it may fail, and what follows starts threads.
+    # The store is opened first, because that may fail, and the later steps start threads.
     store = Store(
         directory=settings.state_dir,
         uid=uid,
@@ -173,7 +176,7 @@ async def create_conductor(
     )
     if store.lost:
         log.warning("the files of model versions %s are missing", ", ".join(map(str, store.lost)))
-    # Only now, because no other controller can be writing them any more.
+    # Temporary files are only removed now that the store's lock excludes other controllers that could write them.
     for file in filter(None, (settings.state_dir / "uid", settings.endpoint_file)):
         remove_left_overs(file)
     if store.has_earlier_defaults:
@@ -354,9 +357,11 @@ def _budget(federation: Federation, available: int, log: ContextLogger) -> int:
 
 
 def _stored_uid(state_dir: Path, new: bool) -> str:
-    """Return the federation's UID. Outside of Kubernetes, the federation's UID is stored in a file in the state
-    directory. If the file is lost, the UID in the state is used, unless this is a `new` federation. Raises
-    StateError."""
+    """Return the UID of a federation outside of Kubernetes, which is kept in a file in the state directory.
+
+    Without that file, the UID is taken from the history. A `new` federation, or one without a history, gets a random
+    UID. Raises StateError.
+    """
     path = state_dir / "uid"
     try:
         make_directory(state_dir)

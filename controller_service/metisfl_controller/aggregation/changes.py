@@ -28,7 +28,10 @@ class TensorRange(NamedTuple):
 
     @property
     def dtype(self) -> np.dtype[Any]:
-        """The dtype to compute in. Sums of 16-bit numbers would lose most of a small change."""
+        """The dtype in which the tensor's changes are computed.
+
+        It is at least float32, because sums of 16-bit numbers would lose most of a small change.
+        """
         return np.dtype(np.float64 if self.encoded.segment.dtype == np.float64 else np.float32)
 
     def of(self, model: Buffer) -> Array:
@@ -56,7 +59,10 @@ def read_only(array: Array) -> Array:
 
 
 class Changes(Mapping[str, Array]):
-    """Decodes one tensor at each access, so that the updates of a round take no more memory than their uploads."""
+    """A read-only mapping from tensor names to the changes that one learner has made to those tensors.
+
+    A tensor is decoded each time it is accessed, so the updates of a round take no more memory than their uploads.
+    """
 
     def __init__(self, ranges: Mapping[str, TensorRange], content: Buffer, base: Mapping[str, Array] | None) -> None:
         """`base` is the model to subtract, or None if the content is already a difference."""

@@ -51,7 +51,7 @@ class EncryptedSum(Rule):
 
 
 def flaw(task_id: str, content: Buffer) -> str | None:
-    """Why an upload cannot be added; None if it is a sequence of ciphertexts that was made for this task."""
+    """Return why an encrypted upload cannot be added, or None if it holds valid ciphertexts for this task."""
     words = content[: -ckks.CHECKSUM_BYTES].view(np.uint64)
     stated = content[-ckks.CHECKSUM_BYTES :].tobytes()
     parts = (words[start:stop] for start, stop in tiles(words.size, read=[words], tile=_TILE))

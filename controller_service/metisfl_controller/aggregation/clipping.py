@@ -18,7 +18,7 @@ from metisfl_controller.aggregation.kernels.norms import squared_norm
 
 
 class NormClip:
-    """The bound for uploads of one encoding."""
+    """Computes the factor that scales an upload's update down to a maximum norm."""
 
     def __init__(self, bound: float, encoding: Encoding) -> None:
         """`bound` must be above 0."""
@@ -26,8 +26,10 @@ class NormClip:
         self._encoding = encoding
 
     def scale(self, content: Buffer, base: Buffer | None) -> float:
-        """The factor for an upload's update, 0 … 1, computed in one pass. `base`: the model that whole models were
-        trained from. Uploads that contain updates need none."""
+        """Return the factor, from 0 to 1, that scales an upload's update down to the bound.
+
+        `base` is the model from which the learner has trained. It is only needed if the upload is a whole model.
+        """
         norm = math.sqrt(self._squared_norm(content, base))
         return 1.0 if norm <= self._bound else self._bound / norm
 

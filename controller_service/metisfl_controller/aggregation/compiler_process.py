@@ -25,7 +25,10 @@ class CompilerProcess:
     """A process that compiles kernels. It is a context manager, which ends the process on exit."""
 
     def __init__(self, federation: Path) -> None:
-        """`federation`: the Federation file, which determines the kernels. Raises OSError."""
+        """Start compiling the kernels that the Federation file `federation` needs.
+
+        Raises OSError if the process cannot be started.
+        """
         self._process = subprocess.Popen(
             [sys.executable, "-P", "-m", "metisfl_controller.kernel_cache", str(federation)],
             stdin=subprocess.DEVNULL,
@@ -45,7 +48,10 @@ class CompilerProcess:
         self._process.communicate()
 
     def progress(self) -> Iterator[int]:
-        """The number of kernels that were compiled since the last call, until the process ends or does not answer."""
+        """Yield the number of newly compiled kernels each time the process reports some, until it ends.
+
+        A process that is silent for LIMIT_SECONDS is killed.
+        """
         assert self._process.stdout is not None
         output = self._process.stdout.fileno()
         while select.select([output], [], [], LIMIT_SECONDS)[0]:

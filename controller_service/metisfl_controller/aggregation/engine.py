@@ -48,7 +48,10 @@ class _Finish:
 
 @dataclass
 class _Call:
-    """Any other call. `barrier`: it runs after all folds that were queued before it, and before all later ones."""
+    """A queued function call that is neither a fold nor a finish.
+
+    With `barrier`, it runs after all folds that were queued before it, and before all later ones.
+    """
 
     run: Callable[[], None]
     barrier: bool
@@ -116,14 +119,20 @@ class Engine:
         return asyncio.wrap_future(item.done)
 
     def finish(self, last: Sequence[Staged] = ()) -> asyncio.Future[Buffer]:
-        """The new global model, after all folds queued before and the `last` uploads. Raises ValueError if there is
-        none, because there are no uploads or the model would not be finite."""
+        """Complete the queued folds, add the `last` uploads, and return a future of the new global model.
+
+        The future raises ValueError if there are no uploads, or if the model would not be finite.
+        """
         item = _Finish(last)
         self._queue.put(item)
         return asyncio.wrap_future(item.done)
 
     def flaw(self, encoding: Encoding, content: Buffer) -> asyncio.Future[str | None]:
-        """Why an upload cannot be used, such as a tensor that contains NaN; None if it is valid."""
+        """Check an upload on the aggregation thread.
+
+        The future's result says why the upload cannot be used, such as a tensor with NaN. It is None for a valid
+        upload.
+        """
         return asyncio.wrap_future(self._submit(lambda: Search(encoding).flaw(content)))
 
     def run(self, call: Callable[[], T], *, after_folds: bool = False) -> asyncio.Future[T]:
@@ -178,6 +187,7 @@ class Engine:
         return [item for item in taken if item.done.set_running_or_notify_cancel()]
 
     def _fold_waiting(self) -> None:
+        """Add the waiting uploads to the sums in one pass, and complete their futures."""
         batch = self._take_waiting()
         if not batch:
             return
@@ -196,6 +206,7 @@ class Engine:
         self._patience = min(took, MAX_PATIENCE_SECONDS)
 
     def _finish(self, last: Sequence[Staged], done: Future[Buffer]) -> None:
+        """Compute the new model with the waiting and the `last` uploads, and make it the result of `done`."""
         if not done.set_running_or_notify_cancel():
             return
         waiting = self._take_waiting()

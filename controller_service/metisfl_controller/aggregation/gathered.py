@@ -75,7 +75,10 @@ class Gathered:
             chosen._write(encoded, weights, model, write, with_base=share != 0)
 
     def mean_of_ranks(self, low: int, high: int, model: Buffer, segments: Sequence[EncodedSegment]) -> None:
-        """Write each coordinate's mean of its values of ranks `low` … `high` (exclusive), in one pass."""
+        """Sort the uploads' values of each coordinate, and write the mean of a range of them to `model`.
+
+        The range is from position `low` up to, but not including, position `high`. The uploads are read once.
+        """
 
         def sum_of(source: Source, start: int, stop: int, sums: Floats) -> None:
             ranks.sum_ranks(source, start, stop, low, high, sums)
@@ -83,8 +86,11 @@ class Gathered:
         self._rank(segments, model, sum_of, high - low)
 
     def mean_around_median(self, chosen: Sequence[int], width: int, model: Buffer) -> None:
-        """Write to the trainable floating-point tensors each coordinate's mean of the `width` of the `chosen` uploads'
-        values that are closest to their median, in one pass."""
+        """Write to `model`, for each coordinate, the mean of the `width` values that are closest to the median.
+
+        Only the `chosen` uploads count, and only trainable floating-point tensors are written. The uploads are read
+        once.
+        """
 
         def sum_of(source: Source, start: int, stop: int, sums: Floats) -> None:
             ranks.sum_around_median(source, start, stop, width, sums)
@@ -122,7 +128,7 @@ class Gathered:
         return tiles(elements, read=[*planes_in_files(encoded, self.contents), *read], written=written, tile=tile)
 
     def _rank(self, segments: Sequence[EncodedSegment], model: Buffer, sum_of: _SumOf, count: int) -> None:
-        """Write sums of `count` values each, divided by `count`."""
+        """Write the means of selected values to `model`. `sum_of` adds up `count` values for each coordinate."""
         tile = np.empty(min(TILE, max((encoded.segment.elements for encoded in segments), default=0)))
 
         def write(source: Source, start: int, stop: int, out: Array, base: Array | None) -> int:

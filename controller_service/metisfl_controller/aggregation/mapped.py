@@ -46,8 +46,11 @@ class _Mapping(mmap.mmap):
     address: int
 
     def __del__(self) -> None:
-        """Unmapping a file takes about 0.2 s per GiB. For large files, this is done in another thread, so that the
-        thread that drops the last reference, such as the event loop, does not wait."""
+        """Close a large mapping in another thread.
+
+        Unmapping takes about 0.2 s per GiB. The thread that drops the last reference may be the event loop, which must
+        not wait that long.
+        """
         if not self.closed and len(self) >= _LARGE_BYTES:
             with suppress(RuntimeError):  # the interpreter ends
                 _closing.submit(self.close)
@@ -58,7 +61,7 @@ class MappedFile:
     space is freed when there are no more references to the buffer."""
 
     def __init__(self, directory: Path, nbytes: int) -> None:
-        """Raises OSError if there is not enough disk space."""
+        """Create and map the file in `directory`. Raises OSError if there is not enough disk space."""
         descriptor, name = tempfile.mkstemp(prefix=PREFIX, dir=directory)
         try:
             # Unlinked immediately, so that the space is freed however this process ends.
@@ -147,12 +150,14 @@ def release(part: Array, *, written: bool) -> None:
 def tiles(
     elements: int, *, read: Iterable[Array | None] = (), written: Iterable[Array] = (), tile: int | None = None
 ) -> Iterator[tuple[int, int]]:
-    """Ranges of elements to process one after the other. Memory behind the current range is released.
+    """Yield ranges (start, stop) that cover `elements`, and release the mapped memory of each range after its use.
 
-    None is allowed in `read`, and ignored. All arrays have this number of elements, or a proportional one, such as
-    scales of blocks and indices of TopK. The latter are distributed roughly evenly, and releasing them too early only
-    costs another read. Without `tile`, a number of elements, there is only one range, unless one of the arrays is in a
-    file. Raises what `release` raises.
+    `read` and `written` are the arrays that the caller processes. None in `read` is ignored. An array may have another
+    length than `elements`, as the scales of blocks and the indices of TopK do. A proportional part of it is then
+    released, which at worst costs another read from disk.
+
+    `tile` is the length of a range. By default, there is only one range, unless one of the arrays is in a file. Raises
+    OSError if written parts cannot be stored.
     """
     read_files = [array for array in read if array is not None and is_mapped(array)]
     written_files = [array for array in written if is_mapped(array)]

@@ -61,7 +61,10 @@ class MaskedMean(Rule):
         local_momentum: float | None = None,
         threads: int = 1,
     ) -> None:
-        """`encoding`: that of `inner`'s uploads. `local_momentum`: for FedNova; None for other rules."""
+        """Allocate the buffers for the masked sum and for its mean.
+
+        `encoding` describes the uploads that `inner` expects. `local_momentum` is only set for FedNova.
+        """
         self.models_per_pass = inner.models_per_pass
         self._inner = inner
         self._encoding = encoding
@@ -128,11 +131,13 @@ class MaskedMean(Rule):
         contributions: Collection[Contribution],
         shared: SharedSum | None = None,
     ) -> None:
-        """Remove the masks. `learners`: how many could have contributed, by which all have quantised. `shared`: set
-        if the updates are gradients with shared noise.
+        """Remove the masks from the sum, and compute the mean update that `finish` will use.
 
-        Raises SecureAggregationError for a sum that the updates cannot have: then nothing comes out. If it is packed,
-        that is a WrappedSumError.
+        `learners` is the number of learners that could have contributed, which determines how they have quantised their
+        updates. `shared` is set if the updates are gradients with shared noise.
+
+        Raises SecureAggregationError, and produces no mean, if valid updates cannot add up to this sum. For a packed
+        sum, the error is a WrappedSumError.
         """
         shifts = () if self._packing is None else self._packing.shifts
         quantisation = shared or Quantisation(self._clipping_range, learners, 1 << max((0, *shifts)))

@@ -54,12 +54,17 @@ would wait for each other's round trips."""
 MAX_SLOTS = 4096
 
 TINY_BYTES = 256 << 10
-"""Up to this size, messages cost more time than bytes. A task without a grant takes three times the messages, so such
-uploads get grants from half of the free budget, however few slots there are."""
+"""Uploads up to this size get upload grants from half of the free budget, however few slots there are.
+
+At this size, the number of messages matters more than their bytes, and a task without a grant needs three times as many
+messages.
+"""
 
 STREAM_BYTES = 3 * CHUNK_BYTES
-"""What gRPC holds of a transfer: twice its size, and at most this. It is counted for spare slots and for grants in
-advance, because there can be thousands of them."""
+"""The most memory that gRPC's buffers take for one transfer. A small transfer takes twice its own size.
+
+The plan reserves it for each spare slot and each advance grant, because there can be thousands of them.
+"""
 
 HISTORY_BYTES = 64 << 20
 """Disk space that is kept free for the history."""
@@ -71,7 +76,7 @@ def sums_bytes(layout: Layout) -> int:
 
 
 def default_budget(available: int) -> int:
-    """The budget if the Federation sets none. `available`: bytes of memory."""
+    """Return the memory budget for a Federation that sets none, given the `available` bytes of memory."""
     return min(int(available * DEFAULT_SHARE), largest_budget(available))
 
 
@@ -92,8 +97,11 @@ def streams_that_fit(available: int, budget: int) -> int:
 
 @dataclass(frozen=True)
 class MemoryPlan:
-    """`slots` uploads of `slot_bytes` are received at the same time, which keeps the controller busy on a fast network.
-    `on_disk`: they and all models are in mapped files."""
+    """Says how the memory budget is divided among uploads, downloads and models.
+
+    A slot is a buffer of `slot_bytes` that receives one upload. There are `slots` of them, enough to keep the
+    controller busy on a fast network. With `on_disk`, the slots and all models are in mapped files.
+    """
 
     slot_bytes: int
     slots: int

@@ -49,7 +49,10 @@ class NoisyMean(WeightedMean):
         self._expected = 1.0
 
     def charged(self, noise_multiplier: float, expected: float) -> None:
-        """Allow one call of `finish`, which has been charged to the budget."""
+        """Allow one call of `finish`, after the caller has charged its round to the privacy budget.
+
+        `expected` is the expected number of participants, by which the noisy sum is divided.
+        """
         self._noise_multiplier = noise_multiplier
         self._expected = expected
 
@@ -83,6 +86,7 @@ class NoisyMean(WeightedMean):
         return 1.0
 
     def finish(self, base: Buffer | None = None, last: Sequence[Staged] = ()) -> Buffer:
+        """Add Gaussian noise to the sums, and return the new model. Raises ValueError unless `charged` was called."""
         noise_multiplier = self._noise_multiplier
         self._noise_multiplier = None
         if noise_multiplier is None:

@@ -108,11 +108,11 @@ def max_slots(spec: AggregationSpec) -> int:
 
 
 def maker_of_state(spec: AggregationSpec) -> str:
-    """Identifies the settings that determine the meaning of the stored state of the rule and its server optimiser."""
+    """Return, as JSON, the settings on which the stored state of the rule and its server optimiser depends."""
     settings = spec.model_dump(mode="json", exclude_defaults=True, exclude={"deterministic", "keep_updates"})
     return json.dumps(settings, sort_keys=True)
 
 
 def learner_state(spec: AggregationSpec) -> frozenset[str]:
-    """The names in the rule's state that refer to single learners."""
+    """Return the names of those arrays in the rule's state that hold data about individual learners."""
     return rule_classes()[spec.rule].learner_state

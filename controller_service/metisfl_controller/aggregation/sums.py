@@ -49,7 +49,7 @@ class SegmentSums:
     def mean(
         self, terms: Sequence[Term], divisor: float, out: NDArray[Any], base: NDArray[Any] | None, share: float
     ) -> None:
-        """(sums + terms) / divisor + share · base into `out`, rounded once, in one pass; the sums stay as they are.
+        """Write (sums + terms) / divisor + share · base to `out`, in one pass and without changing the sums.
 
         `out` and `base` have shape (elements,) and the segment's dtype; `base` is for floating point. Raises ValueError
         when a result is not finite.
@@ -100,12 +100,12 @@ def _source(encoded: EncodedSegment, terms: Sequence[Term]) -> tuple[Source, lis
 
 
 def planes_in_files(encoded: EncodedSegment, contents: Iterable[Buffer]) -> list[NDArray[Any]]:
-    """The planes of a segment whose memory `tiles` has to release."""
+    """Return the arrays that hold this segment in uploads that are mapped files, so that `tiles` can release them."""
     return [plane for content in contents if is_mapped(content) for plane in kinds.planes(encoded, content)]
 
 
 def require_finite(bad: int, out: NDArray[Any]) -> None:
-    """Raises ValueError if `bad`, the number of elements in `out` that are not finite, is not 0."""
+    """Raise ValueError if any element of `out` is not finite. `bad` is the number of such elements."""
     if bad:
         raise ValueError(
             f"{bad} values of the new model are outside the range of their dtype {out.dtype}: the learners' weights "

@@ -119,7 +119,7 @@ def assemble_conductor(
         no_aggregators=why_no_aggregators(spec),
     )
 
-    # The way from an upload to a version.
+    # The parts that turn uploads into a version.
     validator = UploadValidator(
         engine=engine,
         uploads=uploads,
@@ -152,7 +152,7 @@ def assemble_conductor(
     if committed.transport.scheme.facts.encrypted:
         validator.encrypted_flaw = summation.flaw
 
-    # The copies of the results.
+    # The parts that copy the results to spec.output and spec.tracking.
     delivery = Delivery(lambda: specs.configuration.federation, uid, committed, open_destination, metrics, log)
     trackers = Trackers(uid, committed, lambda: _settled_below(machine))
 

@@ -30,7 +30,7 @@ class Background:
         return task
 
     async def watch(self, seconds: float) -> None:
-        """Wait for some time. Raises the error of a task, such as a full disk."""
+        """Wait for `seconds`, but raise the error of a background task as soon as one fails."""
         await asyncio.wait({self._failure}, timeout=seconds)
         if self._failure.done():
             self._failure.result()

@@ -103,7 +103,7 @@ class Conductor:
     specs: Specs
     compilation: Compilation
     resumed_sum: m.SummationEvent | None
-    """What an earlier controller did last with the sum of an uncommitted round."""
+    """The last step that an earlier controller took with the sum of an uncommitted round, such as storing it."""
     background: Background
     clock: Clock
     log: ContextLogger
@@ -358,10 +358,11 @@ class Conductor:
         self.trackers.amend(self.specs.configuration.federation)
 
     async def _prepare_model(self) -> None:
+        """Prepare for the first version in a new run, or resume serving the newest version after a restart."""
         layout = self.committed.layout
         has_ended = self.committed.outcome is not None
         if layout is None and self.tables.analyses is None:
-            # Both happen while the learners connect.
+            # The kernels are compiled, and the initial model is fetched, while the learners connect.
             if self.federation.spec.kind.facts.has_rounds:
                 self.background.start(self.compilation.compile_usual())
             if not has_ended:

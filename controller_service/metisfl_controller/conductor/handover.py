@@ -67,7 +67,7 @@ class Handover:
         return sorted(learner.id for learner in present if learner.wants_model)
 
     def stop(self) -> pb.Task:
-        """The task that tells a learner of the outcome."""
+        """Return the STOP task, which tells a learner the run's outcome and which models it may download."""
         assert self.committed.outcome is not None
         task = stop_message(self.committed.outcome)
         for announced, version in zip((task.published, task.best), self.offered, strict=False):
@@ -108,6 +108,7 @@ class Handover:
         return await asyncio.shield(opening)
 
     def _open(self, version: StoredVersion) -> Download:
+        """Prepare the published file of a version for download. This blocks while the file is read."""
         nbytes = version.published.bytes
         source = self.committed.store.published(version)
         if isinstance(source, Path):

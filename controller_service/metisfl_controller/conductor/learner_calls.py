@@ -75,7 +75,7 @@ class TooEarlyError(Exception):
 
 @dataclass(eq=False, slots=True)
 class Attempt:
-    """One attempt at an upload: the learner and its lease."""
+    """Identifies one attempt to send an upload. A later attempt can take the upload over, and resume it."""
 
     learner: Learner
     lease: str
@@ -117,12 +117,12 @@ class LearnerCalls:
             spec = self._conductor.federation.spec
             self._conductor.privacy.joined(learner.id, spec)
             warn_of_release(learner.id, request.capabilities, spec, self._conductor.committed.warnings)
-            # Its group may have storage by now. Otherwise, the learner sends the warning again.
+            # The learner's group may have been given storage since. If not, the learner sends the warning again.
             self._conductor.committed.warnings.withdraw(WarningReason.LEARNER_STATE_AT_RISK, learner.id)
         return learner
 
     def terms(self, learner: Learner) -> pb.JoinResponse:
-        """The answer to a learner that has joined."""
+        """Return the response to a learner's Join: its lease, its partition, and the federation's settings."""
         conductor = self._conductor
         spec = conductor.federation.spec
         registry = conductor.registry
@@ -236,8 +236,11 @@ class LearnerCalls:
         return await versions.of(number)
 
     def held_step(self, number: int, checksum: bytes) -> HeldDownload | None:
-        """The next download towards the held model of a version, for a learner that holds the model with this
-        checksum, or none. None if it has to train on the version itself."""
+        """Return the next download that brings a learner's copy of the model up to version `number`.
+
+        `checksum` identifies the model that the learner holds, if any. Returns None if the learner has to download the
+        version itself.
+        """
         held = self._conductor.served.held
         return None if held is None else held.step(number, checksum)
 
@@ -272,7 +275,7 @@ class LearnerCalls:
             conductor.validator.reject(task, str(error))
             raise NotTakenError(pb.OUTCOME_REJECTED, str(error)) from error
         if not conductor.frozen.has(upload.unsent.frozen):
-            # They were received before this controller was restarted.
+            # The frozen tensors were sent to an earlier controller, and this one does not have them.
             conductor.uploads.drop(upload)
             raise TooEarlyError("the frozen tensors have to come first")
         return upload

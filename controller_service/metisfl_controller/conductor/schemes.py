@@ -1,5 +1,4 @@
-"""For each scheme, the training that decides the steps of a round, and the summation that executes them.
-A kind of noise that has a row of its own takes precedence."""
+"""Chooses the classes that run a round, depending on how updates are protected: by masks, encryption or noise."""
 
 from __future__ import annotations
 
@@ -29,6 +28,10 @@ from metisfl_controller.rounds.training.synchronous.training import RoundTrainin
 def training_and_summation(
     spec: FederationSpec, versions: Versions, connections: Connections, background: Background, privacy: PrivacyAccount
 ) -> tuple[type[RoundTraining], Summation]:
+    """Return the training class that decides a round's steps, and the summation that executes them.
+
+    If the spec's kind of noise has an entry in the table, that takes precedence over the entry of its scheme.
+    """
     shared = privacy.shared
     table: dict[Scheme | Noise, tuple[type[RoundTraining], Callable[[], Summation]]] = {
         Scheme.CLEAR: (RoundTraining, ClearSummation),

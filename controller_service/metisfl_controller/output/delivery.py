@@ -79,8 +79,10 @@ class _Target:
 
 
 class Delivery:
-    """The deliveries of one federation, between `start` and `close`. `notify` tells it that there may be more to
-    copy."""
+    """Copies one federation's models to spec.output, from `start` until `close`.
+
+    Call `notify` whenever there may be more to copy.
+    """
 
     def __init__(
         self,
@@ -126,7 +128,7 @@ class Delivery:
         self._log.error("the final model was not copied within %.0f s: %s", seconds, self._problem or "still going")
 
     async def close(self) -> None:
-        """Cancels waiting calls. Objects that are only partly written do not become visible."""
+        """Stop copying, and try to update the lineage file once more. Partly written objects do not become visible."""
         if self._task is not None:
             self._task.cancel()
             await asyncio.gather(self._task, return_exceptions=True)
@@ -161,6 +163,7 @@ class Delivery:
         return f"{self._federation().metadata.name}-{self._uid[:8]}"
 
     async def _run(self) -> None:
+        """Copy what is missing after each notification, and retry with a growing delay after a failure."""
         retries = 0
         while True:
             self._more.clear()
@@ -273,6 +276,7 @@ class Delivery:
             await self._write_lineage(target)
 
     async def _write_lineage(self, target: _Target) -> None:
+        """Write the lineage file for the whole run so far to the destination."""
         committed = self._committed
         federation = self._federation()
         outcome = committed.outcome
@@ -331,8 +335,7 @@ def _write_seconds(nbytes: int) -> float:
 def wanted(
     stored: Sequence[StoredVersion], outcome: Outcome | None, which: OutputVersions, best: BestVersion | None = None
 ) -> list[StoredVersion]:
-    """The stored versions that should be at the destination, oldest first, except that the published one comes
-    first."""
+    """Return the stored versions that belong at the destination: the published one first, then the others by age."""
     published_number = outcome.published_version if outcome is not None else None
     published = [each for each in stored if each.version == published_number]
     others = [each for each in stored if each.version != published_number]

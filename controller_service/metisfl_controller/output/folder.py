@@ -24,7 +24,7 @@ class Folder:
     """A folder on a volume as a `Destination`. Other processes must not write to it."""
 
     def __init__(self, url: str, folder: str) -> None:
-        """Raises DestinationError if the URL has the name of another machine."""
+        """Use `folder` below a file: URL. Raises DestinationError if the URL names another machine."""
         parts = urlsplit(url)
         if parts.netloc not in ("", "localhost"):
             raise DestinationError(f"{url} contains the host '{parts.netloc}'; a folder's URL is file:///path")
@@ -47,6 +47,7 @@ class Folder:
         await self.write(name, content)
 
     def _write(self, name: str, content: Path | BinaryIO | bytes, given_up: threading.Event) -> None:
+        """Write a file atomically. This blocks, and stops early if `given_up` is set."""
         make_directory((self._path / name).parent)
         remove_left_overs(self._path / name)  # of a controller that was killed
         with replacing(self._path / name) as file:

@@ -38,9 +38,11 @@ def lineage(
     unknown_privacy: str = "",
     learner_code: Iterable[LearnerCode] = (),
 ) -> bytes:
-    """The file as JSON text. Versions at the destination have the key `file`. `published` names the published
-    version, and `best` the best one. `epsilons`: with differential privacy, what had been spent at each version.
-    `unknown_privacy`: why more may have been."""
+    """Return the content of the lineage file, as JSON.
+
+    The `delivered` versions get the key `file`. With differential privacy, `epsilons` has the ε that was spent up to
+    each version, and `unknown_privacy` says why more may have been spent.
+    """
     at_destination = set(delivered)
     document: dict[str, Any] = {
         "federation": name,
@@ -69,8 +71,10 @@ def lineage(
 
 
 def delivered_by(text: bytes | None, uid: str) -> set[int]:
-    """The versions at the destination according to an existing lineage file of this federation; empty if the file
-    belongs to another one."""
+    """Return the versions that an existing lineage file lists as delivered.
+
+    The result is empty if the file is invalid, or belongs to a federation with another `uid`.
+    """
     try:
         document = json.loads(text or b"{}")
         ours = document.get("uid") == uid

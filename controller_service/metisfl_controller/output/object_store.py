@@ -45,7 +45,10 @@ class ObjectStore:
     """A folder in an object store as a `Destination`. Credentials come from the environment."""
 
     def __init__(self, url: str, folder: str) -> None:
-        """Raises DestinationError if the URL or the environment is invalid."""
+        """Create the clients for `folder` below a URL.
+
+        Raises DestinationError if the URL or the environment is invalid.
+        """
         try:
             import obstore
             from obstore import exceptions
@@ -94,6 +97,7 @@ class ObjectStore:
     async def _put(
         self, name: str, content: Path | BinaryIO | bytes, mode: Literal["create", "overwrite"] = "overwrite"
     ) -> None:
+        """Upload an object. Files are sent in parts, and are retried for longer than bytes."""
         try:
             if isinstance(content, bytes):
                 client = self._small

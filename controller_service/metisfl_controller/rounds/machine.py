@@ -46,7 +46,7 @@ _NEEDS_LEARNERS = frozenset({Phase.GATHERING, Phase.INITIALISING, Phase.BETWEEN,
 
 
 class Machine:
-    """The rounds of one federation."""
+    """Decides the course of one federation's rounds: `handle` takes an event, and returns the commands to execute."""
 
     def __init__(
         self,
@@ -58,8 +58,11 @@ class Machine:
         affords: Callable[[Plan, int], bool] = lambda plan, version: True,
         training: type[RoundTraining] = RoundTraining,
     ) -> None:
-        """`affords`: whether the controller's own privacy budget allows a round from this version. `training`: that of
-        the federation's scheme."""
+        """Start in the phase that `resumed` describes.
+
+        `affords` says whether the controller's privacy budget allows a round from a given version. `training` is the
+        class that runs rounds, which depends on how updates are protected.
+        """
         self._affords = affords
         self.plan = plan
         self._next_plan: Plan | None = None
@@ -344,6 +347,7 @@ class Machine:
             self.phase = Phase.BETWEEN
 
     def _between(self) -> None:
+        """Start what is due between two rounds: another round, an evaluation, or the commit of a supplied model."""
         assert self.version is not None
         if (validating := self.plan.validating) is not None:
             if conclusion := self.validation.judge(validating, self.version, self._now, stopped=self._stopped):
@@ -422,7 +426,7 @@ class Machine:
         return conclusion is not None
 
     def _apply_evaluations(self) -> None:
-        """The evaluators' metrics can end the federation, but not while a version is being committed."""
+        """Check whether the evaluators' new metrics end the federation, unless a version is being committed."""
         if self.phase not in _APPLIES_EVALUATIONS or self.plan.validating:
             return
         for observed in self.evaluators.conclusive():
@@ -434,7 +438,7 @@ class Machine:
 
     @property
     def _members(self) -> Collection[str]:
-        """The learners that are ready or, if there are only evaluators, those."""
+        """The learners that are ready or, in a federation without training, the evaluators that are present."""
         return self.validation.present if self.plan.validating else self.ready
 
     def _watch_ready_learners(self) -> None:
@@ -456,7 +460,10 @@ class Machine:
             self._end(conclusion, version)
 
     def _evaluate_last(self, conclusion: Conclusion | None) -> None:
-        """Evaluate the newest version without training. `conclusion`: None if only the evaluation is due."""
+        """Evaluate the newest version without training.
+
+        `conclusion` says why the run ends afterwards. It is None if a parent has only requested an evaluation.
+        """
         assert self.version is not None
         self._training.abandon(conclusion.message if conclusion else "the model is only evaluated")
         self.phase = Phase.EVALUATING

@@ -191,7 +191,7 @@ class EndRequested:
 
 @dataclass(frozen=True)
 class Summing:
-    """Who is connected for statistics or analyses. These learners are never ready for a round meanwhile."""
+    """Says which learners are connected for statistics or analyses. During that time, they are not ready for rounds."""
 
     present: frozenset[str] = frozenset()
     awaited: tuple[str, ...] = ()

@@ -63,7 +63,7 @@ class Plan:
 
     evaluate_every: int = 1
     evaluates_initial: bool = True
-    """Whether version 0 is evaluated. Private metrics are too few to spend one on it."""
+    """Whether version 0 is evaluated. It is not with private metrics, whose budget allows only a few evaluations."""
 
     trains_on_rounded: bool = False
     """Whether the metrics from training tasks are those of a rounded model, so that the last version has to be
@@ -93,8 +93,11 @@ class Plan:
     """Whether rounds begin only when an aggregator asks for them, see `requests`."""
 
     overtime_until: float = -math.inf
-    """Until when a round that is past its deadline waits for a quorum. A group has this instead of further
-    attempts, because its parent needs the result as soon as possible."""
+    """The time until which a round that is past its deadline still waits for a quorum.
+
+    An aggregator's group uses this instead of further attempts, because its parent needs the result as soon as
+    possible.
+    """
 
     weigh: Weigh = training_examples
     selection: Selection = field(default_factory=All)
@@ -239,7 +242,7 @@ class Plan:
         return self.is_member(learner) and learner not in self.departed
 
     def unjoined_sites(self, joined: Iterable[str]) -> set[str]:
-        """The first learner of each external group that has none among `joined`, if that learner is expected."""
+        """Return the expected learner `<group>-0` of each external group from which nobody has `joined` yet."""
         groups = self.external_groups - {group_of(learner) for learner in joined}
         return set(filter(self.may_return, (f"{group}-0" for group in groups)))
 
@@ -299,8 +302,10 @@ def _number(text: str | None) -> float | None:
 
 
 def evaluates_unrounded(spec: FederationSpec) -> bool:
-    """Whether final metrics need a separate download, because the codec rounds the usual one. Private metrics do
-    without it: a second form of a version would cost their budget again."""
+    """Return whether the final evaluation downloads the model in full precision, because the codec rounds it.
+
+    It does not with private metrics: evaluating a second form of a version would cost privacy budget again.
+    """
     if spec.differential_privacy and spec.differential_privacy.private_evaluations:
         return False
     return spec.transport.codec in (CodecName.BFLOAT16, CodecName.FLOAT16, CodecName.INT8)

@@ -42,16 +42,16 @@ class RoundSource(Protocol):
         """Take a request for a round. Returns whether it replaces the current work."""
 
     def next(self, version: int, now: float) -> Due:
-        """What is due with this version, the newest."""
+        """Return what the state machine has to do now. `version` is the newest version."""
 
     def plan(self, plan: Plan, now: float) -> Plan:
         """The federation's plan, with the settings for the work that is due."""
 
     def ended(self) -> bool:
-        """An evaluation without training has ended. Returns whether the federation continues."""
+        """Note that an evaluation without training has ended, and return whether the federation continues."""
 
     def failed(self, message: str) -> bool:
-        """A round has created no version. Returns whether the federation continues."""
+        """Note that a round has created no version, and return whether the federation continues."""
 
 
 class OwnRounds:
@@ -93,6 +93,7 @@ class RequestedRounds:
         return True
 
     def next(self, version: int, now: float) -> Due:
+        """Return the request's next step: commit its model, then train or evaluate it, and then end the request."""
         if self.request is None:
             return Due.NOTHING
         if self.request.base_version is None:

@@ -83,7 +83,10 @@ class TokenGuard:
 
 
 def token_source(file: Path) -> Callable[[], str]:
-    """Reads the token from a file, which may be replaced later. Raises SettingsError if there is none at the start."""
+    """Return a function that reads the API token from a file, so that the token can be replaced later.
+
+    Raises SettingsError if the file has no valid token at the start.
+    """
 
     def read() -> str:
         token = text_in(_TOKEN_FILE, file).strip()

@@ -29,7 +29,7 @@ class Authorizer(Protocol):
         """The id of the calling learner, from its certificate; None if TLS is disabled."""
 
     def admit(self, learner: str, context: grpc.aio.ServicerContext) -> None:
-        """Returns if the client may act as `learner`, an id."""
+        """Raise NotAdmittedError unless the client may act as the learner with this id."""
 
 
 class OpenAuthorizer:

@@ -38,7 +38,7 @@ class TlsFolder:
     previous ones stay in use."""
 
     def __init__(self, folder: Path, federation: str, log: ContextLogger) -> None:
-        """`federation` is the UID of the federation."""
+        """Read the certificates in `folder`, for the federation whose UID is `federation`."""
         self._server = _Watched(
             [folder / name for name in (CA_FILE, CERTIFICATE_FILE, KEY_FILE)], _server_configuration, log
         )
@@ -49,7 +49,7 @@ class TlsFolder:
         )
 
     def server_credentials(self) -> grpc.ServerCredentials:
-        """Requires a certificate from every client. gRPC reads the current files at each handshake."""
+        """Return TLS credentials that require a certificate from every client, and follow changes of the files."""
 
         def fetch() -> Any:
             return self._server.newest() if self._server.changed() else None

@@ -64,6 +64,7 @@ class Enrolment:
     """Number of calls that wait for an announcement, by group."""
 
     async def enroll(self, request: pb.EnrollRequest, context: grpc.aio.ServicerContext) -> pb.EnrollResponse:
+        """Answer an Enroll call with a new certificate, or abort it with the reason for the refusal."""
         caller = ""
         try:
             known = peer(context)
@@ -97,8 +98,11 @@ class Enrolment:
         return Grant(identity.group, await self._enrol(identity, ordinal, instance, key), instance)
 
     def _check_bootstrap(self, certificate: x509.Certificate) -> None:
-        """Checks that the TLS handshake does not make: the root may have signed other authorities, and connections can
-        outlive certificates."""
+        """Check that a bootstrap certificate has not expired, and was signed by this federation's client issuer.
+
+        The TLS handshake ensures neither: connections can outlive certificates, and the root may have signed other
+        authorities.
+        """
         ends = certificate.not_valid_after_utc
         if self.clock() >= ends.timestamp():
             raise EnrolmentRefusedError(f"the bootstrap certificate expired at {ends:%Y-%m-%d %H:%M:%S} UTC")
@@ -109,8 +113,11 @@ class Enrolment:
             )
 
     async def _enrol(self, identity: BootstrapIdentity, ordinal: int | None, instance: str, key: str) -> int:
-        """Waits for the operator's announcement if necessary, for up to ANNOUNCEMENT_SECONDS. The number of waiting
-        calls is limited to the size of the group, because anyone with the bootstrap certificate can call repeatedly."""
+        """Return the ordinal for which a new learner may enrol, after waiting for the operator to announce its pod.
+
+        The wait lasts up to ANNOUNCEMENT_SECONDS. The number of waiting calls is limited to the size of the group,
+        because anyone with the bootstrap certificate can call repeatedly.
+        """
         group = identity.group
         try:
             return self.certificates.enrol(group, ordinal, instance, key, self.clock())
@@ -134,6 +141,7 @@ class Enrolment:
                     raise
 
     async def _issue(self, grant: Grant, key: PublicKey, context: grpc.aio.ServicerContext) -> pb.EnrollResponse:
+        """Sign a certificate for `key`, store its entry, and return the response. Raises StateError."""
         issuer = self.issuer()
         now = self.clock()
         identity = LearnerIdentity(self.federation, grant.group, grant.ordinal)

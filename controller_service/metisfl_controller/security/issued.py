@@ -96,7 +96,7 @@ class IssuedCertificates:
         self._instances = dict(instances)
 
     def enrol(self, group: str, ordinal: int | None, instance: str, key: str, now: float) -> int:
-        """The ordinal for which this key may get a first certificate.
+        """Check that this key may get a first certificate, and return the learner's ordinal in its group.
 
         Raises EnrolmentRefusedError, RevokedError or NotAnnouncedError.
         """
@@ -117,8 +117,11 @@ class IssuedCertificates:
         return chosen
 
     def renew(self, serial: str, held: str, key: str, now: float) -> Issued:
-        """The certificate, with the key `held`, that may be renewed for the key `key`. Raises what `recognise` raises,
-        and EnrolmentRefusedError."""
+        """Check that a certificate may be renewed, and return its entry.
+
+        `held` is the fingerprint of its current key, and `key` that of the new one. Raises UnknownCertificateError,
+        RevokedError or EnrolmentRefusedError.
+        """
         present = self.recognise(serial, held, now)
         self._check_count(self._learner_id(present.group, present.ordinal), now)
         if any(entry.renews == serial and entry.key != key for entry in self._live(present.learner, now)):

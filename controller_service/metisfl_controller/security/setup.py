@@ -107,5 +107,8 @@ def _group_sizes(spec: FederationSpec) -> dict[str, int]:
 
 
 def _announced(settings: Settings, spec: FederationSpec) -> frozenset[str]:
-    """Groups whose pods the operator announces. For an aggregator, it announces the Federation of its group."""
+    """Return the groups whose pods the operator announces, which are all except the external ones.
+
+    For an aggregator, it announces the Federation of its group.
+    """
     return frozenset(group.name for group in spec.learner_groups if settings.announced_pods and not group.external)

@@ -25,20 +25,24 @@ class Attachments:
     ends."""
 
     def __init__(self, conductor: Conductor, learner: Learner, turn: asyncio.Semaphore) -> None:
-        """`turn`: the same for all streams, with the value AT_A_TIME."""
+        """Prepare for one learner's stream. All streams share the semaphore `turn`, whose value is AT_A_TIME."""
         self._conductor = conductor
         self._learner = learner
         self._turn = turn
         self._granted = ""
         """The last task with a grant."""
         self._measuring: str | None = None
-        """The last task that does not continue another."""
+        """The latest task that does not continue another one. Its upload shows that the learner has timed a download.
+        """
         self._has_measured = False
         self._held = b""
         """With codec Int4: the checksum of the model that the learner holds, unless its last download has failed."""
 
     async def add_to(self, task: pb.Task) -> list[bytes]:
-        """Grants the task's upload, if possible. Returns what to append to the serialised task."""
+        """Grant a training task's upload in advance, if the memory budget allows that.
+
+        Returns the attached model as pieces to append to the serialised task, or no pieces if none is attached.
+        """
         discarded = task.kind == pb.TASK_KIND_DISCARD and task.task_id == self._granted
         if discarded or task.kind in (pb.TASK_KIND_TRAIN, pb.TASK_KIND_WAIT):
             self.end_grant()
@@ -56,9 +60,12 @@ class Attachments:
         self._conductor.uploads.end_grant(self._granted)
 
     def _follow_measurement(self, task: pb.Task) -> None:
-        """Note whether the learner has measured its connection. The learner downloads its first model, and so measures
-        how much of a deadline its line takes. Only an upload shows that the download was not cancelled. That of a
-        continued task may include an outage."""
+        """Note whether the learner has measured the speed of its connection, after which models may be attached.
+
+        It measures by downloading its first model, and so learns how much of a deadline transfers take. Only the task's
+        upload proves that this download was completed. A continued task does not count, because its time may include an
+        outage.
+        """
         self._has_measured |= self._learner.uploaded_task == self._measuring
         if not task.continues:
             self._measuring = task.task_id
@@ -71,7 +78,7 @@ class Attachments:
         return self._conductor.uploads.grant_in_advance(task_id, committed.uploads, committed.layout)
 
     def _model_for(self, version: int) -> Download | None:
-        """What the learner would download first."""
+        """Return the download that the learner would request first for this version, or None if it is not at hand."""
         served = self._conductor.served
         if served.held is not None:
             before = self._held
@@ -80,6 +87,7 @@ class Attachments:
         return served.newest if served.newest is not None and served.newest.version == version else None
 
     async def _pieces_of(self, model: Download | None) -> list[bytes]:
+        """Return a model as the pieces of an attachment, or no pieces if it is too large or cannot be attached."""
         if model is None or model.nbytes > ATTACHED_BYTES:
             return []
         if self._learner.own_names:  # the attachment has the federation's names

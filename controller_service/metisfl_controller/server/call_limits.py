@@ -57,6 +57,8 @@ class CallLimits:
         return self.stream(serve)
 
     def stream(self, handler: StreamHandler) -> StreamHandler:
+        """Wrap a handler, so that it only runs for an accepted caller with fewer than MAX_CALLS open calls."""
+
         async def serve(_: Messages, context: Context) -> None:
             messages = Received(context)
             try:

@@ -66,8 +66,7 @@ async def next_message(messages: AsyncIterator[M], context: Context) -> M | None
 
 
 async def holder(conductor: Conductor, authorizer: Authorizer, lease: str, context: Context) -> Learner:
-    """The learner with this lease. The call is aborted if the lease does not exist, or if the client is another
-    learner."""
+    """Return the learner that holds this lease. Aborts the call if the lease is unknown or is another client's."""
     try:
         learner = conductor.registry.holder(lease, conductor.clock())
     except UnknownLeaseError as error:
@@ -77,7 +76,7 @@ async def holder(conductor: Conductor, authorizer: Authorizer, lease: str, conte
 
 
 async def admitted(authorizer: Authorizer, learner: str, context: Context) -> None:
-    """Return if the client may act as this learner. Otherwise, the call is aborted."""
+    """Abort the call unless the client may act as this learner."""
     try:
         authorizer.admit(learner, context)
     except NotAdmittedError as error:

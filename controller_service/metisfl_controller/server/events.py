@@ -171,6 +171,7 @@ class Events:
         return (now + left).replace(microsecond=0)
 
     def _add_learners(self, known: _Known, document: FederationDocument, found: dict[str, object]) -> None:
+        """Add to `found` the learners and evaluators that have changed or are gone since this viewer's last event."""
         lists: dict[str, Sequence[LearnerDocument]] = {"learners": document.learners, "evaluators": document.evaluators}
         present: dict[str, LearnerDocument] = {}
         for name, documents in lists.items():

@@ -18,6 +18,7 @@ from metisfl_controller.state.given_model import read_travelling
 
 
 def request_routes(conductor: Conductor) -> APIRouter:
+    """Create the routes with which an aggregator requests rounds from its group's controller."""
     routes = APIRouter()
     committed = conductor.committed
 
@@ -81,7 +82,10 @@ async def _may_repeat(committed: CommittedState) -> bool:
 
 
 def _require_capabilities(conductor: Conductor, asked: RoundRequest) -> None:
-    """Require what the request needs. The spec of a site's group does not follow changes of its parent's."""
+    """Require learners to support the proximal term, if the requested round uses it.
+
+    The group's own spec may not require it, because that spec does not follow changes of the parent's.
+    """
     needs = conductor.connections.needs
     if asked.proximal_mu and all(need.capability != PROXIMAL_TERM for need in needs):
         need = Need(PROXIMAL_TERM, f"the parent's training.proximalMu is {asked.proximal_mu}", "set proximalMu to 0")

@@ -73,7 +73,10 @@ class ErrorDocument(BaseModel):
 
 
 def _content(media_type: str, **errors: str) -> dict[int | str, dict[str, Any]]:
-    """What an operation answers other than JSON, and its errors: `_404="no such version"`."""
+    """Describe, for OpenAPI, a route that answers with `media_type` instead of JSON.
+
+    Each further argument describes an error status, as in `_404="no such version"`.
+    """
     answers: dict[int | str, dict[str, Any]] = {200: {"content": {media_type: {}}}}
     for status, text in errors.items():
         answers[int(status[1:])] = {"description": text, "model": ErrorDocument}
@@ -81,7 +84,7 @@ def _content(media_type: str, **errors: str) -> dict[int | str, dict[str, Any]]:
 
 
 def build_app(conductor: Conductor, events: Events) -> FastAPI:
-    """The application, for one conductor that has started; `events` are to be closed before its server."""
+    """Create the REST application for a conductor that has started. Close `events` before stopping its server."""
     app = FastAPI(
         title="MetisFL controller",
         version="v1",
@@ -229,6 +232,7 @@ def _best(best: BestVersion | None) -> int:
 
 
 def _find(versions: list[StoredVersion], wanted: str, outcome: Outcome | None) -> StoredVersion:
+    """Return the stored version that `wanted` names: a number, or "latest". Raises HTTPException if there is none."""
     kept = {version.version: version for version in versions}
     if not kept:
         raise HTTPException(404, "no model version has been committed yet")

@@ -53,6 +53,7 @@ class Servicer:
     # ---- Join and Leave
 
     async def join(self, request: pb.JoinRequest, context: Context) -> pb.JoinResponse:
+        """Check a learner's release, certificate and code, and answer with its lease and the federation's settings."""
         if request.protocol_version != PROTOCOL_VERSION:
             await abort(
                 context,
@@ -88,6 +89,7 @@ class Servicer:
     # ---- Tasks
 
     async def tasks(self, messages: AsyncIterator[pb.LearnerMessage], context: Context) -> None:
+        """Send a learner its tasks, and handle its messages, until the stream or the lease ends."""
         outbox = Outbox(self._conductor.clock)
         stream = await self._open(messages, context, outbox)
         reader = asyncio.ensure_future(self._read(stream, messages, context))
@@ -115,6 +117,7 @@ class Servicer:
             self._calls.disconnect(stream)
 
     async def _open(self, messages: AsyncIterator[pb.LearnerMessage], context: Context, outbox: Outbox) -> TaskStream:
+        """Read the Ready message that begins a task stream, check the learner's model, and open the stream."""
         first = await first_message(messages, context)
         if first.WhichOneof("message") != "ready":
             await abort(context, grpc.StatusCode.INVALID_ARGUMENT, "the first message of Tasks must be Ready")
@@ -164,6 +167,7 @@ class Servicer:
             request = await next_message(requests, context)
 
     async def _send(self, request: pb.DownloadRequest, context: Context) -> None:
+        """Answer one download request with frozen tensors, the final model, a swarm's update, or a model version."""
         learner = await holder(self._conductor, self._authorizer, request.lease_id, context)
         if request.frozen_sha256:
             await self._send_frozen(learner, request, context)
@@ -184,6 +188,7 @@ class Servicer:
         await self._send_version(learner, request, context)
 
     async def _send_version(self, learner: Learner, request: pb.DownloadRequest, context: Context) -> None:
+        """Send the requested model version. Aborts the call if it is not served, or if the codec is another one."""
         try:
             model = await self._calls.version(request.model_version, unrounded=request.unrounded)
         except DiskFailedError as error:
@@ -241,6 +246,7 @@ class Servicer:
         return DownloadTurns(committed.memory.downloads(committed.layout))
 
     async def _stream(self, model: Download, learner: Learner, request: pb.DownloadRequest, context: Context) -> None:
+        """Write a download's messages from the requested offsets on. Aborts the call if the lease ends meanwhile."""
         if problem := model.problem(request.offsets):
             await abort(context, grpc.StatusCode.OUT_OF_RANGE, problem)
         try:

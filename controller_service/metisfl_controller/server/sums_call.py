@@ -29,6 +29,7 @@ class SumsCall:
         self._authorizer = authorizer
 
     async def serve(self, messages: AsyncIterator[pb.SumMessage], context: Context) -> None:
+        """Relay the steps of sums to a learner, and its replies back, until the statistics or analyses are known."""
         lease = (await first_message(messages, context)).lease_id
         learner = await holder(self._conductor, self._authorizer, lease, context)
         if (sums := self._conductor.tables.sums) is None:

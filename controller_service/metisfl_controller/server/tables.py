@@ -49,6 +49,7 @@ def table_routes(conductor: Conductor) -> APIRouter:
 
 
 def _add_group_routes(routes: APIRouter, conductor: Conductor) -> None:
+    """Add the routes with which an aggregator fetches its group's sums, and passes on the parent's statistics."""
     if (statistics := conductor.tables.statistics) is not None:
 
         @routes.post("/v1/sums", summary=_SUM)

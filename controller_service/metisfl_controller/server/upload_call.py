@@ -135,7 +135,10 @@ class UploadCall:
 async def _grant(
     upload: Arriving, attempt: Attempt, first: pb.UploadRequest | WholeUpload, messages: Messages, context: Context
 ) -> Messages:
-    """Agree on where the upload starts. Returns its further messages."""
+    """Tell the learner at which offsets to start, unless the upload was granted in advance.
+
+    Returns the messages that contain the upload's chunks.
+    """
     if not first.header.granted or first.header.kind == pb.UPLOAD_KIND_FROZEN:
         await context.write(pb.UploadResponse(grant=pb.Grant(offsets=upload.arriving.offsets)))
         return messages

@@ -20,8 +20,11 @@ class AnalysisTables:
         self._database = database
 
     def resume(self, declaration: str) -> StoredSum | None:
-        """The census, if there is one. `declaration`: the fields of the spec on which the results depend. Whatever was
-        stored for another one is deleted."""
+        """Return the stored census, or None if the analyses have to start from the beginning.
+
+        `declaration` contains the fields of the spec on which the results depend. A census and results that were stored
+        for other fields are deleted.
+        """
         query = "SELECT contributors, total FROM census WHERE declaration = ?"
         if (row := self._database.execute(query, (declaration,)).fetchone()) is not None:
             return StoredSum(frozenset(json.loads(row[0])), row[1])

@@ -59,7 +59,7 @@ class CommittedState:
         """The tensors that are sent in every round."""
         self.unsent = ALL_SENT
         self.input_names: InputNames = NO_NAMES
-        """What learners must agree with. Each version's file stores them."""
+        """The names of the model's inputs, which must be the same at all learners. Each version's file stores them."""
         self.uploads: Sections | None = None
         """The sections of training results, once the layout is known."""
         self._initial_download: Sections | None = None
@@ -87,7 +87,7 @@ class CommittedState:
         """The history of each learner in committed rounds."""
         self.members = Members()
         self.weights = ModelWeights(weighing or Weighing())
-        """Who has made the newest version or, after the end, the published one."""
+        """The learners' shares in the newest version or, after the end, in the published one."""
         self.counted: dict[str, str] = {}
         """The latest task of each learner whose result is in a version."""
         self.warnings = WarningList(logger(__name__))
@@ -254,11 +254,11 @@ class CommittedState:
 
     @property
     def without_ties(self) -> bool:
-        """Whether additional names of tensors that are sent are left out."""
+        """Whether a tied tensor, which has several names in the model, is sent under only one of them."""
         return self.layout is not None and bool(self.unsent.tied_to(tensor.name for tensor in self.layout.tensors))
 
     def tell(self, task: pb.Task) -> None:
-        """Add the model's unsent tensors to a task."""
+        """Tell a learner, in its task, which tensors are not sent: tied ones, and the frozen ones by their checksum."""
         task.without_ties = self.without_ties
         task.frozen_sha256 = bytes.fromhex(self.unsent.frozen_sha256)
 
@@ -303,6 +303,7 @@ class CommittedState:
         return best, self.store.history.version(best.version)
 
     async def warn_if_best_is_missing(self) -> None:
+        """Warn if the metric of `evaluation.best` was never reported, or if the best version is no longer stored."""
         by = self.store.best_by
         if by is None or self.latest is None:
             return
@@ -323,8 +324,10 @@ class CommittedState:
         return None if number is None else await self.in_store(lambda: self.store.history.version(number))
 
     async def publishable(self, wanted: int | None, message: str) -> tuple[int | None, str]:
-        """The version to publish: the given one, or the newest if its file is not kept any more. The message then says
-        so."""
+        """Return the version to publish, and the message for the run's outcome.
+
+        If the file of the `wanted` version is no longer kept, the newest version is published, and the message says so.
+        """
         versions = await self.in_store(self.store.history.versions)
         if wanted is None or not versions:
             return wanted, message
@@ -366,6 +369,7 @@ class CommittedState:
         self._thread.shutdown()
 
     def _count(self, record: RoundRecord) -> None:
+        """Add a committed round to what is known of each learner: its weight, contributions, history and last task."""
         self.weights.add(record)
         for learner, contribution in record.contributed.items():
             self.examples[learner] = max(self.examples.get(learner, 0), contribution.examples)

@@ -42,7 +42,10 @@ def create_missing_tables(database: sqlite3.Connection) -> None:
 
 
 def temporary_copy(directory: Path) -> sqlite3.Connection:
-    """A copy with all tables of this release, for reading a history without changing it. Raises sqlite3.Error."""
+    """Return a temporary copy of the history with all tables of this release, so that it can be read without changes.
+
+    Raises sqlite3.Error.
+    """
     copy = sqlite3.connect("")
     copy.row_factory = sqlite3.Row
     try:

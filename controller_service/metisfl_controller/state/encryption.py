@@ -29,7 +29,7 @@ class StoredEncryption:
         return encrypted_layout(self.scheme, layout), described.metadata
 
     def restore(self, version: int, metadata: Mapping[str, str]) -> None:
-        """Continue from the file of this version. Raises ValueError."""
+        """Read the key's fingerprint from a version's metadata. Raises ValueError if the version has another scheme."""
         if version == 0:
             self.key_fingerprint = metadata.get(_KEY_FINGERPRINT, "")
             return

@@ -62,7 +62,10 @@ class _File(NamedTuple):
 
 
 def export(store: Store, federation: str, uid: str, plan: PartitionPlan) -> Export:
-    """All stored versions, and the history up to the newest one. Raises StateError without a model or result."""
+    """Return an archive of all stored versions and the history.
+
+    Raises StateError if there is neither a model nor a result, or if the files cannot be read.
+    """
     stored = store.history.stored()
     if not stored and not store.analyses.results().root:
         raise StateError("no model version has been committed yet, so there is nothing to export")
@@ -103,8 +106,10 @@ def export(store: Store, federation: str, uid: str, plan: PartitionPlan) -> Expo
 
 
 def plan_of(plan: PartitionPlan, spec: FederationSpec, learners: Iterable[str]) -> PartitionPlan:
-    """The plan with as many partitions for each group as it has learners now, or as have ever taken part. `learners`:
-    ids of the latter."""
+    """Return the plan with only the partitions that each group uses or has used.
+
+    `learners` are the ids of all learners that have ever taken part.
+    """
     most = {group.name: group.size for group in spec.training_groups}
     for learner in learners:
         group, _, ordinal = learner.rpartition("-")

@@ -36,9 +36,14 @@ class GivenModel(NamedTuple):
 def read_given_model(
     file: BinaryIO, layout: Layout, unsent: UnsentTensors, ties: Mapping[str, str], allocate: Allocate, frozen: Path
 ) -> GivenModel:
-    """The tensors of `layout` as a flat buffer, and `unsent` with the values in this file, whose frozen tensors are
-    written to `frozen`. `ties`: from additional names to the names of tensors; the file may contain either. Raises
-    ValueError, which names the tensors that do not match, and OSError."""
+    """Read a safetensors file as the initial model, and check that it matches the learners' model.
+
+    The tensors of `layout` are returned as a flat buffer. Frozen tensors are written to the path `frozen`, and the
+    returned `unsent` has their checksum. `ties` maps the additional names of tied tensors to their first names; the
+    file may contain either.
+
+    Raises ValueError, which names the tensors that do not match, and OSError.
+    """
     expected = unsent.whole(layout)
     try:
         header = read_header(file)
@@ -71,8 +76,11 @@ def read_given_model(
 
 
 def read_travelling(file: BinaryIO, layout: Layout, unsent: UnsentTensors, allocate: Allocate) -> Buffer:
-    """The tensors of `layout` alone, without those that are frozen. Raises as `read_given_model` does, and also
-    for surplus tensors: the file is the parent's model, which must be the same as the group's."""
+    """Read the tensors that are sent in every round from a parent's model file, as a flat buffer.
+
+    Raises the errors of `read_given_model`. Surplus tensors are a ValueError too, because the parent's model must be
+    the same as the group's.
+    """
     ties = unsent.tied_to(tensor.name for tensor in layout.tensors)
     given = read_given_model(file, layout, UnsentTensors(ties=ties), ties, allocate, Path())
     if given.skipped:

@@ -78,7 +78,10 @@ class HistoryReader:
         return {name: Total(sums_of(name, json.loads(sums)), examples) for name, sums, examples in rows}
 
     def best(self, by: BestSpec, *, stored: bool) -> BestVersion | None:
-        """The earliest version with the best conclusive value. `stored`: only of those whose file is kept."""
+        """Return the version with the best conclusive value of a metric, and the earliest one if several are equal.
+
+        With `stored`, only versions whose file is kept count. Returns None if no version has that metric.
+        """
         row = self._database.execute(
             "SELECT version, value FROM versions CROSS JOIN evaluations USING (version) "
             "WHERE stored >= ? AND source = ? AND name = ? AND conclusive ORDER BY value * ?, version LIMIT 1",

@@ -34,8 +34,10 @@ class KeptUpdates:
     """
 
     def __init__(self, directory: Path, keep: int, allocate: Callable[[int], Buffer]) -> None:
-        """`allocate`: allocates zeroed, aligned buffers to decode updates. It may raise OSError. Raises what
-        `remove_unfinished` raises."""
+        """Keep updates in `directory`, and remove the files that a killed controller has left unfinished.
+
+        `allocate` returns zeroed, aligned buffers for decoding updates. Raises OSError.
+        """
         self._directory = directory
         self._keep = keep
         self._allocate = allocate

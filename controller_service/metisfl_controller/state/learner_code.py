@@ -17,7 +17,7 @@ class LearnerCode(NamedTuple):
 
 
 class CodeRecord:
-    """Each learner's entries, oldest first. Use it on the event loop."""
+    """Records with which code each learner has joined, oldest entry first. Use it on the event loop."""
 
     def __init__(self, stored: Iterable[LearnerCode] = ()) -> None:
         self._entries: defaultdict[str, list[LearnerCode]] = defaultdict(list)

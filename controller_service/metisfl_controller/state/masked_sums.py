@@ -27,7 +27,7 @@ FILE = "masked-sum.safetensors"
 
 
 class MaskedSums:
-    """The row in `masked_sums`, if there is one, and its file in the state directory."""
+    """Stores at most one masked sum: its description in the table `masked_sums`, and its content in a file."""
 
     def __init__(self, database: sqlite3.Connection, directory: Path) -> None:
         self._database = database
@@ -73,6 +73,7 @@ class MaskedSums:
 
 
 def _described(masked: MaskedSum) -> Mapping[str, Any]:
+    """Return everything about a masked sum except its content, in a form that can be stored as JSON."""
     commit = masked.commit
     roster = masked.roster
     reports = [masked.reports[task] for task in commit.tasks]
@@ -106,6 +107,7 @@ def _hex_keys(member: Announcement) -> list[str]:
 
 
 def _read(found: Mapping[str, Any]) -> MaskedSum:
+    """Rebuild a MaskedSum from the result of `_described`. Earlier releases did not store all of its keys."""
     roster = found["roster"]
     tasks = tuple(map(TaskId.parse, found["tasks"]))
     return MaskedSum(

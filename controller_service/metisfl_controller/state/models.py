@@ -155,6 +155,7 @@ def _undamaged(path: Path, sha256: str) -> Iterator[BufferedReader]:
 
 
 def _read(file: BufferedReader, layout: Layout, allocate: Allocate) -> Buffer:
+    """Read a model file into a flat buffer. Raises ValueError if its tensors do not match the layout."""
     locations = read_header(file).locations
     names = {tensor.name for tensor in layout.tensors}
     problems = [f"tensor '{name}' is not part of the model" for name in locations if name not in names]

@@ -114,6 +114,7 @@ def _prepare_and_lock(directory: Path) -> int:
 
 
 def _check_and_read(directory: Path, lock: int, database: sqlite3.Connection, start: Start) -> OpenedState:
+    """Check the history, add the tables that it lacks, and read how much privacy has been spent."""
     lost = check_history(directory, database)
     create_missing_tables(database)
     privacy = PrivacyTable(database)

@@ -33,7 +33,7 @@ class Spent:
 
 @dataclass(frozen=True)
 class SharedCost:
-    """The cost of all sums with shared noise that were begun, and their cost if single updates are read."""
+    """The privacy cost of all sums with shared noise that were begun: if the masks hold, and if they fail."""
 
     with_masks: Divergences = field(default_factory=as_divergences)
     without_masks: Divergences = field(default_factory=as_divergences)
@@ -41,10 +41,10 @@ class SharedCost:
 
 @dataclass(frozen=True)
 class Spender:
-    """A learner with its own budget."""
+    """What the controller records about a learner that enforces its own privacy budget."""
 
     epsilon: float = 0.0
-    """The largest that it has reported."""
+    """The largest ε that it has reported."""
 
     is_late: bool = False
     """Whether it first joined after training had begun, so that it may be a site that had another name before."""
@@ -70,7 +70,7 @@ class SpenderTable:
 
 
 class PrivacyTable:
-    """The table `privacy_spent`."""
+    """Reads and writes the privacy that has been spent up to each version, and the cost of shared noise."""
 
     def __init__(self, database: sqlite3.Connection) -> None:
         self._database = database
@@ -102,8 +102,11 @@ class PrivacyTable:
         return {version: epsilon for version, epsilon in rows if epsilon is not None}
 
     def rewind(self) -> None:
-        """Move what removed versions have spent to the next version, because their rows would hide those that are
-        written from now on. Call this in the transaction that removes the versions."""
+        """Keep the spent privacy when versions are removed, by recording it for the next version instead.
+
+        Otherwise, the rows of the removed versions would hide those that are written from now on. Call this in the
+        transaction that removes the versions.
+        """
         spent = self.newest()
         later = "DELETE FROM privacy_spent WHERE version > (SELECT coalesce(max(version), 0) + 1 FROM versions)"
         if self._database.execute(later).rowcount:

@@ -73,8 +73,11 @@ class PublishedForm:
         return io.BufferedReader(_Joined(spans), _BUFFER_BYTES)
 
     def describe(self, version: Path) -> PublishedFile:
-        """Reads the version's file, and the first time also the frozen tensors, whose checksum must be the committed
-        one. Raises OSError or ValueError."""
+        """Return the checksum and the size of a version's published file.
+
+        The first call also reads the frozen tensors, and checks them against their committed checksum. Raises OSError
+        or ValueError.
+        """
         head = self._header(version)
         nbytes = len(head) + self._tensor_bytes
         with self.open(version) as file:
@@ -115,7 +118,7 @@ class PublishedForm:
 
 
 class _Joined(io.RawIOBase):
-    """Ranges of files as one file. Closing it closes them."""
+    """Presents ranges of several files as one readable file. Closing it closes those files."""
 
     def __init__(self, spans: Iterable[_Span]) -> None:
         self._spans = list(spans)

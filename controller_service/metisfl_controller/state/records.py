@@ -44,7 +44,7 @@ class StoredVersion:
 
     @property
     def published(self) -> PublishedFile:
-        """The published file."""
+        """The checksum and size of the file that users get, which has all tensors."""
         return self.whole or PublishedFile(self.sha256, self.bytes)
 
     @property

@@ -96,7 +96,7 @@ class Learner:
     column_sums: bool = False
     """Whether its release answers the questions of release 0.3.0 for the statistics of a table."""
     rows_of_persons: bool = False
-    """Whether its release answers the question of that name."""
+    """Whether its release answers the question `RowsOfPersons`, about how many rows the persons in its table have."""
     pooled_curves: bool = False
     """Whether it can test proportional hazards along the survival curve of all sites."""
     wants_model: bool = False
@@ -196,7 +196,11 @@ class Registry:
         return any(learner.id != name for learner in self._by_lease.values())
 
     def absent_from(self, contributors: Set[str]) -> set[str]:
-        """The ids of the other learners that have joined, were refused or are awaited, without evaluators."""
+        """Return the learners that are not among `contributors`, although they have joined, were refused or are
+        awaited.
+
+        Evaluators are left out.
+        """
         known = {*self.learners, *self.refusals}
         contributed = Counter(group_of(each) for each in contributors)
         for group, count in self.awaited.items():
@@ -291,7 +295,7 @@ class Registry:
         raise JoinRefusedError(why)
 
     def _known(self, group: str, ordinal: int) -> str:
-        """The learner's id. Raises JoinRefusedError."""
+        """Return the id of a group's learner. Raises JoinRefusedError if the federation has no such learner."""
         if group not in self.sizes:
             raise JoinRefusedError(f"there is no learner group '{group[:63]}'; the groups are {', '.join(self.sizes)}")
         if ordinal >= self.sizes[group]:
@@ -302,7 +306,7 @@ class Registry:
         return f"{group}-{ordinal}"
 
     def holder(self, lease: str, now: float) -> Learner:
-        """The learner with this lease, which is extended. Raises UnknownLeaseError."""
+        """Return the learner that holds this lease, and extend the lease. Raises UnknownLeaseError."""
         learner = self._by_lease.get(lease)
         if learner is None:
             raise UnknownLeaseError("the lease is not known or has ended: join again")
@@ -322,8 +326,11 @@ class Registry:
         self._forget_if_gone(learner)
 
     def causes(self, known: str = "") -> str:
-        """Why learners that train did not deliver. Each cause is listed once, with the first learner that has it.
-        Causes in `known` are left out. Evaluators count if nobody trains."""
+        """Return a text that says why training learners did not deliver, for the message of a failed run.
+
+        Each cause is listed once, with the first learner that has it. Causes that the text `known` contains are left
+        out. Evaluators only count if nobody trains.
+        """
         ignored = self.evaluators if self.sizes.keys() - self.evaluators else frozenset()
         failures = self.refusals | {each.id: each.failure for each in self.learners.values()}
         found: dict[str, list[str]] = {}
@@ -333,8 +340,11 @@ class Registry:
         return "; ".join(shortened((f"{listed(names, 1)}: {why}" for why, names in found.items()), MAX_CAUSES))
 
     def expired(self, now: float) -> list[Learner]:
-        """Learners whose lease has ended without a message. It is called at every tick, and only looks at thousands
-        of learners if one of them can have been silent for that long."""
+        """Return the learners that have been silent for longer than their lease allows.
+
+        This is called at every tick, so it only loops over the learners if one of them can have been silent for that
+        long.
+        """
         if now - self._all_seen_since <= self.lease_seconds:
             return []
         self._all_seen_since = min((learner.last_seen for learner in self._by_lease.values()), default=now)

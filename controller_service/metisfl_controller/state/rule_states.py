@@ -123,8 +123,11 @@ class RuleStates:
         return state if provenance.owner == self._own.owner else provenance.transferable(state)
 
     def adopt(self) -> None:
-        """The state directory was taken over from another federation: delete states that were created with other
-        settings. Raises OSError or ValueError."""
+        """Delete the stored states after taking over another federation's directory, unless the rule's settings are the
+        same.
+
+        Raises OSError or ValueError.
+        """
         files = [rule_state_file(version) for (version,) in self._database.execute("SELECT version FROM rule_states")]
         maker = self._own.maker
         if not maker or any(Provenance.of(self._directory / file).maker != maker for file in files):

@@ -20,7 +20,10 @@ class SplitTable:
         self._database = database
 
     def begin(self) -> set[str]:
-        """The learners that split by position. Call it before the first round of a controller."""
+        """Return the learners that split by position, and record whether an earlier release has begun the run.
+
+        Call this before the first round of a controller.
+        """
         learners = _by_position(self._database)
         self._database.execute("INSERT OR IGNORE INTO splits VALUES (?, ?)", (EVERYONE, EVERYONE in learners))
         return learners
@@ -30,7 +33,11 @@ class SplitTable:
 
 
 def began_by_position(history: Path) -> bool:
-    """Whether an earlier release has begun this run, before a controller opens it. The controller reports damage."""
+    """Return whether an earlier release, which held out rows by position, has begun this run.
+
+    This can be called before a controller opens the history. A damaged history gives False, and the controller reports
+    it.
+    """
     with suppress(sqlite3.Error), closing(sqlite3.connect(f"{history.resolve().as_uri()}?mode=rw", uri=True)) as opened:
         return EVERYONE in _by_position(opened)
     return False

@@ -20,8 +20,11 @@ class StoredSum:
 
 
 class StatisticsTables:
-    """Rows belong to a `declaration`, the fields of `spec.table` on which they depend. Those of another one are
-    ignored. All methods block."""
+    """Stores a table's statistics, and the sums that lead to them. All methods block.
+
+    Each row belongs to a `declaration`: the fields of `spec.table` on which it depends. Rows of another declaration are
+    ignored.
+    """
 
     def __init__(self, database: sqlite3.Connection, uid: str) -> None:
         self._database = database

@@ -240,8 +240,11 @@ class Store:
         return self.directory / "models" / FROZEN_FILE
 
     def published(self, version: StoredVersion) -> Path | BinaryIO:
-        """A version with all tensors: its file or, if that only contains a part of them, a file object, which the
-        caller has to close. Can be called from any thread. Raises OSError or ValueError."""
+        """Return a version with all of its tensors: the path of its file, or an open file that the caller has to close.
+
+        It is an open file if frozen or tied tensors have to be added. Any thread can call this. Raises OSError or
+        ValueError.
+        """
         return self.path(version) if version.whole is None else self._versions.open(self.path(version))
 
     # ---- writing

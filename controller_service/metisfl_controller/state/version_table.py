@@ -43,7 +43,7 @@ class VersionTable:
         return None if row is None else row[0]
 
     def unsent(self, layout: Layout) -> UnsentTensors:
-        """The unsent tensors of the model with this `layout`."""
+        """Read which tensors of the model with this `layout` are not sent, and use that for all later versions."""
         row = self._database.execute("SELECT description FROM unsent").fetchone() if self._used else None
         unsent = ALL_SENT if row is None else UnsentTensors.from_proto(model_pb2.UnsentTensors.FromString(row[0]))
         self.use(layout, unsent)

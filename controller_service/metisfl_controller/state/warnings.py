@@ -82,7 +82,7 @@ class WarningList:
         return list(self) if changed else None
 
     def _overflow(self, reason: str) -> tuple[str, str] | None:
-        """Reason and message of the entry that replaces a new one if the list has no room for it."""
+        """Return the reason and message of a summary entry if the list has no room for a new warning, or else None."""
         if self._per_reason[reason] >= MAX_LEARNERS:
             return reason, "this also applies to further learners, which are not listed"
         is_new_custom_reason = reason not in _OWN_REASONS and reason not in self._per_reason

@@ -104,7 +104,10 @@ class _Update(NamedTuple):
 
 
 class ModelWeights:
-    """Receives the committed rounds in order. The work for a round depends only on the number of its updates."""
+    """Computes each learner's share of the model from the committed rounds, which it receives in order.
+
+    The work for a round depends only on the number of its updates.
+    """
 
     def __init__(self, weighing: Weighing) -> None:
         self.weighing = weighing
@@ -120,6 +123,7 @@ class ModelWeights:
         self._unit = 1.0
 
     def add(self, record: RoundRecord) -> None:
+        """Update the learners' shares with the next committed round."""
         if not record.contributed:
             return
         self.newest = record
@@ -156,7 +160,10 @@ class ModelWeights:
         return _normalised({learner: each.weight for learner, each in self.contributors.items()})
 
     def _start_again_if_adopted(self, record: RoundRecord) -> None:
-        """A federation that adopts the state of another one takes over its model, but not its learners' models."""
+        """Reset the shares if the round is the first one of a federation that has adopted another one's state.
+
+        That federation takes over the model, but not the models of the earlier learners.
+        """
         federation = TaskId.parse(record.tasks[0]).federation if record.tasks else self._federation
         if federation != self._federation:
             self._federation = federation
@@ -164,6 +171,7 @@ class ModelWeights:
             self._in_model = {}
 
     def _updates(self, record: RoundRecord) -> Iterator[_Update]:
+        """Yield the weight and the scale with which each update of a round was added."""
         weigh = self.weighing.weigh
         usual_scale = self.weighing.scale
         if usual_scale is None:
@@ -192,7 +200,7 @@ class ModelWeights:
             self._in_model[update.learner] = update.scale * update.weight
 
     def _reduce_all(self, kept: float) -> None:
-        """Multiply all shares by `kept`. They are only visited when their unit is about to underflow."""
+        """Multiply all shares by `kept`. Only their common unit changes, unless that is about to underflow."""
         self._unit *= kept
         if self._unit < _SMALLEST_UNIT:
             self._in_model = {learner: share for learner, share in self.shares().items() if share}

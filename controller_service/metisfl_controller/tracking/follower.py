@@ -62,6 +62,7 @@ class Follower:
         await self._tracker.close()
 
     async def _run(self) -> None:
+        """Send new points again and again until the tracker has the whole run, with longer pauses after failures."""
         failures = 0
         while not self.done.is_set():
             try:
@@ -83,6 +84,7 @@ class Follower:
             await asyncio.wait_for(self.hurry.wait(), seconds)
 
     async def _catch_up(self) -> None:
+        """Send the points that the tracker lacks, and tell it if the run has ended. Opens the tracker if necessary."""
         committed = self._committed
         spec = self.spec
         privacy = committed.store.privacy if spec.differential_privacy else None

@@ -39,8 +39,10 @@ class _NotFoundError(TrackingError):
 
 
 class Mlflow:
-    """The MLflow run of the federation with this `name` and `uid`. `environment` has MLflow's variables and the proxy
-    variables."""
+    """Sends a federation's history to the MLflow run that is tagged with its `uid`.
+
+    `environment` has MLflow's variables and the proxy variables.
+    """
 
     def __init__(self, spec: MlflowSpec, name: str, uid: str, environment: Mapping[str, str]) -> None:
         self._url = spec.url.rstrip("/")
@@ -156,6 +158,7 @@ class Mlflow:
         return self._document(response)
 
     def _document(self, response: httpx.Response) -> Any:
+        """Return the JSON object of a successful response. Raises TrackingError for any other response."""
         try:
             document = response.json()
         except ValueError:

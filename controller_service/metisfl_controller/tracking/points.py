@@ -29,8 +29,10 @@ class PointReader:
     _next_version: dict[MetricSource, int] = field(default_factory=lambda: dict.fromkeys(MetricSource, 0))
 
     def read(self, history: HistoryReader, settled_below: Mapping[MetricSource, int], *, ended: bool) -> list[Point]:
-        """The next points; empty if there are none now. `settled_below`: for each source, the first version whose
-        metrics may still be replaced."""
+        """Return the next points, or an empty list if there are none yet.
+
+        `settled_below` has, for each source, the first version whose metrics may still be replaced.
+        """
         records = history.rounds(self._round, _ROUNDS_AT_ONCE)
         if records:
             self._round = records[-1].number

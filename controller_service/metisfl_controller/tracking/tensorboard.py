@@ -86,7 +86,7 @@ def _text_event(tag: str, text: str) -> Event:
 
 
 def _record(data: bytes) -> bytes:
-    """The TFRecord format: length and data, each followed by its checksum."""
+    """Return data as a TFRecord: its length and the data itself, each followed by its checksum."""
     length = struct.pack("<Q", len(data))
     return length + _checksum(length) + data + _checksum(data)
 

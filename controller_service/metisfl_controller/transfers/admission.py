@@ -102,8 +102,11 @@ class Admission(Generic[Key]):
     def __init__(
         self, slots: int, nbytes: int, received: Callable[[Key], int], spare_slots: int = 0, streams: int = MOST_STREAMS
     ) -> None:
-        """`received`: returns how many of an upload's `nbytes` bytes have been received. `streams`: how many uploads
-        may arrive at once, beyond one for each slot."""
+        """Start with `slots` free slots and `spare_slots` further ones, for uploads of `nbytes` each.
+
+        `received` returns how many bytes of an upload have arrived. `streams` is the number of uploads that may arrive
+        at once, beyond one for each slot.
+        """
         self._streams = streams
         self._width = Width(max(slots, UNMEASURED_BYTES // max(1, nbytes)))
         self._arrivals = Arrivals(received)
@@ -126,7 +129,7 @@ class Admission(Generic[Key]):
         self._judged_at = -math.inf
         self._no_files_until = self._closed_until = -math.inf
 
-    # ---- what happens
+    # ---- recording events
 
     def request(self, key: Key, now: float) -> None:
         """Add an upload to the queue."""
@@ -136,7 +139,7 @@ class Admission(Generic[Key]):
         self._waiting[key] = now
 
     def leave(self, key: Key) -> None:
-        """The upload has been folded, was refused, or has been cancelled. Can be called repeatedly."""
+        """Forget an upload that was folded, refused or cancelled, and free its slot. This can be called repeatedly."""
         self._waiting.pop(key, None)
         self._arrivals.stop(key)
         self._in_files.discard(key)
@@ -165,12 +168,12 @@ class Admission(Generic[Key]):
             self._movable[key] = None
 
     def moved(self, key: Key) -> None:
-        """The upload is now in a file, and its slot is free."""
+        """Record that an upload is now in a file, and free its slot."""
         if not self._free_slot(key).gone:
             self._in_files.add(key)
 
     def not_moved(self, key: Key, now: float) -> None:
-        """There was not enough disk space for the file."""
+        """Record that an upload could not be moved for lack of disk space. Files are tried again after a pause."""
         self._no_files_until = now + FULL_DISK_SECONDS
         self.stays(key)
         if key in self._held:
@@ -181,13 +184,13 @@ class Admission(Generic[Key]):
         return self._held[key].use is not Use.IN_USE
 
     def stays(self, key: Key) -> None:
-        """The upload is not moved after all, and keeps its slot until it leaves."""
+        """Cancel the move of an upload, which keeps its slot until it leaves."""
         self._moving.remove(key)
         if self._held[key].gone:
             self._free_slot(key)
 
     def not_admitted(self, key: Key, now: float) -> None:
-        """There was not enough memory or disk space after all. The upload returns to the front of the queue."""
+        """Return an admitted upload to the front of the queue, because there was no memory or disk space for it."""
         if key in self._held:
             self._free_slot(key)
             self._closed_until = now + FULL_DISK_SECONDS
@@ -196,7 +199,7 @@ class Admission(Generic[Key]):
         self._no_files_until = now + FULL_DISK_SECONDS
         self._waiting = {key: now, **self._waiting}
 
-    # ---- what to do
+    # ---- making decisions
 
     @property
     def waiting(self) -> int:
@@ -219,10 +222,14 @@ class Admission(Generic[Key]):
         return bool(self._waiting) and full and all(held.use is Use.PARKED for held in self._held.values())
 
     def decide(self, now: float) -> list[Decision[Key]]:
-        """What to do now. While uploads are waiting, call it at least every `WATCH_SECONDS`."""
+        """Return the uploads to admit or to move to a file now.
+
+        While uploads are waiting, call this at least every `WATCH_SECONDS`.
+        """
         if self._waiting:
             self._judge(now)
-        # Uploads that keep their slots for long make no work, so others get spare slots instead of waiting for these.
+        # Uploads that keep their slots for long do not keep the controller busy, so they do not count against the usual
+        # number of slots. Others get spare slots instead of waiting for them.
         decisions = self._admit_to_slots(self._usual - (len(self._held) - len(self._movable)), now)
         if self._waiting and self._full(now) and now >= self._no_files_until:
             decisions += self._make_room()
@@ -230,7 +237,7 @@ class Admission(Generic[Key]):
         return decisions
 
     def widen(self, now: float) -> list[Decision[Key]]:
-        """The controller could receive more than it does: admit more uploads to spare slots."""
+        """Admit more uploads to spare slots. Call this when the controller could receive more than it does."""
         if self._step > self._free_width:
             self._width.observe(now, self._arrivals.total_bytes())
         return self._admit_to_slots(self._step_within_width, now)
@@ -242,7 +249,7 @@ class Admission(Generic[Key]):
         return self._free_width > 0 and self._free_streams > 0
 
     def widen_in_files(self, now: float, room: int) -> list[Decision[Key]]:
-        """The disk could take more, too, and has `room` for this number of uploads."""
+        """Admit more uploads to files. Call this when the disk keeps up, and has `room` for this number of uploads."""
         if not self.wants_files(now):
             return []
         # The first ones get the slots of uploads that are being moved.
@@ -262,7 +269,10 @@ class Admission(Generic[Key]):
 
     @property
     def _free_width(self) -> int:
-        """Slow uploads do not count, because they would keep faster ones from being admitted."""
+        """How many more uploads are worth receiving at once.
+
+        Slow uploads do not count, because they would keep faster ones from being admitted.
+        """
         return self._width.uploads - self._arrivals.fast_count
 
     @property
@@ -301,6 +311,7 @@ class Admission(Generic[Key]):
         self._movable.pop(key, None)
 
     def _judge(self, now: float) -> None:
+        """Measure the speed of the uploads that are arriving in slots, and mark the slow ones as movable to a file."""
         if now - self._judged_at < WATCH_SECONDS / 4:
             return
         self._judged_at = now

@@ -29,7 +29,10 @@ class UploadError(ValueError):
 
 
 def declared_sections(header: pb.UploadHeader, agreed: Sections | None) -> Sections:
-    """The sections that follow a header. `agreed`: as in `Uploads.begin`. Raises UploadError."""
+    """Check the sections that an upload's header announces, and return them. Raises UploadError if they are wrong.
+
+    `agreed` are the sections of training results. It is None for the initial model, which determines the layout.
+    """
     sections = agreed or _initial_sections(header.sections)
     updates = sections.model.updates
     if header.kind != (pb.UPLOAD_KIND_UPDATE if updates else pb.UPLOAD_KIND_MODEL):
@@ -44,7 +47,7 @@ def declared_sections(header: pb.UploadHeader, agreed: Sections | None) -> Secti
 
 
 def _initial_sections(announced: Sequence[model_pb2.Section]) -> Sections:
-    """The initial model, which determines the layout, is the only section."""
+    """Return the sections of the initial model's upload: a single one in Float32, with the announced layout."""
     layout = announced[0].layout if announced else model_pb2.Layout()
     return Sections.of(Encoding(_layout(layout), Codec.FLOAT32))
 
@@ -74,7 +77,7 @@ def _layout(message: model_pb2.Layout) -> Layout:
 
 
 def check_report(report: pb.TrainingReport, kind: Kind) -> None:
-    """Raises UploadError if the report cannot be used to weight the result."""
+    """Check that a training report's counts, privacy and metrics can be used. Raises UploadError otherwise."""
     for what, count in (("training examples", report.examples), ("batches", report.batches)):
         if kind is Kind.TRAIN and count == 0:
             raise UploadError(f"the report says 0 {what}; updates are weighted by them")
@@ -101,7 +104,7 @@ def _check_privacy(spent: pb.PrivacySpent) -> None:
 
 
 def check_evaluation(evaluation: pb.Evaluation) -> None:
-    """Raises UploadError if the evaluation cannot be used or displayed."""
+    """Check that an evaluation's examples, metrics and sums can be used and displayed. Raises UploadError otherwise."""
     if evaluation.examples > MAX_COUNT:
         raise UploadError(f"{evaluation.examples} held-out examples, at most {MAX_COUNT} are allowed")
     check_metrics(evaluation.metrics, evaluation.undefined_metrics)
@@ -117,7 +120,7 @@ def check_evaluation(evaluation: pb.Evaluation) -> None:
 
 
 def check_metrics(metrics: Iterable[model_pb2.Metric], undefined: Iterable[str] = ()) -> None:
-    """Raises UploadError if names or values cannot be displayed."""
+    """Check the number of metrics, that their names are valid, and that their values are finite. Raises UploadError."""
     listed = list(metrics)
     names = [*(metric.name for metric in listed), *undefined]
     if len(names) > MAX_METRICS:

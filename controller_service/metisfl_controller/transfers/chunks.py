@@ -92,7 +92,7 @@ class KeptChunks(Chunks):
 
 
 class MappedChunks(Chunks):
-    """The chunks of a section in a mapped file, or in other memory that stays valid. None is kept."""
+    """Creates the chunks of a section anew for each download, from a mapped file or other memory that stays valid."""
 
     def __init__(self, section: int, content: Buffer, packer: Zstd | None) -> None:
         super().__init__(section, content.size)

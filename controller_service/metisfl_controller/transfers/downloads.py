@@ -31,9 +31,11 @@ class Attachment:
 
 
 class Download:
-    """Encoded sections. Their messages are created once, immediately, and are kept if there is enough memory.
-    `contents`, the encoded sections, are only kept if they are mapped files, or with `on_demand`, which creates the
-    messages while they are sent."""
+    """Encoded sections that learners can download as a stream of messages.
+
+    The messages are normally created once, immediately, and kept in memory. If `contents` are mapped files, or with
+    `on_demand`, the contents are kept instead, and the messages are created while they are sent.
+    """
 
     def __init__(
         self,
@@ -63,8 +65,10 @@ class Download:
         return sum(self._sizes)
 
     def problem(self, offsets: Sequence[int]) -> str | None:
-        """Why a download cannot be resumed at these offsets, one for each section, with no offsets meaning 0; None if
-        it can."""
+        """Return why a download cannot be resumed at these offsets, or None if it can.
+
+        There is one offset for each section, and missing ones mean 0.
+        """
         sizes = self._sizes
         if len(offsets) <= len(sizes) and all(map(frames.is_border, offsets, sizes)):
             return None

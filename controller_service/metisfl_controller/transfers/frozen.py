@@ -27,10 +27,10 @@ from metisfl_controller.transfers.checks import UploadError
 
 
 class FrozenUpload:
-    """One file. If its stream breaks, the next stream for the same tensors resumes it."""
+    """Receives one file of frozen tensors. If its stream breaks, the next stream for the same tensors resumes it."""
 
     def __init__(self, task: TaskId, frozen: FrozenTensors, target: Path, stream: object) -> None:
-        """Raises OSError if there is not enough disk space."""
+        """Create a temporary file next to `target`, and reserve its space. Raises OSError if there is not enough."""
         self.task = task
         self.frozen = frozen
         self.arriving = Reassembly(frozen.nbytes)
@@ -53,7 +53,7 @@ class FrozenUpload:
         await asyncio.to_thread(self._write, chunk)
 
     async def settled(self) -> None:
-        """Wait until all received data have been written."""
+        """Do nothing, because `take` only returns when its data have been written."""
 
     def finish(self, message: model_pb2.Finish) -> None:
         """End the upload. Raises FrameError unless the file has exactly what was sent."""
@@ -72,8 +72,10 @@ class FrozenUpload:
             self._unsynced = 0
 
     async def keep(self) -> str | None:
-        """The file is complete. Returns why it cannot be used, or None after it was durably renamed to its final name.
-        Raises OSError."""
+        """Check the complete file, and durably rename it to its final name.
+
+        Returns why the file cannot be used, or None on success. Raises OSError.
+        """
         return await asyncio.to_thread(self._keep)
 
     def _keep(self) -> str | None:
@@ -99,10 +101,13 @@ class FrozenUpload:
 
 
 class FrozenUploads:
-    """At most one upload is active, because only one learner at a time is asked for the initial model."""
+    """Manages the upload of the frozen tensors.
+
+    At most one upload is active, because only one learner at a time is asked for the initial model.
+    """
 
     def __init__(self, target: Path) -> None:
-        """`target`: the final file. Its folder must exist."""
+        """Store the uploaded file at `target`, whose folder must exist."""
         self._target = target
         self._upload: FrozenUpload | None = None
         self._kept = ""
@@ -113,8 +118,10 @@ class FrozenUploads:
         return frozen is None or frozen.sha256 == self._kept
 
     def begin(self, task: TaskId, frozen: FrozenTensors, stream: object) -> FrozenUpload | None:
-        """A new upload, or one whose stream broke; None if the file is already stored. Raises OSError if there is not
-        enough disk space."""
+        """Start an upload, or resume one whose stream broke. Returns None if these tensors are already stored.
+
+        Raises OSError if there is not enough disk space.
+        """
         if self.has(frozen):
             return None
         before = self._upload
@@ -127,7 +134,7 @@ class FrozenUploads:
         return self._upload
 
     async def finish(self, upload: FrozenUpload) -> str | None:
-        """The upload is complete. Returns why it cannot be used; None if it has been stored. Raises OSError."""
+        """Store a complete upload. Returns why it cannot be used, or None on success. Raises OSError."""
         self._upload = None
         self._kept = ""
         flaw = await upload.keep()
@@ -142,7 +149,7 @@ class FrozenUploads:
 
 
 def announced(task: TaskId, message: pb.UploadHeader) -> FrozenTensors:
-    """The description of the file in a header. Raises UploadError."""
+    """Return the frozen tensors that an upload's header announces. Raises UploadError if the header is inconsistent."""
     if task.kind is not Kind.INITIALISE:
         raise UploadError("frozen tensors come with the initial model only")
     try:

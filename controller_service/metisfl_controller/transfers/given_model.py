@@ -39,9 +39,11 @@ class EarlierFederation:
 async def open_given_model(
     spec: InitialModelSpec, earlier: EarlierFederation | None, folder: Path, log: ContextLogger, *, mock: bool = False
 ) -> BinaryIO:
-    """The file, for reading, after verifying its checksum if the spec has one. A downloaded file uses space in `folder`
-    until it is closed. `mock`: the federation runs on invented rows, and so may start from a model of such rows.
-    Raises GivenModelError, and OSError if there is not enough space."""
+    """Open the spec's initial model for reading, after verifying its checksum if the spec has one.
+
+    A downloaded file uses space in `folder` until it is closed. `mock` says that the federation runs on invented rows,
+    and so may start from a model of such rows. Raises GivenModelError, and OSError if there is not enough space.
+    """
     file = await _fetch(spec, earlier, folder, log)
     if not mock and await asyncio.to_thread(is_of_mock_run, file):
         file.close()
@@ -52,6 +54,7 @@ async def open_given_model(
 async def _fetch(
     spec: InitialModelSpec, earlier: EarlierFederation | None, folder: Path, log: ContextLogger
 ) -> BinaryIO:
+    """Open the initial model from a local file, a URL, or the controller of an earlier federation."""
     if spec.from_ is InitialModelSource.FILE:
         return await asyncio.to_thread(_open, Path(spec.file or ""), spec.sha256)
     if spec.from_ is InitialModelSource.URL:
@@ -102,6 +105,10 @@ async def _download(
     *,
     trained: bool = False,
 ) -> BinaryIO:
+    """Download a model, and verify it against `sha256` or else the checksum that the server announces.
+
+    With `trained`, version 0 of a federation is refused. Raises GivenModelError.
+    """
     # Imported here, because most federations start from a learner's model, and httpx takes long to import.
     from metisfl_controller.transfers.resumed_download import download
 

@@ -15,8 +15,10 @@ from metisfl.host.proxies import proxy_for
 
 
 class ProxyTransport(httpx.AsyncBaseTransport):
-    """`environment` has the proxy variables. `tls`: instead of httpx's default certificates. A request raises
-    httpx.InvalidURL if its proxy is not supported."""
+    """Sends each request through the proxy that the variables in `environment` choose for its URL.
+
+    `tls` replaces httpx's default certificates. A request raises httpx.InvalidURL if its proxy is not supported.
+    """
 
     def __init__(self, environment: Mapping[str, str], tls: ssl.SSLContext | None = None) -> None:
         self._tls = tls

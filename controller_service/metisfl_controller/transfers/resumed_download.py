@@ -66,7 +66,10 @@ class _Body:
     headers: Mapping[str, str] = field(default_factory=dict)
 
     async def receive_rest(self, client: httpx.AsyncClient, url: str) -> None:
-        """One attempt. Raises httpx.HTTPError."""
+        """Make one attempt to receive the rest of the file, or all of it if the server cannot resume.
+
+        Raises httpx.HTTPError.
+        """
         start = self.file.tell()
         # What is compressed on the fly cannot be resumed. Object stores send what was stored, whatever is asked for.
         headers = {"Accept-Encoding": _IDENTITY, **({"Range": f"bytes={start}-"} if start else {})}
@@ -92,6 +95,7 @@ class _Body:
 
 
 async def _fetch(client: httpx.AsyncClient, url: str, body: _Body, log: ContextLogger) -> None:
+    """Receive the whole body, and retry after temporary failures. Raises DownloadError if that makes no progress."""
     furthest = failures = 0
     while True:
         try:
@@ -132,7 +136,7 @@ def _retry_after(response: httpx.Response) -> float:
 
 
 def _decode(url: str, body: _Body, target: BinaryIO) -> None:
-    """Closes the body's file. Raises DownloadError and OSError."""
+    """Copy the body to `target`, decompressed if it is gzip, and close its file. Raises DownloadError and OSError."""
     body.file.seek(0)
     with body.file:
         # Stored objects can have any text here, such as "aws-chunked". The checksum shows if the content is encoded.

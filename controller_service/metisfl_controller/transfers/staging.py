@@ -78,7 +78,7 @@ class Slot:
         return self._pending
 
     def stop_copying(self) -> None:
-        """Writes that begin from now on follow those of the copier."""
+        """Stop using the copier. Later writes wait until it has written its pending chunks."""
         if self.copier is not None:
             self._pending = asyncio.ensure_future(self.copier.caught_up())
             self.copier = None
@@ -125,7 +125,10 @@ class Slot:
 
 
 class StagingPool:
-    """Memory for uploads of one size, according to the plan. `with_copier`: a thread stores large ones."""
+    """Provides the slots for uploads of one size, according to the memory plan.
+
+    With `with_copier`, a separate thread copies the chunks of large uploads into their slots.
+    """
 
     def __init__(
         self, directory: Path, plan: MemoryPlan, executor: Executor, log: ContextLogger, with_copier: bool = True
@@ -229,7 +232,7 @@ class StagingPool:
         self._carry_out(self._admission.widen_in_files(self._now, room - self._disk_calls))
 
     def _files_that_fit(self) -> int:
-        """Files that only make a round faster must leave space for its commit."""
+        """Return how many more uploads fit on the disk, without using the space that the round's commit needs."""
         try:
             free = shutil.disk_usage(self._directory).free
         except OSError:
@@ -281,7 +284,7 @@ class StagingPool:
         slot.admitted.set_exception(error)
 
     def _memory(self) -> Buffer | None:
-        # The slot that was used last, whose pages are mapped and may be in the processor's cache.
+        # Reuse the buffer that was freed last, because its pages are mapped and may be in the processor's cache.
         if self._unused:
             return self._unused.pop()
         try:

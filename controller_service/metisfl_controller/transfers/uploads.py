@@ -51,7 +51,7 @@ class Upload:
     """Why the copier could not store a chunk."""
 
     async def settled(self) -> None:
-        """For the stream that sends it: wait until all received data have been stored. Raises OSError."""
+        """Wait until all received data have been stored. The sending stream calls this. Raises OSError."""
         stream = self.stream
         if self.slot.copier is not None:
             await self.slot.copier.caught_up()
@@ -158,7 +158,7 @@ class Uploads:
         stream: object,
         model: Layout | None = None,
     ) -> Upload:
-        """A new upload, which may have to wait for a slot, or an existing one whose stream broke.
+        """Start an upload, which may have to wait for a slot, or resume one whose stream broke.
 
         `agreed`: the sections of training results. None for the initial model, which determines the layout, and is sent
         completely and in Float32. `model`: the federation's layout, which masked updates do not contain. Raises
@@ -193,7 +193,7 @@ class Uploads:
         return self._open[task]
 
     def leave_to_be_resumed(self, upload: Upload) -> None:
-        """The stream of this upload broke. If it had no slot yet, there is nothing to resume, and it is dropped."""
+        """Keep an upload whose stream broke, so that it can be resumed. One that has no slot yet is dropped."""
         upload.stream = None
         if upload.slot.admitted.done() and not upload.slot.has_left:
             upload.slot.set_use(Use.BROKEN)

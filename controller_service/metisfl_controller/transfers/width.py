@@ -29,7 +29,7 @@ REST_SECONDS = 3.0
 
 
 class Width:
-    """`uploads` is the number of uploads that may be received at once. It is never less than at the start."""
+    """Adjusts `uploads`, the number of uploads that may be received at once. It never falls below its first value."""
 
     def __init__(self, uploads: int) -> None:
         self.uploads = uploads
@@ -41,8 +41,11 @@ class Width:
         """During a trial, the bytes per second with half as many uploads."""
 
     def observe(self, now: float, received: int) -> None:
-        """Call this several times per second while all permitted uploads are arriving and others wait. `received` is
-        the number of bytes of all uploads so far."""
+        """Measure the throughput, and double `uploads` for a trial, or undo a trial that has brought no gain.
+
+        `received` is the number of bytes of all uploads so far. Call this several times per second while all permitted
+        uploads are arriving and others wait.
+        """
         was_interrupted = now - self._observed_at > LONGEST_SECONDS
         self._observed_at = now
         if was_interrupted or now < self._rests_until:

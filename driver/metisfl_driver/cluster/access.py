@@ -100,8 +100,10 @@ class Cluster:
     def stream_from_pod(
         self, pod: str, port: int, path: str, query: Mapping[str, str], headers: Mapping[str, str]
     ) -> Stream:
-        """The response of a server in a pod, through a forwarded port. Raises ForwardingError if the server is not
-        reached, and RefusedError if it responds with an error."""
+        """Send a GET request to a server in a pod through a forwarded port, and return its response.
+
+        Raises ForwardingError if the server is not reached, and RefusedError if it responds with an error.
+        """
         if self._forbidden:
             raise ForwardingError(str(self._forbidden[0]), forbidden=True)
         pod_path = f"/api/v1/namespaces/{self.namespace}/pods/{pod}"
@@ -172,7 +174,7 @@ class Stream:
         return self
 
     def __exit__(self, *_: object) -> None:
-        # Otherwise the rest of an answer would come before the next one.
+        # The connection is closed, because the unread rest of this response would otherwise precede the next one.
         self.response.close()
         self.response.release_conn()
         self.on_close()

@@ -64,6 +64,7 @@ def _group(federation_name: str, groups: list[LearnerGroup], wanted: str | None)
 
 
 def _endpoint(found: Json, name: str) -> str:
+    """Return the address at which sites reach the controller. Raises ClusterError if it is not exposed yet."""
     expose = found["spec"].get("controller", {}).get("expose", {})
     endpoint: str = found.get("status", {}).get("endpoint") or ""
     if expose.get("type", ExposeType.CLUSTER_IP) == ExposeType.CLUSTER_IP and "host" not in expose:
@@ -84,6 +85,7 @@ def _endpoint(found: Json, name: str) -> str:
 
 
 def _tls(cluster: Cluster, name: str, group: str, server_name: str) -> BundleTls:
+    """Read a group's bootstrap certificate from its Secret. Raises ClusterError if it is missing or unusable."""
     secret_name = bootstrap_secret(name, group)
     try:
         secret = cluster.get(f"/api/v1/namespaces/{cluster.namespace}/secrets/{secret_name}")

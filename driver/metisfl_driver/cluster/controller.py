@@ -85,37 +85,37 @@ def fetch_archive(cluster: Cluster, name: str, target: Path) -> tuple[Manifest, 
 
 
 def progress(cluster: Cluster, name: str) -> FederationDocument:
-    """The controller's status document. Raises ClusterError if the controller does not respond."""
+    """Fetch the controller's status document. Raises ClusterError if the controller does not respond."""
     return _read(cluster, name, ControllerClient.federation)
 
 
 def rounds(cluster: Cluster, name: str, after: int, limit: int) -> list[RoundDocument]:
-    """Committed rounds with higher numbers than `after`, oldest first, at most `limit`. Raises as `progress`."""
+    """Fetch up to `limit` committed rounds after round `after`, oldest first. Raises ClusterError."""
     return _read(cluster, name, lambda client: client.rounds(after, limit))
 
 
 def evaluations(cluster: Cluster, name: str, since: int, limit: int) -> list[EvaluationDocument]:
-    """Metrics of each learner, for at most `limit` versions from `since` on. Raises as `progress`."""
+    """Fetch each learner's metrics of up to `limit` versions, from version `since` on. Raises ClusterError."""
     return _read(cluster, name, lambda client: client.evaluations(since, limit))
 
 
 def models(cluster: Cluster, name: str) -> list[ModelDocument]:
-    """The stored versions. Raises as `progress`."""
+    """Fetch the list of the model versions that the controller stores. Raises ClusterError."""
     return _read(cluster, name, ControllerClient.models)
 
 
 def activities(cluster: Cluster, name: str) -> list[ActivityDocument]:
-    """What the learners did most recently. Raises as `progress`."""
+    """Fetch what the learners did most recently. Raises ClusterError."""
     return _read(cluster, name, ControllerClient.activities)
 
 
 def analyses(cluster: Cluster, name: str) -> AnalysesDocument:
-    """The results of spec.analyses so far. Raises as `progress`."""
+    """Fetch the results of spec.analyses that are known so far. Raises ClusterError."""
     return _read(cluster, name, ControllerClient.analyses)
 
 
 def statistics(cluster: Cluster, name: str) -> StatisticsDocument | None:
-    """The statistics of spec.table; None if there are none. Raises as `progress`."""
+    """Fetch the statistics of spec.table, or return None if there are none. Raises ClusterError."""
 
     def read(client: ControllerClient[Stream]) -> StatisticsDocument | None:
         try:
@@ -164,7 +164,10 @@ def _read(cluster: Cluster, name: str, read: Callable[[ControllerClient[Stream]]
 
 
 def _client(cluster: Cluster, name: str) -> ControllerClient[Stream]:
-    """A client for reading. It raises RefusedError and ClusterError."""
+    """Return a client that sends GET requests to a federation's controller.
+
+    It uses a forwarded port, and otherwise the API server's proxy. Its requests raise RefusedError and ClusterError.
+    """
     pod = f"{controller_name(name)}-0"
     proxy = f"/api/v1/namespaces/{cluster.namespace}/services/http:{controller_name(name)}:http/proxy"
 
@@ -218,6 +221,7 @@ def _is_blocked(error: RefusedError, cluster: Cluster, name: str) -> bool:
 
 
 def _why_no_answer(error: RefusedError, cluster: Cluster, name: str) -> str:
+    """Explain why a request to the controller was refused: a blocked proxy, a missing token, or no permission."""
     if _is_blocked(error, cluster, name):
         return (
             f"the controller of '{name}' is running, but cannot be reached: {error}. Unless it has just restarted, a "

@@ -81,7 +81,7 @@ ADVICE: Mapping[str, str] = {
 
 @dataclass(frozen=True)
 class Findings:
-    """Everything that was read. `unread` lists what the user has no permission to read."""
+    """What was read from the cluster about one federation. `unread` lists what the user may not read."""
 
     federation: Json
     pods: Sequence[Json] = ()
@@ -167,6 +167,7 @@ def _problems(found: Findings) -> list[str]:
 
 
 def _advice(found: Findings) -> list[str]:
+    """Return what the user can do about a federation's problems, as one line for each cause."""
     meta = found.federation["metadata"]
     if _is_unprocessed(found):
         return [
@@ -185,8 +186,11 @@ def _advice(found: Findings) -> list[str]:
 
 
 def _causes(problem: Json) -> list[str]:
-    """The reasons to give advice for. A learner whose site refuses the federation counts as failed or lost, although
-    its code is not at fault. The message of a failure also names the evictions that led to it."""
+    """Return the keys of ADVICE that apply to a condition that reports a problem.
+
+    Its reason alone is not enough. A learner whose site's policy refuses the federation is reported as failed or lost,
+    although its code is not at fault. And only the message says that evictions have led to a failure.
+    """
     message = problem["message"]
     reason = problem["reason"]
     if POLICY_REFUSAL not in message:

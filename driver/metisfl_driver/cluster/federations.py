@@ -13,7 +13,7 @@ _GROUP = f"/apis/{API_GROUP}/{API_VERSION}"
 
 
 def federation(cluster: Cluster, name: str) -> Json:
-    """Return the Federation object. Raises ClusterError, which tells a wrong name from a cluster without MetisFL."""
+    """Return the Federation object. Raises ClusterError, which says whether the name is wrong or MetisFL is missing."""
     try:
         found: Json = cluster.get(_path(cluster, name))
     except RefusedError as error:

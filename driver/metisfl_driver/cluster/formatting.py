@@ -30,13 +30,16 @@ def holds(federation: Json, kind: str) -> bool:
 
 
 def is_current(federation: Json) -> bool:
-    """Whether the operator has seen its last edit."""
+    """Return whether the operator has seen the last edit of the federation."""
     generation = federation.get("metadata", {}).get("generation", 0)
     return bool(condition(federation, "Progressing").get("observedGeneration", generation) >= generation)
 
 
 def has_ended(federation: Json) -> bool:
-    """Whether it is complete or has failed, and the operator has seen its last edit, which may continue it."""
+    """Return whether the federation is complete or has failed.
+
+    This is False until the operator has seen its last edit, because that edit may continue the run.
+    """
     return is_current(federation) and (holds(federation, "Complete") or holds(federation, "Failed"))
 
 
@@ -81,8 +84,10 @@ def other_manager(federation: Json) -> str:
 
 
 def state(federation: Json) -> str:
-    """One word: Complete, Failed, Suspended, the reason of Progressing, or Pending if the operator has not set a status
-    yet."""
+    """Return the federation's state as one word.
+
+    It is StateLost, Complete, Failed, Suspended, the reason of the condition Progressing, or Pending without a status.
+    """
     if state_loss(federation):
         return STATE_LOST
     for kind in ("Failed", "Complete", "Suspended"):

@@ -45,7 +45,10 @@ class ForwardedPort:
         self._socket = self._forward.socket(port)
 
     def get(self, target: str, headers: Mapping[str, str], seconds: float) -> HTTPResponse:
-        """The response, whose body has not been read. `seconds` limits each read. Raises ForwardingError."""
+        """Send a GET request, and return the response with its body unread.
+
+        `seconds` limits each read. Raises ForwardingError.
+        """
         connection = http.client.HTTPConnection("localhost", self._port)
         # With a duplicate, the connection stays open until `close`, whenever http.client closes its socket.
         connection.sock = self._socket.dup()

@@ -78,7 +78,7 @@ class LiveView:
         return ChangesDocument(absent=main_condition(found), actions=self._actions, settings=settings)
 
     def _forwarded(self, event: dict[str, str]) -> str:
-        """An event of the controller, with the actions that are possible in a cluster."""
+        """Return a controller's event as text, with its actions replaced by those that are possible in a cluster."""
         if "data" in event:
             changes: Json = json.loads(event["data"])
             event = {**event, "data": json.dumps({**changes, "absent": "", "actions": self._actions})}
@@ -90,7 +90,7 @@ def _action(suspended: bool) -> Action:
 
 
 def _events(lines: Iterable[str]) -> Iterator[dict[str, str]]:
-    """The fields of each complete event. Comments are fields without a name."""
+    """Parse server-sent events, and yield the fields of each complete one. Comments are fields without a name."""
     fields: dict[str, str] = {}
     for line in lines:
         if line:

@@ -21,8 +21,11 @@ def pod_name(federation: str, learner: str | None) -> str:
 
 
 def located(federation: Json, learner: str | None) -> tuple[str, str | None]:
-    """The federation and the learner that `read_log` takes, for a name in a warning or a condition: GROUP-N,
-    AGGREGATOR/LEARNER, or the name of a pod."""
+    """Turn a learner's name, as users see it in warnings and conditions, into the arguments of `read_log`.
+
+    The name can be GROUP-N, AGGREGATOR/LEARNER, or the name of a pod. Returns the name of the federation that has the
+    learner, and the learner's name in it, which is None for the controller.
+    """
     name = federation["metadata"]["name"]
     if learner is None:
         return name, None
@@ -37,8 +40,11 @@ def located(federation: Json, learner: str | None) -> tuple[str, str | None]:
 def read_log(
     cluster: Cluster, federation: str, learner: str | None, follow: bool, tail: int, previous: bool
 ) -> Iterator[str]:
-    """Lines of the log. For a learner whose pod no longer exists, the lines that the operator has kept, or else
-    the last error that it reported to the controller. Raises ClusterError."""
+    """Yield the lines of a learner's log, or of the controller's if `learner` is None.
+
+    If the learner's pod no longer exists, this yields the lines that the operator has kept, or else the learner's last
+    error. Raises ClusterError.
+    """
     pod = pod_name(federation, learner)
     query = {"follow": str(follow).lower(), "tailLines": str(tail), "previous": str(previous).lower()}
     try:
@@ -101,7 +107,7 @@ def _container_to_show(pod: Json) -> str | None:
 
 
 def _kept(cluster: Cluster, federation: str, learner: str, previous: bool) -> list[str]:
-    """The end of the log from when the operator stopped the learner's pod. Raises ClusterError."""
+    """Return the end of a learner's log, which the operator has saved when it stopped the pod. Raises ClusterError."""
     name = logs_secret(federation)
     try:
         entries = cluster.get(f"/api/v1/namespaces/{cluster.namespace}/secrets/{name}").get("data", {})
@@ -115,7 +121,8 @@ def _kept(cluster: Cluster, federation: str, learner: str, previous: bool) -> li
         if last_error := _last_error(cluster, federation, learner):
             message += f". Its last error: {last_error}"
         raise ClusterError(message) from error
-    # Advice says --previous for a learner that crashed, also if it was stopped before it could restart.
+    # Users are advised to pass --previous for a learner that crashed. If it was stopped before it could restart, only
+    # its current log was saved.
     text = entries.get(log_entry(learner, previous=previous)) or entries.get(log_entry(learner, previous=False), "")
     return base64.b64decode(text).decode(errors="replace").splitlines()
 

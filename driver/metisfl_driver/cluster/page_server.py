@@ -62,6 +62,7 @@ class _Handler(BaseHTTPRequestHandler):
                 self._refuse(404, "there is nothing here")
 
     def do_POST(self) -> None:
+        """Pause or resume the federation, by setting `spec.suspend`."""
         suspended = _ACTIONS.get(urlsplit(self.path).path)
         if not self._admitted():
             return

@@ -54,8 +54,10 @@ class Claim:
 
 
 def lost_claim(cluster: Cluster, name: str) -> Claim | None:
-    """The claim that Federation `name` needs again because it has lost its state; None if there is no such
-    federation."""
+    """Return the volume claim that Federation `name` needs again after losing its state.
+
+    Returns None if its state is not lost, or if the Federation cannot be read.
+    """
     try:
         found = federation(cluster, name)
     except ClusterError:
@@ -105,8 +107,11 @@ def claim_manifest(claim: Claim, manifest: Manifest) -> Json:
 
 
 def pod_manifest(claim: Claim, archive: Archive, image: str, user: int | None) -> Json:
-    """A pod for Pod Security level restricted, with the same user as the federation's pods. `user`: None if the
-    platform assigns it."""
+    """Return the manifest of the pod that receives the archive, and unpacks it on the claim's volume.
+
+    It meets the Pod Security level restricted. `user` is the user id of the federation's pods, or None if the platform
+    assigns one.
+    """
     command = ["python", "-m", "metisfl.archive.receiver", "--directory", _MOUNT, "--port", str(_PORT)]
     container = {
         "name": "restore",
@@ -169,6 +174,7 @@ def _assigns_users(cluster: Cluster) -> bool:
 
 
 def _until_ready(cluster: Cluster, path: str, seconds: float) -> None:
+    """Wait until the pod at `path` is ready. Raises ClusterError if it ends, or is not ready within `seconds`."""
     pod = path.rpartition("/")[2]
     deadline = time.monotonic() + seconds
     while True:
@@ -209,7 +215,7 @@ def _create(cluster: Cluster, kind: str, manifest: Json) -> str:
 
 
 def _uid_of(cluster: Cluster, path: str, run: str) -> str | None:
-    """The uid of an object that this run has created. Raises ClusterError."""
+    """Return the uid of the object at `path` if this run has created it, or else None. Raises ClusterError."""
     meta = cluster.get(path).get("metadata", {})
     return str(meta["uid"]) if meta.get("labels", {}).get(_RUN_LABEL) == run else None
 

@@ -21,7 +21,7 @@ START_SECONDS = 600.0
 
 
 def with_controller(cluster: Cluster, name: str) -> Json:
-    """The Federation `name`. If it has ended, its controller is kept or started again, and this waits until it runs.
+    """Return the Federation `name`, and make sure that its controller runs even if the federation has ended.
 
     Raises ClusterError if there is no such federation, if its state is lost, or if the controller does not start.
     """
@@ -62,6 +62,10 @@ def _is_awaited(found: Json) -> bool:
 
 
 def _wait(cluster: Cluster, name: str) -> Json:
+    """Wait until the controller is available, or the federation is suspended or has lost its state.
+
+    Returns the Federation. Raises ClusterError if the controller does not start in time.
+    """
     began = time.monotonic()
     while True:
         time.sleep(POLL_SECONDS)

@@ -70,8 +70,10 @@ class Watch:
     _warnings: NewWarnings = field(default_factory=NewWarnings)
 
     def run(self, seconds: float | None = None) -> Json:
-        """Returns the Federation object once it is Complete or Failed. Raises ClusterError, SpecError, and TimeoutError
-        after `seconds`."""
+        """Show the federation's progress until it is Complete or Failed, and return its Federation object.
+
+        Raises ClusterError, SpecError, and TimeoutError after `seconds`.
+        """
         found = self.source.federation()
         self.display.open(parse_federation(found), "")
         began = self.monotonic()
@@ -99,6 +101,7 @@ class Watch:
         return [line for line in warnings(found) if not line.endswith(shown)]
 
     def _show(self, found: Json) -> None:
+        """Show the controller's progress and new warnings, or else why the controller cannot be asked."""
         if not holds(found, "ControllerAvailable"):
             self._note(main_condition(found))
             return

@@ -69,6 +69,7 @@ def excluded_lines(excluded: Sequence[Exclusion]) -> Iterator[str]:
 
 
 def _lines(result: AnalysisResult) -> Iterator[str]:
+    """Yield the heading of an analysis's result, and then the lines of its tables."""
     match result:
         case RegressionResult():
             yield from _regression(result)
@@ -135,6 +136,7 @@ def _effect_name(result: RegressionResult) -> str:
 
 
 def _diagnostics(result: RegressionResult) -> Iterator[str]:
+    """Yield the notes on splines and interactions, the heterogeneity between sites, and the tests of hazards."""
     if any(term.is_spline for term in result.terms):
         yield "the coefficients of a spline describe one curve together, and are no effects of their own"
     if any(term.entry and not term.is_spline for term in result.terms):
@@ -172,6 +174,7 @@ def _weighted(result: RegressionResult | SurvivalResult) -> str:
 
 
 def _weighting(result: RegressionResult | TableResult | SurvivalResult) -> Iterator[str]:
+    """Yield a description of the weights, and each column's balance before and after weighting."""
     if (weighting := result.weighting) is None:
         return
     treated = _value(result, weighting.treatment, weighting.treated_value)
@@ -191,6 +194,7 @@ def _weighting(result: RegressionResult | TableResult | SurvivalResult) -> Itera
 
 
 def _weighted_baseline(result: TableResult) -> Iterator[str]:
+    """Yield the table of baseline characteristics after weighting, if the result has weighted values."""
     has_difference = len(result.groups) > 1
     rows = []
     for line in result.characteristics:
@@ -244,6 +248,7 @@ def _term(result: RegressionResult, term: Term) -> list[str]:
 
 
 def _baseline(result: TableResult) -> Iterator[str]:
+    """Yield the heading, the table of baseline characteristics by group, and its footnotes."""
     by = f" by {_title(result, result.by)}" if result.by else ""
     yield _heading_of_groups(f"Baseline characteristics{by}", result)
     has_total = any(line.total for line in result.characteristics)
@@ -308,14 +313,18 @@ def _difference(digits: Digits, line: Characteristic) -> str:
         return digits.marked(fixed(line.standardised_difference, 2), any(cell.rounded for cell in line.cells))
     if line.difference_least is not None:
         return range_text(line.difference_least, line.difference_most, 2)
-    # If nothing is hidden, groups differ without variance, which is the largest imbalance.
+    # Without a standardised difference and with nothing hidden, the groups differ but have no variance. That is shown
+    # as an infinite difference.
     shown = [cell for cell in line.cells if cell.percent is not None or cell.deviation is not None]
     nothing_is_hidden = all(cell in shown or cell.count == 0 for cell in line.cells)
     return "∞" if len(shown) > 1 and nothing_is_hidden else HIDDEN
 
 
 def _quartiles_title(cells: Sequence[Cell]) -> str:
-    """Return the title for quartiles. It names a step of 10 or more, whose zeros would look like known digits."""
+    """Return the title of the row with the median and the quartiles.
+
+    If they are rounded to 10 or more, the title says so, because their zeros would look like known digits.
+    """
     step = max((cell.quartile_step or 0 for cell in cells), default=0)
     if step < 10:
         return "median (Q1 to Q3)"
@@ -348,6 +357,7 @@ def _count(result: TableResult, cell: Cell) -> str:
 
 
 def _survival(result: SurvivalResult) -> Iterator[str]:
+    """Yield a Kaplan-Meier result: its heading, each group's median, the log-rank tests, and survival over time."""
     group = _title(result, result.by) if result.by else "group"
     time = _title(result, result.time)
     by = f"; by {group}" if result.by else ""
@@ -433,6 +443,7 @@ def _counts_before(result: SurvivalResult) -> bool:
 
 
 def _survival_at(result: SurvivalResult, curve: Curve, at: CurvePoint | SurvivalAt) -> list[str]:
+    """Return the cells for one time of a curve: the group, the time, the survival, and the number at risk."""
     digits = digits_of(result)
     risk = known(at.at_risk)
     survival = digits.survival(at.survival, at.lower, at.upper)
@@ -494,7 +505,7 @@ def _term_title(result: RegressionResult, name: str) -> str:
 
 
 def _event(column: str, result: RegressionResult | SurvivalResult | TreesResult) -> str:
-    """The column, with the value that is modelled if it has two."""
+    """Return the title of an outcome column. For one with two values, add which is compared against which."""
     title = _title(result, column)
     if result.event_value is None or result.event_reference is None:
         return title

@@ -13,7 +13,7 @@ _MAX_DECIMALS = 8
 
 
 class Digits:
-    """Prints the exact numbers of the team's results."""
+    """Formats the numbers of exact results, which only the study's team sees."""
 
     def estimate(self, value: float | None) -> str:
         """Format an estimate with two decimals, or with two significant digits if it is small."""
@@ -29,7 +29,7 @@ class Digits:
     def interval(self, value: float | None, lower: float | None, upper: float | None) -> str:
         if value is None or lower is None or upper is None or abs(value) < 0.1 or not 0 < upper - lower < 0.02:
             return _interval(self.estimate(value), self.estimate(lower), self.estimate(upper))
-        # The ratio for a small unit would be 1.00 (1.00 to 1.00).
+        # A narrow interval gets more decimals. Otherwise, a ratio per small unit would read 1.00 (1.00 to 1.00).
         decimals = min(math.ceil(-math.log10((upper - lower) / 2)), _MAX_DECIMALS)
         return _interval(*(fixed(each, decimals) for each in (value, lower, upper)))
 
@@ -62,7 +62,10 @@ class Digits:
 
 
 class PublishedDigits(Digits):
-    """Prints the digits that a published number has. Rounding it again, or adding zeros, would make them wrong."""
+    """Formats results that were rounded for publication, with exactly the digits that they have.
+
+    Rounding them again, or adding zeros, would make them wrong.
+    """
 
     def estimate(self, value: float | None) -> str:
         return HIDDEN if value is None else _own_digits(value, 3)

@@ -61,7 +61,7 @@ _ACTIVITY_STYLES = {
 
 
 class LiveDisplay:
-    """Header, round bar, learners, metrics and traffic. Notes scroll above them."""
+    """Redraws the progress of a run on a terminal: its rounds, learners, metrics and traffic. Notes scroll above."""
 
     def __init__(self, console: Console) -> None:
         self._console = console
@@ -126,7 +126,7 @@ def _header(federation: Federation) -> Text:
 
 
 def _rounds(snapshot: Snapshot, federation: Federation, width: int) -> RenderableType:
-    """The bar with the times beside it, or below it on a narrow terminal."""
+    """Return the progress bar of the rounds, with the times beside it, or below it on a narrow terminal."""
     document = snapshot.document
     termination = federation.spec.termination
     if not federation.spec.kind.facts.has_rounds:
@@ -246,6 +246,7 @@ def _errors(document: FederationDocument) -> list[Text]:
 
 
 def _metrics(snapshot: Snapshot, width: int, most: int) -> Table:
+    """Return a table of up to `most` metrics, each with its newest value and a sparkline of its history."""
     table = Table.grid(padding=(0, 2))
     rows = [
         (name, number(trend.values[-1]), f"version {trend.version}", trend.values)

@@ -18,7 +18,7 @@ _PAGE = '<pre style="white-space:pre;overflow-x:auto;line-height:1.4">{code}</pr
 
 
 class NotebookDisplay:
-    """Uses one output of the cell, with notes above the rest."""
+    """Shows the progress of a run in one output of a notebook's cell, with notes above it."""
 
     def __init__(self) -> None:
         self._federation: Federation | None = None
@@ -41,7 +41,7 @@ class NotebookDisplay:
         self._add(Text(text, style="yellow"))
 
     def close(self) -> None:
-        """The last state stays in the notebook."""
+        """Do nothing, so that the last state stays visible in the notebook."""
 
     def _add(self, note: Text) -> None:
         note.no_wrap = True

@@ -60,7 +60,7 @@ class QuietDisplay:
 
 
 class PlainDisplay(QuietDisplay):
-    """Also shows one line for each state, each committed round and each state of an external learner."""
+    """Prints a line for each change of state, each committed round, and each change at an external learner."""
 
     def __init__(self, console: Console) -> None:
         super().__init__(console)
@@ -154,6 +154,7 @@ def _is_paused(learner: LearnerDocument) -> bool:
 
 
 def _round_line(entry: RoundDocument, snapshot: Snapshot, max_seconds: int | None, unit: str) -> str:
+    """Return the line for a committed round: its contributors, its duration, its metrics, and the time left."""
     document = snapshot.document
     total = f"/{document.max_rounds}" if document.max_rounds else ""
     took = entry.ended_at - entry.started_at
@@ -199,6 +200,7 @@ def _metrics_of(version: int, snapshot: Snapshot) -> list[str]:
 
 
 def _state_line(document: FederationDocument) -> str:
+    """Return the line that describes the federation's state, with the controller's reason and message."""
     has_only_evaluators = document.desired_evaluators and not document.desired_learners
     if document.reason == RunReason.ANALYSING or (has_only_evaluators and not document.state.final):
         return document.message

@@ -18,6 +18,7 @@ _PERCENTS = ("5", "25", "50", "75", "95")
 
 
 def statistics_lines(document: StatisticsDocument) -> Iterator[str]:
+    """Yield a table's statistics as lines: the numeric columns, the categories, and notes on what is hidden."""
     if document.count_error is not None:
         yield from _private_lines(document, document.count_error)
         return

@@ -122,9 +122,11 @@ class Definition:
         key_file: Path | None = None,
         address: SiteAddress | None = None,
     ) -> Outcome:
-        """Run the federation to its end. `import_paths`: where learners look for modules, after the folder of the file.
-        `opens`: open the web page of the run in the user's browser. `key_file`: the model key, in place of the
-        run's own. `address`: where sites reach the controller.
+        """Run the federation to its end, and return its outcome.
+
+        Learners look for modules in the folder of the file, and then in `import_paths`. With `opens`, the run's web
+        page is opened in the user's browser. `key_file` replaces the run's own model key. `address` says where sites
+        reach the controller.
 
         Raises RunFolderError, DiskError, and OSError.
         """

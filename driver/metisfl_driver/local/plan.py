@@ -214,7 +214,10 @@ def group_variables(group: LearnerGroup, environment: Mapping[str, str]) -> dict
 
 
 def _gpu_variables(gpus: Sequence[str], turn: int) -> dict[str, str]:
-    """Make one GPU the first, which frameworks use by default. The others stay visible for scripts with many ranks."""
+    """Return the variables that put the GPU for this `turn` first, where frameworks use it by default.
+
+    The other GPUs stay visible, for scripts with several ranks.
+    """
     if len(gpus) < 2:
         return {}
     first = turn % len(gpus)

@@ -148,7 +148,7 @@ def _with_log(name: str, supervisor: Supervisor) -> FailedProcess:
 
 
 def _failed_learner(findings: Findings | None, supervisor: Supervisor) -> FailedProcess | None:
-    """The first local learner that the message of a failed federation names. Its log has the traceback and advice."""
+    """Return the first local learner that the message of a failed federation names, with the end of its log."""
     if findings is not None and findings.document.state is FederationState.FAILED:
         for name in supervisor.restarts():
             if f" {name}: " in f" {findings.document.message}":
@@ -254,6 +254,7 @@ def _write_results(folder: RunFolder, record: RunRecord, findings: Findings, wri
 
 
 def _with_status(outcome: Outcome, document: FederationDocument, now: datetime) -> Outcome:
+    """Return the outcome with the rounds, metrics, warnings and privacy from the controller's status."""
     return replace(
         outcome,
         rounds=document.committed_rounds,

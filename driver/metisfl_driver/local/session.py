@@ -87,7 +87,7 @@ class ScriptUnfinishedError(RunFailedError):
 
 @dataclass(frozen=True)
 class Findings:
-    """The controller's documents at the end of the run."""
+    """What is collected from the controller at the end of a run: its documents, and the saved models."""
 
     document: FederationDocument
     rounds: Sequence[RoundDocument]
@@ -141,7 +141,8 @@ class Session:
     def start(self) -> None:
         """Start the controller, and then the learners once it listens."""
         self._supervisor.start(self._controller_launch(None), decide_controller)
-        # ControllerClient needs them, and the controller takes longer to start. httpx itself imports httpcore later.
+        # Import the HTTP libraries while the controller starts, because ControllerClient will need them. httpx would
+        # only import httpcore at its first use.
         for library in ("httpx", "httpcore"):
             importlib.import_module(library)
         endpoints = self._await_endpoints(self._folder.endpoints)

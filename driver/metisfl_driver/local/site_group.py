@@ -40,7 +40,10 @@ _TERMS = (sys.executable, "-P", "-m", "metisfl_learner.aggregator.terms")
 
 
 class TermsError(Exception):
-    """The federation gave no terms. `code` is the exit status of a learner in the same situation."""
+    """The aggregator could not get its group's settings from the federation.
+
+    `code` is the exit status that a learner would have in the same situation.
+    """
 
     def __init__(self, code: int) -> None:
         super().__init__(f"exit status {code}")
@@ -76,9 +79,10 @@ class SiteGroup:
 
 
 def run_site_group(site: SiteGroup, variables: Mapping[str, str], display: Display) -> Outcome:
-    """Run until the federation has ended. `variables`: environment of the aggregator, see `metisfl_site.environment`.
+    """Run a site's aggregator with its controller and learners, until the federation has ended.
 
-    Raises TermsError, SpecError, RunFolderError, DiskError and OSError.
+    `variables` is the aggregator's environment: see `metisfl_site.environment`. Raises TermsError, SpecError,
+    RunFolderError, DiskError and OSError.
     """
     state = Path(variables[LearnerVariable.STATE_DIR])
     folder = RunFolder(state / "group")
@@ -119,7 +123,8 @@ def run_site_group(site: SiteGroup, variables: Mapping[str, str], display: Displ
     if (refusing := outcome.refused_by) is None:
         return outcome
     message = _refusal_of(refusing)
-    # The aggregator tells the federation of its own refusals. It was stopped before it could know of its learners'.
+    # The aggregator reports its own refusals to the federation. It was stopped before it could learn of a refusal by
+    # one of its learners, so that is reported here.
     if refusing.name != aggregator.name:
         subprocess.run((*_TERMS, message), env=dict(variables), check=False)
     return replace(outcome, message=message)

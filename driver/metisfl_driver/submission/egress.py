@@ -16,8 +16,10 @@ _OPERATORS = {"labelSelector": "app.kubernetes.io/name=metisfl-operator"}
 
 
 def restriction(cluster: Cluster, federation: Federation) -> str | None:
-    """What keeps learners from using HTTPS to any address; None if nothing that the user may read does. Raises
-    ClusterError."""
+    """Return the names of the policies that keep learners from using HTTPS to any address, or None.
+
+    Policies that the user may not read are not found. Raises ClusterError.
+    """
     policies = _listed(cluster, f"/apis/networking.k8s.io/v1/namespaces/{cluster.namespace}/networkpolicies")
     existing = {f"NetworkPolicy {each['metadata']['name']}": each["spec"] for each in policies}
     operators = _listed(cluster, "/apis/apps/v1/deployments", _OPERATORS)

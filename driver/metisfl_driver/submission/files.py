@@ -155,6 +155,10 @@ def _list_folders_above(path: Path, reasons: _Reasons) -> None:
 
 
 def _walk(root: Path, folder: Path, ignores: _Ignores) -> Iterator[tuple[Path, Reason | None]]:
+    """Yield each file below `folder`, with the reason why it is left out, or None if it is sent.
+
+    A folder that is left out as a whole is yielded in place of its files.
+    """
     ignores = [*ignores, *_ignores_in(folder)]
     for path in sorted(folder.iterdir()):
         if _is_of_tools(path):
@@ -226,7 +230,10 @@ def _beginning(path: Path, size: int = _SEARCHED_BYTES) -> bytes:
 
 
 def _named(folder: Path, pattern: str) -> list[tuple[Path, Reason | None]]:
-    """The files that a pattern names, also those in folders."""
+    """Return the files that an --include pattern names, each with the reason why it is still left out, or None.
+
+    Raises SubmissionError if the pattern names nothing in `folder`, or names a model key.
+    """
     relative = _relative(folder, pattern)
     if relative.is_absolute() or ".." in relative.parts or not relative.parts:
         raise SubmissionError(f"--include {pattern}: name a file or folder inside of {folder}")

@@ -24,7 +24,10 @@ _CPU_INDEX = "--extra-index-url https://download.pytorch.org/whl/cpu"
 
 
 def requirements_of_extras(extras: Iterable[str], where: str) -> list[Requirement]:
-    """What pods have to install for these extras of this project. Raises SubmissionError."""
+    """Return what pods have to install, beyond the default image, for these extras of MetisFL.
+
+    Raises SubmissionError for an unknown extra. `where` names the line in the requirements file.
+    """
     own = distribution(OWN)
     known = own.metadata.get_all("Provides-Extra") or []
     declared = [each for each in map(Requirement, own.requires or ()) if canonicalize_name(each.name) != OWN]
@@ -52,7 +55,10 @@ def suits_python(requires_python: str) -> bool:
 
 
 def build_problems(wanted: Iterable[Requirement], versions: Mapping[str, str]) -> Iterator[str]:
-    """Builds that PyPI lacks, or that do not fit the image's. `versions`: of all packages that pods need."""
+    """Yield a message for each requirement whose build is not on PyPI, or does not fit the image's PyTorch.
+
+    `versions` has the versions of all packages that pods need.
+    """
     for each in wanted:
         is_image_torch = each.name == "torch" and str(each.specifier) == f"=={TORCH}+cpu"
         if "+" in str(each.specifier) and not is_image_torch:

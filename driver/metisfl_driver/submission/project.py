@@ -59,7 +59,7 @@ class Project:
         except OSError as error:
             raise SubmissionError(f"{error.filename or file} cannot be read: {error.strerror or error}") from error
         if file.name not in include:
-            # Otherwise more rounds would count as other code.
+            # The Federation file is not sent, because any edit of it, such as more rounds, would count as changed code.
             selection.sent.pop(file.name, None)
             selection.left_out.pop(file.name, None)
         modules |= embedded | for_controller
@@ -80,9 +80,9 @@ class Project:
     def for_sites(
         cls, folder: Path, federation: Federation, embedded: dict[str, str], include: Sequence[str]
     ) -> Project:
-        """The files in `folder` for the sites of a federation that exists. Raises SubmissionError and OSError."""
+        """Select the files in `folder` for an existing federation's sites. Raises SubmissionError and OSError."""
         selection = select(folder, include, _data_paths(federation), records=False)
-        # A Federation describes the other sites, too, and more rounds would count as other code.
+        # Federation files are not sent. They describe the other sites too, and any edit would count as changed code.
         for name, file in list(selection.sent.items()):
             if file.suffix in (".yaml", ".yml") and name not in include and b"metisfl.dev/" in file.read_bytes():
                 del selection.sent[name]
@@ -135,6 +135,7 @@ class Project:
                     yield f"parameter {key} of group {group.name} names {value}, {problem}"
 
     def _missing_for_controller(self) -> Iterator[str]:
+        """Describe the modules and the initial model that the spec names, but the controller's pod would lack."""
         spec = self.federation.spec
         modules = _custom_modules(self.federation) if spec.controller.image is None else []
         for module in modules:
@@ -152,7 +153,10 @@ class Project:
             )
 
     def _lack_of(self, value: str, group: PodOptions) -> str | None:
-        """What the group's pods lack of the file or folder that a parameter may name, and what to do."""
+        """Return what the group's pods would lack of the path `value`, and what to do, or None if nothing is missing.
+
+        The text is the second half of a sentence that names the path.
+        """
         advice = f"mount a volume with it below {workspace.DIRECTORY}, or send it with --include"
         if _is_path(value) and (why := self._why_not_sent(value)):
             return f"which is not sent ({why}); {advice} {value}"

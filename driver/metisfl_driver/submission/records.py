@@ -129,7 +129,10 @@ def _is_column(value: Any) -> bool:
 
 
 def _are_rows(entries: list[Any], *, is_whole_file: bool) -> bool:
-    """Whether most entries share two fields. The entries may also be columns, whose fields are the rows' numbers."""
+    """Return whether the entries look like the rows of a table: most of them have two fields in common.
+
+    Entries that are columns also count. They all have the same fields, which are the rows' numbers.
+    """
     fields = [_fields(entry) for entry in entries if _is_container(entry)]
     counts = Counter(name for each in fields for name in each)
     least = min(MIN_RECORDS, len(entries)) if is_whole_file else MIN_RECORDS
@@ -141,7 +144,7 @@ def _are_rows(entries: list[Any], *, is_whole_file: bool) -> bool:
 
 
 def _fields(entry: Any) -> set[Any]:
-    """The keys of a mapping. The fields of a list are its positions."""
+    """Return the names of an entry's fields: the keys of a mapping, or the positions of a list."""
     if isinstance(entry, dict) and "_target_" in entry:
         return set()  # In Hydra and MONAI, the other keys are the arguments of a class, such as a transform.
     if isinstance(entry, dict) and len(entry) == 1 and isinstance(inner := _entries(entry)[0], dict):
@@ -160,7 +163,7 @@ def _is_container(value: Any) -> bool:
 
 
 def _fields_recur(text: str) -> bool:
-    """Whether most of the text is named values, and most of their names recur as those of a table's fields do."""
+    """Return whether a text mostly consists of named values whose names recur, as the fields of records do."""
     if "{{" in text or "{%" in text:  # A template has placeholders instead of values.
         return False
     field = _XML_FIELD if text.lstrip().startswith("<") else _FIELD
@@ -223,6 +226,7 @@ def _are_mostly_equal(widths: list[int]) -> bool:
 
 
 def _code_has_table(source: str) -> bool:
+    """Return whether Python source has a long string, list or tuple that looks like a table."""
     try:
         with warnings.catch_warnings(action="ignore"):
             tree = ast.parse(source)

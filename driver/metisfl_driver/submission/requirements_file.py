@@ -69,7 +69,10 @@ def refuse_credentials(where: str, text: str) -> None:
 
 
 def _lines(file: Path, including: tuple[Path, ...] = (), constrains: bool = False) -> Iterator[tuple[str, str, bool]]:
-    """Each line's location, its text without comments, and whether it is a constraint; also of included files."""
+    """Yield the lines of a requirements file and of the files that it includes. Raises SubmissionError.
+
+    Each is a tuple of its location, its text without comments, and whether it is a constraint.
+    """
     if file.resolve() in including:
         raise SubmissionError(f"{file} includes itself")
     try:

@@ -54,6 +54,10 @@ class Request:
         return submission
 
     def _submission(self, project: Project, namespace: str | None, cluster: Cluster | None) -> Submission:
+        """Create the objects from an image or from the project's files.
+
+        If the project cannot run without an image of its own, the SubmissionError includes a Dockerfile.
+        """
         if self.from_image is not None:
             return Submission.from_image(project, namespace, self.from_image)
         try:
@@ -81,7 +85,7 @@ def dockerfile(project: Project) -> str:
 def send(cluster: Cluster, submission: Submission) -> Json:
     """Create the objects, or change them if they exist. Returns the Federation. Raises ClusterError."""
     _check_key_secret(cluster, submission.project.federation)
-    # First, so that a Federation that is refused leaves no ConfigMap behind.
+    # A dry run comes first, so that a Federation that is refused leaves no ConfigMap behind.
     federations.apply(cluster, submission.federation, dry_run=True)
     for config_map in submission.config_maps:
         _apply(cluster, config_map)

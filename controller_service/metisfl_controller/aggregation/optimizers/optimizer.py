@@ -36,18 +36,22 @@ class Step:
 
 
 class ServerOptimizer:
-    """The moments for one federation's model."""
+    """Keeps the moments of a server optimiser, and applies its step to the federation's model."""
 
     def __init__(self, step: Step, layout: Layout, allocate: Callable[[int], Buffer] = aligned_zeros) -> None:
-        """`allocate`: allocates zeroed buffers with the given number of bytes, aligned to 64 bytes. It may raise
-        OSError."""
+        """Allocate the moments, and fill them with their initial values.
+
+        `allocate` returns a zeroed buffer of the given number of bytes, aligned to 64 bytes. It may raise OSError.
+        """
         self._step = step
         self._offsets, self._nbytes = _offsets(layout)
         self._moments = {name: self._filled(allocate(self._nbytes), value) for name, value in step.initial.items()}
 
     def step(self, sums: SegmentSums, divisor: float, share: float, base: NDArray[Any], out: NDArray[Any]) -> None:
-        """out = base + step(sums / divisor + share · base). Also updates the moments of this segment. Raises ValueError
-        if a result is not finite."""
+        """Apply one optimiser step to a segment, and update that segment's moments.
+
+        The result is out = base + step(sums / divisor + share · base). Raises ValueError if it is not finite.
+        """
         moments = tuple(self._of(sums.encoded.segment, moment) for moment in self._moments.values())
         bad = 0
         for start, stop in tiles(out.size, read=[sums.values, base], written=[out, *moments]):

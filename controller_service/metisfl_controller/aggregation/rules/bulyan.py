@@ -65,7 +65,7 @@ class Bulyan(GatheringRule):
 
 
 def bulyan_selection(distances: Floats, byzantine: int) -> list[int]:
-    """The θ = K − 2f updates of the first step, in the order of their selection."""
+    """Return the positions of the K − 2f updates that repeated Krum selects, in the order of their selection."""
     left = np.arange(len(distances))
     chosen = []
     while len(left) > 2 * byzantine:

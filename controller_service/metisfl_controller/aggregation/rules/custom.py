@@ -63,7 +63,7 @@ class Custom(ConfiguredRule):
 
     @classmethod
     def kept_bytes(cls, spec: AggregationSpec, layout: Layout, learners: int) -> int:
-        """An estimate for the arrays of the user's code: two models in float32."""
+        """Return an estimate of the memory that the user's rule needs: the size of two models in float32."""
         return sums_bytes(layout)
 
     def reset(self) -> None:

@@ -57,8 +57,11 @@ class FedRec(WeightedMean):
         *,
         recompute_every: int = 1000,
     ) -> None:
-        """`encoding` is that of the uploads. The sums are computed again after `recompute_every` replacements, or in
-        every round if that is 0."""
+        """Create the rule for uploads with this `encoding`.
+
+        To limit rounding errors, the sums are computed again from the stored models after `recompute_every`
+        replacements, or in every round if that is 0.
+        """
         super().__init__(Encoding(encoding.layout, Codec.FLOAT32), replace(options, clip=None))
         self._uploads = encoding
         self._clip = options.clip
@@ -158,7 +161,7 @@ class FedRec(WeightedMean):
         self._recompute()
 
     def _whole(self, upload: Staged, base: Buffer | None) -> Buffer:
-        """The model that an upload stands for."""
+        """Return the whole model that results from an upload, after its update has been clipped and scaled."""
         scale = upload.scale * (1.0 if self._clip is None else self._clip.scale(upload.content, base))
         if scale == 1.0 and not self._uploads.updates:
             return upload.content

@@ -42,8 +42,10 @@ class GatheringRule(ConfiguredRule):
     rounding."""
 
     def __init__(self, encoding: Encoding, *, allocate: Callable[[int], Buffer] = aligned_zeros) -> None:
-        """`encoding`: that of the uploads. `allocate`: allocates zeroed buffers for new models, aligned to 64 bytes. It
-        may raise OSError."""
+        """Create the rule for uploads with this `encoding`.
+
+        `allocate` returns zeroed buffers for new models, aligned to 64 bytes. It may raise OSError.
+        """
         self._encoding = encoding
         self._allocate = allocate
         self.needs_base = self.compares
@@ -60,7 +62,7 @@ class GatheringRule(ConfiguredRule):
 
     @classmethod
     def kept_bytes(cls, spec: AggregationSpec, layout: Layout, learners: int) -> int:
-        """A tile of sums, and the inner products of the updates, while the round is finished."""
+        """Return the memory for one tile of sums and, if the rule compares updates, for their inner products."""
         tile = min(TILE, max(segment.elements for segment in layout.segments))
         return 8 * tile + (products.nbytes(learners, tile) if cls.compares else 0)
 
@@ -68,8 +70,11 @@ class GatheringRule(ConfiguredRule):
         """Do nothing, because these rules have no state."""
 
     def finish(self, base: Buffer | None, last: Sequence[Staged]) -> Buffer:
-        """The new model. Raises ValueError if there are fewer uploads than the rule needs, or if a result is out of the
-        range of its dtype."""
+        """Aggregate the uploads that have a positive weight, and return the new model.
+
+        Raises ValueError if there are fewer of them than the rule needs, or if a result is out of the range of its
+        dtype.
+        """
         counted = [upload for upload in last if upload.weight > 0]
         if len(counted) < self.minimum:
             raise ValueError(

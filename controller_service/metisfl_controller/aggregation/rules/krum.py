@@ -34,7 +34,7 @@ Integers = NDArray[np.int64]
 
 
 class MultiKrum(GatheringRule):
-    """The mean of the `select` best updates; `select` of None means all but f."""
+    """Averages the `select` updates with the best Krum scores. By default, it leaves out the `byzantine` worst."""
 
     implements: ClassVar[AggregationRule] = AggregationRule.MULTI_KRUM
     compares: ClassVar[bool] = True
@@ -72,7 +72,7 @@ class MultiKrum(GatheringRule):
 
 
 class Krum(MultiKrum):
-    """The single best update, unchanged."""
+    """Applies only the update with the best Krum score."""
 
     implements: ClassVar[AggregationRule] = AggregationRule.KRUM
 

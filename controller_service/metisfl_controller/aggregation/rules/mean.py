@@ -160,7 +160,11 @@ class WeightedMean(ConfiguredRule):
             self._optimizer.restore(state)
 
     def _terms(self, uploads: Sequence[Staged], base: Buffer | None) -> tuple[list[Term], list[Term]]:
-        """The terms of each upload in the sums of averaged segments, and in those of stepped ones."""
+        """Count the uploads in the round's weights, and return their weighted terms as two lists.
+
+        The first list is for tensors that are only averaged. The second is for trainable floating-point tensors, to
+        which clipping and the server optimiser apply.
+        """
         plain = []
         stepped = []
         for upload in uploads:
@@ -177,7 +181,7 @@ class WeightedMean(ConfiguredRule):
         return plain, stepped
 
     def _share_of_base(self, divisor: float) -> float:
-        """The factor of the base that is added to the quotient of a stepped segment's sums."""
+        """Return the factor by which the base model is added to sums / divisor, for trainable tensors."""
         return 1.0 if self._encoding.updates else 1.0 - self._stepped_total / divisor
 
 

@@ -55,7 +55,7 @@ _LEARNERS = "control_learners"
 
 @dataclass(frozen=True)
 class Part:
-    """A learner's part in c: its weight, and the stamp's number of its c_k."""
+    """Records how a learner counts in the global control variate: its weight, and the number of its own variate."""
 
     weight: float
     number: int
@@ -63,8 +63,10 @@ class Part:
 
 @dataclass
 class _Round:
-    """The parts of the learners that have uploaded in a round, and the learners whose change does not continue their
-    part in c."""
+    """Collects the parts of the learners that upload in one round.
+
+    `broken` lists those whose control variate no longer matches the one that the global variate includes.
+    """
 
     parts: dict[str, Part] = field(default_factory=dict)
     broken: list[str] = field(default_factory=list)
@@ -146,6 +148,7 @@ class Scaffold(ConfiguredRule):
         return {**self._mean.state(), _VARIATE: self._variate, _LEARNERS: learners}
 
     def restore(self, state: Mapping[str, Buffer]) -> None:
+        """Continue with a stored control variate and optimiser state. Raises ValueError if they do not fit."""
         if state and state.keys() == self._mean.state().keys():
             self._mean.restore(state)  # Another federation has left only the moments.
             return
@@ -174,7 +177,10 @@ class Scaffold(ConfiguredRule):
         return terms
 
     def _continues_its_part(self, upload: Staged, stamp: Stamp) -> bool:
-        """Return whether an upload's change starts from the variate, and has the weight, that its learner has in c."""
+        """Return whether an upload's control variate follows on from the one that the global variate includes.
+
+        This requires the same generation, the expected previous number, and an unchanged weight.
+        """
         if stamp.generation != self._generation:
             return False
         known = self._parts.get(upload.learner)

@@ -36,7 +36,7 @@ class CodeCheck:
     folders: Sequence[Path] = ()
     _at_start: CoordinatorCode = field(default_factory=CoordinatorCode, init=False)
     _edited: CoordinatorCode = field(default_factory=CoordinatorCode, init=False)
-    """The coordinator's copy when it was last read. New code can be offered without a restart."""
+    """The coordinator's copy of the code, as it was last read. It can be edited without a restart."""
 
     _divides_since: dict[str, int] = field(default_factory=dict, init=False)
     """For each site that `check_partition` has warned of: the newest version at that time."""
@@ -47,7 +47,7 @@ class CodeCheck:
             self.expected = self.expected or self._at_start.sha256
 
     def needs_whole_partition(self, request: pb.JoinRequest) -> bool:
-        """Return whether a learner that has joined must get partition 0 of 1, so that it uses all of its site's table.
+        """Return whether a joining learner must get partition 0 of 1, so that it uses all of its site's table.
 
         Earlier releases apply `divide` by `context.partition`. That can only be changed for code that is known to make
         no other use of it, and not for an aggregator, whose group cannot resume with another partition.
@@ -131,6 +131,7 @@ class CodeCheck:
             self._compare(request.code_sha256, before)
 
     def _record(self, learner: str, request: pb.JoinRequest) -> None:
+        """Record from which round a learner uses its new code, and warn if the code has changed during the run."""
         record = self.committed.code
         warnings = self.committed.warnings
         latest = self.committed.latest

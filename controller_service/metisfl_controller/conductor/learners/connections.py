@@ -117,7 +117,7 @@ class Connections:
     _is_model_chosen: bool = False
     """Whether a learner's model is becoming version 0, so that it is too late to agree on a layout."""
 
-    # ---- coming
+    # ---- joining
 
     def join(self, request: pb.JoinRequest) -> Learner:
         """Check that a learner supports what the federation needs, and give it a lease. Raises JoinRefusedError."""
@@ -212,8 +212,11 @@ class Connections:
         return stream
 
     def _agree_on_layout(self, arriving: Learner) -> None:
-        """Learners of release 0.3 cannot change their layout, so those that can are refused, and return with that one.
-        Raises StreamRefusedError if `arriving` is one of them."""
+        """Make learners agree on the layout of release 0.3, if some of them can only use that one.
+
+        A newer learner that offers the earlier layout is refused, and then joins again with it. Raises
+        StreamRefusedError if `arriving` is such a learner.
+        """
         self._is_layout_offered |= arriving.offers_earlier_layout
         if not self._is_layout_offered:  # Comparing thousands of learners with each other would take long.
             return
@@ -227,11 +230,13 @@ class Connections:
                 if later is arriving:
                     raise refused
 
-    # ---- being there
+    # ---- connected learners
 
     def heartbeat(self, learner: Learner, beat: pb.Heartbeat, age: float = 0.0) -> None:
-        """A learner reports its activity of `age` seconds ago. If its code does not respond, it counts as lost until it
-        does."""
+        """Record the activity that a learner had `age` seconds ago.
+
+        A learner whose code does not respond counts as lost until it responds again.
+        """
         if self.hides_activity and not learner.evaluator:
             return
         learner.activity = _ACTIVITIES.get(beat.activity, "Idle")
@@ -290,7 +295,7 @@ class Connections:
         for stream in self._streams.values():
             stream.outbox.put_nowait(task)
 
-    # ---- going
+    # ---- leaving
 
     def close_stream(self, stream: TaskStream) -> None:
         """Close a stream whose connection was lost. The learner can return until its lease ends."""
@@ -402,6 +407,10 @@ class Connections:
         return self._layout_mismatch(learner)
 
     def _layout_mismatch(self, learner: Learner) -> str | None:
+        """Return how a learner's tensors differ from the federation's, or None if they match or are not known yet.
+
+        If the learner only has other names for the same tensors, these are recorded in `learner.own_names`.
+        """
         expected = self.committed.layout
         unsent = self.committed.unsent
         if expected is None or learner.layout is None:
@@ -430,7 +439,10 @@ class Connections:
         return _OTHER_LAYOUT + "; ".join(differences)
 
     def ties_are_known(self, asked: str) -> bool:
-        """Whether tied tensors can be sent once. If tensors are frozen, all learners support this."""
+        """Return whether the initial model of the learner `asked` may contain tied tensors only once.
+
+        All learners must support that. They do if the model has frozen tensors, which need the same capability.
+        """
         return self.registry.learners[asked].unsent.frozen is not None or self.registry.all_support_partial_models
 
     def _mark_lost(self, learner: Learner, why: str) -> None:
@@ -460,7 +472,10 @@ def _only_flags_differ(one: Layout, other: Layout) -> bool:
 
 
 def _is_same_model(one: Learner, other: Learner) -> bool:
-    """Whether they only disagree on which tensors are trainable or frozen."""
+    """Return whether two learners have different layouts for tensors of the same names, dtypes and shapes.
+
+    They then only disagree on which tensors are trainable or frozen.
+    """
     assert one.layout is not None
     assert other.layout is not None
     return one.layout != other.layout and _sizes(one.layout, one.unsent) == _sizes(other.layout, other.unsent)

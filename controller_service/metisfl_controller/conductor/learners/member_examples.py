@@ -8,7 +8,10 @@ from metisfl_controller.state.registry import Registry
 
 
 def member_examples(plan: Plan, registry: Registry, committed: CommittedState) -> dict[str, int]:
-    """The examples that each learner has announced. The history covers those that this controller has not met."""
+    """Return the number of training examples of each member.
+
+    For a learner that has not joined this controller, the number comes from the stored history.
+    """
     examples = dict(committed.examples)
     for name, learner in registry.learners.items():
         if learner.train_examples and not learner.evaluator:

@@ -20,7 +20,7 @@ _KINDS = {
 
 
 def task_message(dispatch: Dispatch, spec: FederationSpec, now: float) -> pb.Task:
-    """The message for the learner at time `now`."""
+    """Return the message that sends a task to its learner. The deadline in it is counted from `now`."""
     task = dispatch.task
     training = training_of(spec.training, seed=dispatch.round if dispatch.seed is None else dispatch.seed)
     if dispatch.steps:

@@ -10,14 +10,14 @@ from metisfl_controller.rounds.machine import Machine
 from metisfl_controller.state.committed import CommittedState
 
 SAVE_SECONDS = 30.0
-"""The most active time that is not counted if the controller is killed."""
+"""The active time is stored at this interval, so at most this much is lost if the controller is killed."""
 
 _NOTABLE_FRACTION = 0.1
 
 
 @dataclass
 class ActiveTime:
-    """Observes the state machine, which counts the time."""
+    """Stores the active time that the state machine counts, so that a restarted controller continues from it."""
 
     machine: Machine
     committed: CommittedState

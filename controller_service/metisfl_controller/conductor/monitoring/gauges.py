@@ -36,7 +36,10 @@ def update_gauges(metrics: ControllerMetrics, machine: Machine, connections: Con
 
 
 def _first_deadline(machine: Machine) -> float:
-    """When the open round is overdue, not counting the time in which it has waited for sites; 0 if none is open."""
+    """Return the time at which the open round becomes overdue, or 0 if no round is open.
+
+    Time in which the round has waited for absent sites does not count.
+    """
     status = machine.round
     if status is None:
         return 0

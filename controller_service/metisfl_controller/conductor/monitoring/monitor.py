@@ -64,7 +64,9 @@ class Monitor:
         self.population = Population()
 
     def account(self, plan: Plan) -> Account | None:
-        """Who has made the newest version, or the final one; None if there is none yet, or if that is secret."""
+        """Return the learners' contributions to the newest version, or None if there is none or participants are
+        secret.
+        """
         if plan.sampling_rate is not None:
             return None
         committed = self._committed
@@ -171,8 +173,10 @@ class Monitor:
         self._warnings.add(WarningReason.METRIC_LEFT_OUT, message, learner=learner, round=number)
 
     def versions_missed(self, spec: FederationSpec, missed: m.VersionsMissed) -> None:
-        """Warn that an evaluator has skipped versions, if that matters. If there is one evaluator and nothing depends
-        on its metrics, they only have a gap."""
+        """Warn that an evaluator has skipped versions, if this can affect the results.
+
+        It cannot if there is only one evaluator, and neither the best version nor termination depends on its metrics.
+        """
         users = (spec.evaluation.best, spec.termination.target_metric, spec.termination.plateau)
         decide = any(each is not None and each.source is MetricSource.EVALUATORS for each in users)
         if decide or self._registry.desired_evaluators > 1:
@@ -284,7 +288,10 @@ class Monitor:
                 self._check_contribution(learner)
 
     def _expected_learners(self) -> set[str]:
-        """Learners that were selected, or were kept out by a problem. Asynchronous rounds record no selection."""
+        """Return the learners that should have contributed: those that were selected, or were kept out by a problem.
+
+        Asynchronous rounds record no selection, so all learners that have joined count there.
+        """
         registry = self._registry
         joined = {
             name for name, each in registry.learners.items() if self._asynchronous or each.message or each.failure

@@ -59,8 +59,11 @@ class SharedSteps:
         return self._steps[key]
 
     def reported(self, spent: Spent) -> None:
-        """A learner that has spent more than all known sums cost took part in others, which an older backup lacks.
-        They count as steps like the latest one."""
+        """Count steps that this controller does not know of, if a learner reports a higher cost than the known steps
+        have.
+
+        This happens after an older backup was restored. Each unknown step is assumed to be like the latest one.
+        """
         if not self._steps:
             return
         *_, step = self._steps.values()

@@ -18,7 +18,7 @@ from metisfl_controller.state.privacy import Spender
 
 
 class Spenders:
-    """The learners of a federation with unit Example or Person."""
+    """Records how much privacy each learner may have spent, in a federation with unit Example or Person."""
 
     def __init__(self, committed: CommittedState, background: Background) -> None:
         self._committed = committed
@@ -49,7 +49,11 @@ class Spenders:
         return self._known.get(learner, Spender())
 
     def joined(self, learner: str, spec: FederationSpec) -> bool:
-        """Record that a learner has joined, and return whether it is new and late."""
+        """Record that a learner has joined, and return whether it is late.
+
+        A late learner has a new name and joins after training has begun, so it may be an earlier site under another
+        name.
+        """
         if self._unreported.pop(learner, 0) > 0:
             self._interrupted.add(learner)
         if learner in self._known:
@@ -68,7 +72,7 @@ class Spenders:
         self._unreported[learner] += 1
 
     def has_unreported(self, learner: str) -> bool:
-        """Whether it may have trained before it joined again, so that only its own record has the cost."""
+        """Return whether a learner may have trained before it joined again, without reporting the privacy cost."""
         return learner in self._interrupted
 
     def reported(self, learner: str, epsilon: float) -> None:
@@ -80,11 +84,11 @@ class Spenders:
             self._set(learner, replace(self[learner], epsilon=epsilon))
 
     def earlier_names(self, learner: str) -> Iterator[str]:
-        """The learners that it may replace: none of them has reported since it joined."""
+        """Return the names that a late learner may have had before: those that have not reported since it joined."""
         return iter(self._earlier_names.get(learner, ()))
 
     def may_have_spent(self, learner: str) -> bool:
-        """Whether its rows may have been used already."""
+        """Return whether a learner's rows may already have cost privacy."""
         return self[learner].is_late or self[learner].epsilon > 0 or learner in self._committed.contributions
 
     def _set(self, learner: str, spender: Spender) -> None:

@@ -29,7 +29,7 @@ from metisfl_controller.state.privacy import Spent
 
 @dataclass(frozen=True)
 class PlannedRound:
-    """A round with unit Learner. `after`: the budget when it has been charged."""
+    """The noise that is planned for a round with unit Learner. `after` is the budget once the round is charged."""
 
     noise_multiplier: float
     expected_participants: float
@@ -78,8 +78,10 @@ class PrivacyAccount:
 
     @property
     def _epsilon(self) -> float:
-        """The ε that has been spent. A row is either trained on or held out, so the account that has spent more
-        counts."""
+        """The ε that has been spent: the larger of the cost of training and the cost of evaluation.
+
+        The two are not added, because a row is either trained on or held out.
+        """
         assert self._spec is not None
         held_out = 0.0
         delta = float(self._spec.delta)
@@ -171,7 +173,7 @@ class PrivacyAccount:
             self.cannot_know("the group behind an aggregator may have spent more than it reports")
 
     def fill(self, task: pb.Task, learner: str, rounds: int, is_connected: Callable[[str], bool]) -> None:
-        """Add the plan to a TRAIN task. `rounds`: the number of the last planned one."""
+        """Add to a TRAIN task what the learner needs to plan its privacy budget. `rounds` is the last planned round."""
         if not self.noise.facts.at_learners:
             return
         self._spenders.trains(learner)
@@ -231,7 +233,7 @@ class PrivacyAccount:
         return True
 
     async def charge_round(self) -> PlannedRound:
-        """Returns the round that was planned last, when its cost is on disk. Raises StateError."""
+        """Charge the planned round to the privacy budget, and return it once the cost is on disk. Raises StateError."""
         planned = self._planned
         self._planned = None
         assert planned is not None

@@ -51,7 +51,7 @@ class RequestedRound:
 
     @classmethod
     def stored(cls, found: StoredRequest, now: float) -> RequestedRound:
-        """A request that an earlier controller received."""
+        """Restore a request that an earlier controller has received. An expired deadline starts again from `now`."""
         deadline_at = found.deadline_at
         if deadline_at <= now:
             # A parent that still needs the round has a new deadline too, as after `--resume`.
@@ -75,7 +75,10 @@ class RequestedRound:
             task.privacy.divergences[:] = map(max, zip_longest(task.privacy.divergences, parents, fillvalue=0.0))
 
     async def take_model(self, base_version: int, committed: CommittedState) -> Buffer:
-        """The model, which will be committed as this version. Raises StateError."""
+        """Store the request with the version number that its model will get, and hand over the model.
+
+        Raises StateError.
+        """
         assert self.model is not None
         model = self.model
         self.model = None
@@ -129,6 +132,7 @@ def _evaluation(metrics: Mapping[str, Mean], totals: Mapping[str, Total]) -> Eva
 
 
 def _result(record: RoundRecord, spent: Spent | None) -> TrainingSummary:
+    """Summarise a committed round of the group, and the privacy that it has spent, for the aggregator."""
     reports = record.contributed.values()
     means = record.training_means
     examples = sum(report.examples for report in reports)

@@ -44,7 +44,7 @@ class RoundRequests:
         self.handle(m.EndRequested(asked.complete, asked.message))
 
     def budget_spent(self) -> None:
-        """Note that a learner cannot pay for the requested round."""
+        """Note that a learner's privacy budget does not suffice for the requested round."""
         if self.current is not None:
             self.current.budget_spent = True
 

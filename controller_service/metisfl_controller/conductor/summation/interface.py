@@ -25,7 +25,9 @@ class Summation(Protocol):
         """Prepare for a round that begins, or begins again."""
 
     async def flaw(self, task_id: str, content: Buffer) -> str | None:
-        """Why the encrypted result of a task cannot be used, as far as that shows without the key."""
+        """Return why the encrypted result of a task cannot be used, or None if nothing is wrong that shows without the
+        key.
+        """
 
     def execute(self, command: m.SummationCommand) -> None:
         """Execute a command of the scheme's training. Its result is reported as an event."""
@@ -34,7 +36,10 @@ class Summation(Protocol):
         """Report a learner's reply to a step of the scheme as an event. Raises ValueError if it is invalid."""
 
     def update(self, learner: str, task_id: str) -> AbstractAsyncContextManager[Download | None]:
-        """Another learner's upload, while this learner downloads it; None if it may not."""
+        """Return a context that lets `learner` download the update of another learner's task.
+
+        The context yields None if the learner may not download it.
+        """
 
     async def before_finish(self, commit: m.CommitRound) -> m.Event | None:
         """Prepare the round's sum for the aggregation rule, for example by removing its masks.

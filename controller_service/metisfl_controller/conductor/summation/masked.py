@@ -32,11 +32,17 @@ DOMINANT_FRACTION = 0.9
 """From this fraction of a sum's weight on, the other updates hardly hide a learner's own."""
 
 ROOM_GROWTH = 4
-"""After each wrap, sums get this many times more room. So updates that vary a lot soon keep their 32 bits."""
+"""The factor by which the headroom of packed sums grows after each overflow.
+
+Updates whose size varies a lot are therefore soon sent with all 32 bits.
+"""
 
 
 async def stored_progress(committed: CommittedState) -> masks.SumStored | masks.SumDiscarded | None:
-    """What an earlier controller did last with the masked sum of an uncommitted round. Raises StateError."""
+    """Return whether an earlier controller has stored or discarded the masked sum of an uncommitted round.
+
+    The result is an event for the state machine, or None if there is no such sum. Raises StateError.
+    """
     masked = await committed.in_store(committed.store.masked_sum)
     if masked is None:
         return None
@@ -115,6 +121,7 @@ class MaskedSummation(ClearSummation):
         self._connections.handle(event_of(learner, reply))
 
     async def before_finish(self, commit: m.CommitRound) -> m.Event | None:
+        """Remove the masks from the round's sum. Returns the event that reports a failure, or None on success."""
         assert isinstance(commit.before_finish, masks.RemoveMasks)
         try:
             await self._remove_masks(commit.before_finish)

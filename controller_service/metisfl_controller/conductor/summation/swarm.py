@@ -21,7 +21,7 @@ from metisfl_controller.transfers.downloads import Download, update_download
 
 
 class _Merged(Rule):
-    """The new version is what a learner has uploaded."""
+    """A rule that computes nothing: it returns the model that the merging learner has uploaded."""
 
     version: Buffer | None = None
 
@@ -47,7 +47,7 @@ class SwarmSummation(ClearSummation):
         self._rule = _Merged()
         self._merger = ""
         self._updates: dict[str, TaskId] = {}
-        """What that learner may download, by id."""
+        """The updates that the merging learner may download, by task id."""
         self._readers: Counter[TaskId] = Counter()
         """Open downloads of each update. One whose connection broke can still be open when the next begins."""
 
@@ -75,6 +75,7 @@ class SwarmSummation(ClearSummation):
                 raise TypeError(f"{type(command).__name__} is not a command for a swarm")
 
     def _ask(self, command: swarm.AskToMerge) -> None:
+        """Send a MERGE task to a learner, and allow it to download the round's updates."""
         task = command.task
         number = task.base_version + 1
         self._merger = task.learner
@@ -97,6 +98,7 @@ class SwarmSummation(ClearSummation):
 
     @asynccontextmanager
     async def update(self, learner: str, task_id: str) -> AsyncIterator[Download | None]:
+        """Yield the download of a round's update, or None unless `learner` is the one that merges it."""
         task = self._updates.get(task_id)
         if learner != self._merger or task is None:
             yield None

@@ -68,7 +68,10 @@ class Analyses(SumsHost[Asked]):
 
     @property
     def has_begun(self) -> bool:
-        """Whether the contributors are fixed."""
+        """Whether the census, the first sum of the analyses, has been taken.
+
+        It fixes the contributors of all later sums.
+        """
         return _CENSUS in self.rounds.sums
 
     @property
@@ -203,8 +206,11 @@ class Analyses(SumsHost[Asked]):
         return await self.rounds.total(_CENSUS, self._census.shape, on_answer=self._own_census.__setitem__)
 
     async def _total(self, step: Step) -> Summands:
-        """The sum of exactly the contributors of the census. Late questions are nearly equal, so a total without one of
-        them would reveal that one's sums. Raises SumError."""
+        """Return the sum of the answers to a step, from exactly the contributors of the census.
+
+        The later questions of an analysis are nearly equal. So a total that lacks one contributor could be compared
+        with an earlier one, and would reveal that contributor's sums. Raises SumError.
+        """
         if step.analysis not in self._entries:
             raise SumError(f"spec.analyses has no '{step.analysis}'")
         census = await self._take_census()

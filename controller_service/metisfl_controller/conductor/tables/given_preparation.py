@@ -30,14 +30,14 @@ class GivenPreparation:
 
     @property
     def for_join(self) -> str:
-        """JoinResponse.preparation; empty if the model cannot be used."""
+        """The value of JoinResponse.preparation, as JSON. It is empty if the model cannot be used."""
         return self._committed.store.preparation
 
     async def settled(self) -> None:
         await self._settled.wait()
 
     async def read(self, given: Awaitable[BinaryIO | None] | None) -> None:
-        """Read the preparation from the given model while there is no version 0, and from that after a restart."""
+        """Read the table's preparation from the newest stored version, or else from the `given` file."""
         committed = self._committed
         latest = committed.latest
         try:

@@ -38,7 +38,10 @@ _UPGRADED = "Presence among upgraded learners"
 
 
 class Statistics(SumsHost[Question]):
-    """The table of one federation. In a group, the aggregator asks for the sums and brings the parent's statistics."""
+    """Collects and stores the statistics of a federation's table.
+
+    In a group, the aggregator asks for the sums, and passes on the statistics of the parent federation.
+    """
 
     _keeps_requested = True  # The aggregator asks for the moments before each answer.
 
@@ -69,7 +72,10 @@ class Statistics(SumsHost[Question]):
 
     @property
     def for_join(self) -> str:
-        """JoinResponse.statistics. Without training, learners get them with the end of the federation instead."""
+        """The value of JoinResponse.statistics, as JSON.
+
+        It is empty in a federation without training, whose learners get the statistics when it ends.
+        """
         return "" if self.table.statistics is StatisticsMode.ONLY else self._json
 
     @property
@@ -102,6 +108,7 @@ class Statistics(SumsHost[Question]):
             return None
 
     async def _collect(self) -> None:
+        """Ask the learners all questions about their tables. Then commit the statistics, or fail the run."""
         table = self.table
         try:
             if self._private is not None:
@@ -127,7 +134,10 @@ class Statistics(SumsHost[Question]):
             await self.commit(document.model_copy(update={"excluded": excluded}))
 
     async def _least_rows(self, rows: int) -> int:
-        """The number of rows that are certain to be those of `minCount` persons. `rows`: all. Raises SumError."""
+        """Return the smallest number of rows that is certain to cover `minCount` persons.
+
+        `rows` is the number of rows at all sites together. Raises SumError.
+        """
         min_count = self.table.min_count
         if self.table.person is None or min_count == 1:
             return min_count
@@ -142,8 +152,11 @@ class Statistics(SumsHost[Question]):
         return least_rows(total.counts, min_count)
 
     async def _values_of_few_sites(self) -> dict[str, list[bool]]:
-        """Return the values that must be merged, and the numbers that must be rounded. Without masks, there are none.
-        Raises SumError."""
+        """Return, for each column, which of its values too few sites have.
+
+        The statistics merge or round these values, so that they do not reveal one site's sums. The result is empty
+        without masks. Raises SumError.
+        """
         minimum = self._plan().min_contributors
         if not minimum:
             return {}
@@ -226,6 +239,8 @@ class Statistics(SumsHost[Question]):
         return self._connections.registry.learners[learner].column_sums
 
     async def _sum(self, question: Question, quorum: Quorum = NO_QUORUM) -> Summands:
+        """Return the total of a question. Raises UnknownQuestionError if a learner's release cannot answer it."""
+
         def knows(learner: str) -> bool:
             if isinstance(question, RowsOfPersons):
                 return self._connections.registry.learners[learner].rows_of_persons

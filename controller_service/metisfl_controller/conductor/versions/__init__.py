@@ -1,1 +1,1 @@
-"""The way from an upload to a version of the model: validation, folding, committing, and serving it to learners."""
+"""Turns uploads into versions of the model: validates them, adds them up, commits the result, and serves it."""

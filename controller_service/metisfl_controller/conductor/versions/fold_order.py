@@ -67,7 +67,10 @@ class LearnerOrder(FoldOrder):
     """Folds one upload of each learner, in the order of the learners, so that the result is deterministic."""
 
     def __init__(self, participants: Callable[[], Mapping[str, Participant]]) -> None:
-        """`participants` returns those of the open round, by learner. They can be added, but not removed."""
+        """Create the order for the round whose participants the function `participants` returns, by learner.
+
+        Participants may be added during a round, but not removed.
+        """
         super().__init__()
         self._participants = participants
         self._task_of: dict[str, TaskId] = {}

@@ -38,7 +38,11 @@ _ROUND_TRIP_BYTES = ATTACHED_BYTES
 
 @dataclass(frozen=True)
 class Held:
-    """The held model of a version, which is never modified. `difference` leads to it from the previous one, if any."""
+    """The model that learners hold for one version with codec Int4. It is never modified.
+
+    `whole` is its complete download. `difference` is the download that leads to it from the previous held model, if
+    there is one.
+    """
 
     model: Buffer
     whole: HeldDownload
@@ -57,7 +61,10 @@ class HeldModels:
         """The differences between consecutive versions, without gaps and with the newest last."""
 
     async def following(self, version: int, sections: Sections, model: Buffer, *control: Buffer) -> Held:
-        """The held model of a new version. `sections`: those of a whole download. Raises OSError."""
+        """Compute the model that learners will hold for a new version, and its difference from the previous one.
+
+        `sections` describes a whole download. The result is only served after `add`. Raises OSError.
+        """
         previous = self._newest
         differences = difference_sections(sections)
         if previous is not None:
@@ -91,8 +98,11 @@ class HeldModels:
         return self._wholes[version].step.after if version in self._wholes else b""
 
     def step(self, version: int, checksum: bytes) -> HeldDownload | None:
-        """The next download of a learner that holds the model with this checksum, and needs that of `version`. None if
-        it has to train on the version itself."""
+        """Return the next download that takes a learner from the model with this checksum to the held model of
+        `version`.
+
+        Returns None if that model is no longer available, so that the learner has to train on the version itself.
+        """
         whole = self._wholes.get(version)
         differences = [each for each in self._differences if each.version <= version]
         if whole is None and not (differences and differences[-1].version == version):
@@ -113,8 +123,11 @@ def _cost(difference: HeldDownload) -> int:
 def _advance(
     encoding: Encoding, model: Buffer, before: Buffer, allocate: Callable[[int], Buffer]
 ) -> tuple[Buffer, Buffer, bytes] | None:
-    """The section q(model − before), the held model after it, and its checksum. None if the difference or that model is
-    out of range, which is possible for finite models."""
+    """Quantise the difference between `model` and the previous held model `before`, and apply it to that model.
+
+    Returns the encoded difference, the new held model, and its checksum. Returns None if a value is out of range, which
+    can happen even if both models are finite.
+    """
     content = allocate(encoding.nbytes)
     after = allocate(encoding.layout.nbytes)
     checksum = Checksum()

@@ -22,8 +22,11 @@ IN_MEMORY = 2
 
 
 def travelling_models(transport: Transport, protocol: ProtocolSpec) -> int:
-    """Memory for downloads, in models. With codec Int4, each version has a held model, the next one is made beside
-    them, and the differences take up to one more."""
+    """Return how much memory the downloads need, as a number of models.
+
+    With codec Int4, each version also has a held model. One more is needed while the next held model is computed, and
+    up to one more for the differences.
+    """
     versions = IN_MEMORY if protocol.outlives_versions else 1
     return 2 * versions + 2 if transport.holds else versions
 

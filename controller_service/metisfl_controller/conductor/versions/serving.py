@@ -62,8 +62,11 @@ class Serving:
     async def encode(
         self, version: int, model: Buffer, control: Buffer | None = None, *, given: bool = False
     ) -> Encoded:
-        """Encode a version while it is being committed. `control`: the control variate to send with it. `given`: it
-        comes with a request. Raises CodecError if the codec cannot represent it."""
+        """Encode a version for learners to download, while it is being committed.
+
+        `control` is the control variate to send with it. `given` says that an aggregator has supplied the model. Raises
+        CodecError if the codec cannot represent the model.
+        """
         sections = self.committed.download_of(version)
         transport = self.committed.transport
         encoding = sections.model
@@ -132,8 +135,10 @@ class Serving:
         return GlobalModel(version, sections, [model], self.committed.transport.packer)
 
     async def may_hide_change(self, model: Buffer) -> bool:
-        """Whether `model` differs from the newest version although the codec may round both to the same download.
-        Call it before `encode`, which frees that version."""
+        """Return whether `model` differs from the newest version, but the codec may round both to the same download.
+
+        Call this before `encode`, which frees the newest version.
+        """
         base = self.base
         if base is None or self.committed.transport.codec.for_downloads.lossless:
             return False

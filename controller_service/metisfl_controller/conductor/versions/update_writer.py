@@ -20,7 +20,7 @@ MAX_WAITING = 1000
 
 
 class UpdateWriter:
-    """A writing thread with a queue. Used from the event loop."""
+    """Writes updates to disk in a thread of its own. Its methods are called on the event loop."""
 
     def __init__(self, updates: KeptUpdates, log: ContextLogger) -> None:
         self._updates = updates

@@ -68,6 +68,7 @@ class UploadValidator:
         return await asyncio.shield(upload.validation)
 
     async def _validate(self, upload: Upload) -> tuple[pb.Outcome.ValueType, str]:
+        """Check an upload, and report it to the state machine. Returns the outcome and the text for its receipt."""
         self.on_report(upload.task.learner, upload.report)
         flaw = await self._flaw(upload)
         task = upload.task
@@ -122,8 +123,7 @@ class UploadValidator:
         self._phase_changed.set()
 
     def phase_changed(self) -> None:
-        """The state machine has entered another phase: validate uploads that were waiting for this, and free the slots
-        of uploads that are no longer needed."""
+        """Resume the uploads that wait for the state machine's next phase, and free those that are no longer needed."""
         self._phase_changed.set()
         self._phase_changed = asyncio.Event()
         for upload in self.uploads.stale(self.is_needed):

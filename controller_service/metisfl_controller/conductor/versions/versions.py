@@ -114,7 +114,10 @@ class Versions:
         self.log.info("initial model committed", extra={"learner": learner, "parameters": layout.parameters})
 
     async def take(self, number: int, model: Buffer, keep: Set[int]) -> m.Committed | m.AggregationFailed:
-        """Commit a given model as the next version, in a round without learners. `keep`: as in `commit`."""
+        """Commit a model from the aggregator as the next version, in a round without learners.
+
+        `keep` are the earlier versions whose files are still needed.
+        """
         committed = self.committed
         rule = self._rule
         started_at = self.clock()
@@ -238,7 +241,10 @@ class Versions:
                 self.uploads.drop(self.uploads.of(fold.task))
 
     async def _finish(self) -> Buffer:
-        """The model that the round's uploads result in. Raises ValueError."""
+        """Add the round's remaining uploads, and return the new model.
+
+        Raises ValueError if the rule cannot compute one.
+        """
         assert self._order is not None
         async with self._turn:
             rest = self._order.rest()
@@ -347,7 +353,7 @@ class Versions:
             )
 
     def _contributed(self, tasks: Iterable[TaskId]) -> dict[str, TrainingReport]:
-        """The training report of each learner, for one task or several."""
+        """Return the training report of each learner. The reports of a learner with several tasks are combined."""
         done: dict[str, TrainingReport] = {}
         for task in tasks:
             before = done.get(task.learner)

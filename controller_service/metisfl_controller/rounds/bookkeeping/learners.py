@@ -13,8 +13,11 @@ from metisfl_controller.rounds.values.tasks import Kind, TaskId
 
 
 class Learners:
-    """Creates the task ids of one federation for one start of the controller. `inherited`: the newest version at that
-    time. `emit`: receives the commands."""
+    """Keeps the learners that are ready, selects among them, and creates their task ids.
+
+    `incarnation` identifies this start of the controller, and `inherited` is the newest version at that start. `emit`
+    receives the commands for learners.
+    """
 
     def __init__(
         self,
@@ -41,9 +44,11 @@ class Learners:
         self._not_dismissed.add(event.learner)
 
     def choose(self, round: int, extra: int, also: Set[str], at_least: int) -> list[str]:
-        """Select the participants of this round from the ready learners, in natural order: those of the selection
-        policy, `extra` more than needed, those in `also`, and further ones if these are fewer than `at_least`. The
-        others are dismissed."""
+        """Select the participants of a round from the ready learners, and tell the others to wait.
+
+        The policy selects `extra` learners more than it needs. The ready learners in `also` are added, and then further
+        ones until there are `at_least`. Returns them in natural order.
+        """
         if remark := self.selector.remark(self.ready):
             self.emit(m.Warn(WarningReason.SELECTION_METRIC_MISSING, remark))
         chosen = {*self.selector.choose(self.ready, round, extra), *(also & self.ready.keys())}
@@ -64,7 +69,7 @@ class Learners:
         return TaskId(self._federation, self._incarnation, kind, version, learner, attempt)
 
     def trains_from(self, task: TaskId, version: int | None) -> bool:
-        """Whether the task, possibly from an earlier controller, creates the next version from this one.
+        """Return whether this is a training task of this federation that starts from `version`.
 
         An earlier controller may have created versions that were lost, for example when a backup was restored. Versions
         of this controller with the same numbers are different ones.

@@ -92,7 +92,8 @@ class OpenRound:
     @property
     def needed(self) -> int:
         """Number of updates after which the round closes."""
-        # Participants that no longer count are first subtracted from the additional ones.
+        # Spare participants and replacements make up for those that no longer count. Only beyond that are fewer updates
+        # needed.
         spared = max(self.over_select + self._replacements, self._uncounted)
         return max(self.min_updates, len(self._participants) - spared)
 
@@ -188,7 +189,7 @@ class OpenRound:
 
     @property
     def never_worked(self) -> bool:
-        """Whether there has been no update at all, and all participants have failed."""
+        """Whether this is the first round, and all of its participants have failed."""
         return self.base_version == 0 and 0 < self.count(Standing.FAILED) == len(self._participants)
 
     @property

@@ -22,7 +22,7 @@ class History:
 
 
 class Selector:
-    """The selection for one federation. `policy` may be replaced between rounds."""
+    """Selects the participants of a federation's rounds. `policy` may be replaced between rounds."""
 
     def __init__(self, policy: Selection, history: Mapping[str, History] | None = None) -> None:
         self.policy = policy
@@ -40,14 +40,19 @@ class Selector:
         return by_number(self.policy.select(self._candidates(ready), round, extra))
 
     def replacements(self, idle: Collection[str], round: int, count: int, staying: Iterable[str]) -> list[str]:
-        """Up to `count` learners of `idle` that complete this round. `staying`: its participants that need no
-        replacement."""
+        """Choose up to `count` of the `idle` learners to replace missing participants.
+
+        `staying` are the participants that need no replacement.
+        """
         if count <= 0:
             return []
         return self.policy.replacements(self._candidates(idle), round, count, list(map(self._candidate, staying)))
 
     def remark(self, ready: Collection[str]) -> str:
-        """A warning about the policy for users, returned once; empty otherwise."""
+        """Return a warning if the policy uses a metric that no learner reports, or else an empty text.
+
+        The warning is returned only once.
+        """
         metric = self.policy.metric
         if metric in (None, self._warned) or any(metric in self._candidate(learner).metrics for learner in ready):
             return ""

@@ -51,6 +51,6 @@ class Sites:
         return by_number(name for name in learners if name not in self._connected and self._plan.is_site(name))
 
     def awaited(self) -> list[str]:
-        """All absent sites that may return. The first learner of a group stands for it until one has joined."""
+        """Return the absent sites that may return. A group whose site has never joined is listed as `<group>-0`."""
         expected = self._plan.unjoined_sites(self._known)
         return self.absent_of((self._known | expected) - self._plan.departed)

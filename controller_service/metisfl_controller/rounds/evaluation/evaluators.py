@@ -21,7 +21,7 @@ from metisfl_controller.rounds.values.tasks import Kind, TaskId
 
 @dataclass
 class Evaluator:
-    """One evaluator, since it first appeared. Counts only include the time of this controller."""
+    """The state of one evaluator. Its counts only cover the time since this controller started."""
 
     ready: bool = True
     task: TaskId | None = None
@@ -110,8 +110,10 @@ class Evaluators:
             self._emit(m.Wait(name, "waiting for a version to evaluate"))
 
     def _still_wanted(self, name: str, running: str) -> TaskId | None:
-        """The task that it is working on, if that is an evaluation for this federation. It may be from an earlier
-        controller."""
+        """Return the `running` task of a reconnected evaluator if its result is still of use, or else None.
+
+        It must be an evaluation of a known version of this federation. An earlier controller may have sent it.
+        """
         try:
             task = TaskId.parse(running)
         except ValueError:

@@ -18,7 +18,10 @@ from metisfl_controller.rounds.values.tasks import Kind, TaskId
 
 @dataclass
 class LearnersPart:
-    """Waits for missing learners until `complete_at`, and for those that were asked until `deadline_at`."""
+    """The learners' part of the final evaluation: asks them, and collects their reports.
+
+    It waits for learners to connect until `complete_at`, and for their reports until `deadline_at`.
+    """
 
     learners: Learners
     evaluation: Evaluation
@@ -62,7 +65,10 @@ class LearnersPart:
 
 @dataclass
 class EvaluatorsPart:
-    """Waits for missing evaluators until `complete_at`, and for connected ones until `deadline_at`."""
+    """The evaluators' part of the final evaluation.
+
+    It waits for absent evaluators until `complete_at`, and for connected ones until `deadline_at`.
+    """
 
     evaluators: Evaluators
     version: int
@@ -102,8 +108,11 @@ class FinalEvaluation:
         now: float,
         returning: bool,
     ) -> FinalEvaluation:
-        """Request the missing reports of this version. `evaluation`: collects those of the learners. `returning`: the
-        controller was restarted, so wait some time for learners to reconnect."""
+        """Begin the final evaluation of `version`, and ask the ready learners for their reports.
+
+        `evaluation` collects those reports, and is None if they are already known. `returning` says that the controller
+        was restarted, so that learners get some time to reconnect.
+        """
         grace = now + plan.gather_grace
         evaluators_part = EvaluatorsPart(evaluators, version, plan.evaluators, grace, now + plan.evaluator_wait)
         if evaluation is None:
@@ -139,8 +148,7 @@ class FinalEvaluation:
         return learners_done and self.evaluators_part.done(now)
 
     def full_conclusion(self, remark: str) -> Conclusion:
-        """The conclusion, with the names of those whose metrics of the last version are missing, and the remark, if
-        any."""
+        """Return the conclusion, and add to its message who did not evaluate the last version, and the `remark`."""
         assert self.conclusion is not None
         message = self.conclusion.message
         if self.learners_part is not None and not self.learners_part.evaluation.reports:

@@ -23,7 +23,7 @@ class EvaluationJudge:
         self._warned = ""
 
     def knows(self, version: int | None) -> bool:
-        """Whether this controller has received learners' metrics of this version, the newest."""
+        """Return whether `version` is the newest version for which this controller has recorded learners' metrics."""
         return version is not None and self._known == version
 
     def record(self, evaluation: Evaluation, conclusive: bool) -> Conclusion | None:

@@ -20,7 +20,7 @@ class RollingEvaluation:
     """Runs one evaluation at a time, beside the training."""
 
     def __init__(self, learners: Learners, on_idle: Callable[[str], None]) -> None:
-        """`on_idle` is called for each learner whose evaluation task ends."""
+        """Start without an open evaluation. `on_idle` is called for each learner whose evaluation task ends."""
         self._on_idle = on_idle
         self._learners = learners
         self._evaluation: Evaluation | None = None

@@ -15,17 +15,17 @@ Weight = Callable[[int], float]
 
 
 def constant(staleness: int) -> float:
-    """s(τ) = 1"""
+    """Return the weight s(τ) = 1 for every staleness τ."""
     return 1.0
 
 
 def polynomial(exponent: float) -> Weight:
-    """s(τ) = (1 + τ)^-exponent"""
+    """Return the function s(τ) = (1 + τ)^-exponent, which weighs an update by its staleness τ."""
     return lambda staleness: float((1 + staleness) ** -exponent)
 
 
 def hinge(a: float, b: int) -> Weight:
-    """s(τ) = 1 for τ ≤ b, else 1 / (a·(τ − b) + 1)"""
+    """Return the function that weighs an update by its staleness τ: 1 up to τ = b, then 1 / (a·(τ − b) + 1)."""
     return lambda staleness: 1.0 if staleness <= b else 1.0 / (a * (staleness - b) + 1.0)
 
 

@@ -14,17 +14,17 @@ Weigh = Callable[[TrainingReport], float]
 
 
 def training_examples(report: TrainingReport) -> float:
-    """w_k = n_k, the size of the learner's training data (FedAvg, arXiv 1602.05629)."""
+    """Weigh an update by the size of its learner's training data (FedAvg, arXiv 1602.05629)."""
     return float(report.examples)
 
 
 def completed_batches(report: TrainingReport) -> float:
-    """w_k = the number of optimiser steps, so that learners that had time for more steps have a higher weight."""
+    """Weigh an update by its number of optimiser steps, so that learners that had time for more steps count more."""
     return float(report.batches)
 
 
 def participants(report: TrainingReport) -> float:
-    """w_k = 1: all learners have the same weight, whatever the size of their data."""
+    """Give every update the weight 1, whatever the size of its learner's data."""
     return 1.0
 
 

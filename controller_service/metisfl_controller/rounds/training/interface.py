@@ -138,12 +138,16 @@ class Training(Protocol):
         """Record a learner's metrics of a version."""
 
     def settled_evaluation(self, now: float, *, closing: bool) -> SettledEvaluation | None:
-        """Final metrics, returned once. `closing`: the next version is being closed, so incomplete metrics will not
-        become complete."""
+        """Return a version's metrics once they are final, and only once. Otherwise, return None.
+
+        `closing` says that the round is being closed, so that missing reports will not arrive any more.
+        """
 
     def next_step(self, now: float, *, last: bool) -> Step | None:
-        """What to do with the next version; None if it has to wait. Also assigns tasks, unless the time limit was
-        reached and this is the `last` step."""
+        """Return what to do with the version that is being trained, or None to keep waiting.
+
+        This also assigns tasks, unless the run is ending and this is the `last` step.
+        """
 
     def commit(self) -> None:
         """Close the next version. No more updates are added to it."""

@@ -92,8 +92,11 @@ def combined_metrics(reports: Collection[EvaluationReport]) -> dict[str, Mean]:
 
 
 def _calibration_bound(reports: Iterable[EvaluationReport]) -> Mean:
-    """The mean of the learners' own errors. It replaces the error of merged bins, which would flatter the model.
-    A learner that sends no bound may have changed its error by the tolerance."""
+    """Return the weighted mean of the learners' own calibration errors, as a bound of the federation's error.
+
+    It is reported instead of the error of the merged bins, which would be too low. For a learner that sends no bound,
+    TOLERANCE is added, because its error may be off by that much.
+    """
     own_errors = []
     for report in reports:
         error = report.own_metrics.get(CALIBRATION) if CALIBRATION in report.sums else None
@@ -144,7 +147,10 @@ def _weight(report: EvaluationReport | TrainingReport, name: str) -> int:
 
 
 def _interpolate(mean: float, value: float, share: float) -> float:
-    """mean · (1 − share) + value · share. Exact if both are equal, because a target may be exactly this value."""
+    """Return mean · (1 − share) + value · share.
+
+    The result is exact if `mean` equals `value`, so that rounding cannot make a metric miss a target of that value.
+    """
     step = value * share - mean * share
     if math.isinf(step):
         # For large values with opposite signs, only the difference overflows.

@@ -27,5 +27,7 @@ class TrainingReport:
     """The step size of a gradient with shared noise: see `SharedStep.step_size`."""
 
     def combined_with(self, later: TrainingReport) -> TrainingReport:
-        """The sum of both, for a learner with several updates in one version."""
+        """Return the `later` report with the batches and seconds of both, for a learner with several updates in a
+        version.
+        """
         return replace(later, batches=self.batches + later.batches, seconds=self.seconds + later.seconds)

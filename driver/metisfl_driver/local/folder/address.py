@@ -35,7 +35,11 @@ class SiteAddress:
         return not _is_loopback(_host_of(self.listen or "localhost:0"))
 
     def checked(self, spec: FederationSpec, folder: RunFolder, *, resume: bool) -> SiteAddress:
-        """Return the address for a run. A resumed run keeps the parts that are not given. Raises RunFolderError."""
+        """Complete and validate the address for a run. A resumed run keeps the parts that are not given.
+
+        Raises RunFolderError if sites could not use the address, if it is not free, or if it is open to other machines
+        without TLS.
+        """
         if not any(group.external for group in spec.learner_groups):
             if self.listen or self.endpoint:
                 raise RunFolderError("--listen and --endpoint are for sites, and no learner group has external: true")
@@ -75,6 +79,7 @@ def from_this_machine(listen: str) -> str:
 
 
 def _stored(folder: RunFolder) -> SiteAddress:
+    """Read the address that the run had at its last start. Raises RunFolderError if its file is damaged."""
     file = folder.root / _FILE
     try:
         if file.exists():

@@ -48,6 +48,7 @@ class SettingChanges:
 
 
 def _differences(earlier: FederationSpec, current: FederationSpec) -> list[str]:
+    """Describe each change between two specs that affects the rounds, such as a setting or a removed group."""
     before = flat_fields(earlier)
     after = flat_fields(current)
     earlier_groups = {group.name for group in earlier.learner_groups}

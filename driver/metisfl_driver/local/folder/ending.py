@@ -15,7 +15,7 @@ from metisfl.spec.termination import TerminationSpec
 
 @dataclass(frozen=True)
 class Ending:
-    """The controller's last document, and the criteria that the run had."""
+    """Says how a run has ended: the controller's last status, and the termination criteria at that time."""
 
     document: FederationDocument
     termination: TerminationSpec
@@ -28,7 +28,7 @@ class Ending:
         return cls(FederationDocument.model_validate(record["document"]), federation.spec.termination)
 
     def obstacle(self, federation: Federation) -> str | None:
-        """The edit without which this federation would have nothing more to do; None if it continues the run."""
+        """Return what the user has to edit so that the run can continue, or None if `federation` continues it."""
         # The parent decides when a group ends.
         if self.document.state is FederationState.FAILED or federation.spec.parent is not None:
             return None

@@ -32,11 +32,12 @@ class StoredPartitions:
         return self.root / "partition-plan.json"
 
     def resumed(self, spec: FederationSpec, earlier_specs: Iterable[Path]) -> PartitionPlan:
-        """The plan with which a run continues. `earlier_specs`: files with the Federation of its last start, for runs
-        of releases that stored no plan.
+        """Return the partition plan with which a resumed run continues.
 
-        If there is no room for new learners, the data is divided anew, of which the controller warns. With differential
-        privacy, that raises PlanError.
+        `earlier_specs` are files with the Federation of its last start, for runs of releases that stored no plan.
+
+        If there is no room for new learners, the data is divided anew, and the controller warns of that. With
+        differential privacy, this raises PlanError instead.
         """
         before = self._read(earlier_specs)
         if before is None:

@@ -107,7 +107,10 @@ class RunFolder:
 
     @property
     def model_key(self) -> Path:
-        """The key that a run with encrypted models makes. It is next to the folder, which is the controller's."""
+        """The file with the key of a run whose models are encrypted.
+
+        It is next to the run's folder and not in it, because that folder is the controller's state directory.
+        """
         return Path(f"{self.root.resolve()}-model.key")
 
     @property
@@ -152,7 +155,7 @@ class RunFolder:
 
     @property
     def simulation(self) -> Path:
-        """What `metisfl simulate` needs to resume. A run has no such folder."""
+        """The folder with what `metisfl simulate` needs to resume. Only a simulation has it."""
         return self.root / "simulation"
 
     @property
@@ -207,7 +210,7 @@ class RunFolder:
         return bool(summary.get("final"))
 
     def check_room(self) -> None:
-        """Raises DiskError if there is no space for another version of the model."""
+        """Check that the disk has space for another version of the model. Raises DiskError if it has not."""
         sizes = [model.stat().st_size for model in self.versions.glob("*.safetensors")]
         check_room(self.root, max(sizes, default=0))
 

@@ -68,8 +68,10 @@ def code_of(learner: type) -> LearnerCode:
 
 
 def learner_of_program(entrypoint: str) -> type | None:
-    """The class that an entrypoint names, if the running program defines it. Learners must not import it from its file,
-    because that would start the run again."""
+    """Return the class that an entrypoint names if the running program defines it, or else None.
+
+    Learners must not import such a class from the program's file, because that would start the run again.
+    """
     module, _, name = entrypoint.partition(":")
     program = sys.modules["__main__"]
     file = getattr(program, "__file__", None)
@@ -92,7 +94,10 @@ def program_paths() -> list[Path]:
 
 
 def _pickled(learner: type) -> bytes:
-    """Two pickles with shared objects: the class, and the program's classes and functions that it uses."""
+    """Pickle a learner class, followed by a list of the program's classes and functions that it uses.
+
+    One pickler writes both, so that they refer to the same objects when they are loaded.
+    """
     import cloudpickle
 
     defined = []
@@ -111,7 +116,7 @@ def _pickled(learner: type) -> bytes:
 
 
 def _is_global_of_program(value: type | FunctionType) -> bool:
-    """Whether pickle finds it in the running program by its name."""
+    """Return whether a class or function is defined in `__main__`, and can be found there by its qualified name."""
     found: object = sys.modules["__main__"]
     for name in value.__qualname__.split("."):
         found = getattr(found, name, None)

@@ -42,7 +42,10 @@ _SHARED = 0.5
 
 
 def mocked(federation: Federation, root: Path) -> Federation:
-    """The federation for a mock run in the folder `root`. Raises SpecError."""
+    """Return the federation as it runs with `--mock`: with marked names, invented tables, and only local learners.
+
+    The tables are in the folder `root`. Raises SpecError if the federation has no `spec.table`.
+    """
     spec = federation.spec
     if spec.table is None:
         raise SpecError(["spec.table: --mock invents rows from it, and it is not set"])
@@ -143,7 +146,7 @@ def _needed_rows(recipe: Recipe) -> int:
 def _valid(
     recipe: Recipe, criteria: list[Node], kinds: dict[str | None, str], columns: dict[str, list[Any]]
 ) -> NDArray[np.bool_]:
-    """The rows in which all expressions have a value, and no derived time is negative."""
+    """Return a mask of the rows in which all expressions have a value, and all derived durations are positive."""
     read = {column.name: _as_read(column, columns[column.name]) for column in recipe.table.columns}
     evaluation = Evaluation(recipe, read, len(columns[recipe.table.columns[0].name]))
     valid = np.ones(evaluation.size, np.bool_)
@@ -200,7 +203,7 @@ def _kinds(spec: FederationSpec, recipe: Recipe, nodes: list[Node]) -> dict[str 
 
 
 def _sources(node: Node) -> Iterator[str]:
-    """The numbers whose values the expression passes on unchanged."""
+    """Yield the names of the numeric columns whose values an expression can return unchanged."""
     if node.operation == "column" and node.type.kind is Kind.NUMBER:
         yield node.text
     elif node.operation in ("if", "min", "max", "same"):

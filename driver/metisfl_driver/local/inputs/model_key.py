@@ -12,10 +12,12 @@ from metisfl_driver.local.folder.run_folder import RunFolder, RunFolderError
 
 
 def key_file_of(spec: FederationSpec, folder: RunFolder, given: Path | None, *, continues: bool) -> Path | None:
-    """The file with the key for a run; None if its models are not encrypted. By default, this is the folder's own,
-    which only `create_key` makes. `continues`: the run is resumed, or starts from an archive.
+    """Return the file with a run's model key, or None if its models are not encrypted.
 
-    Raises RunFolderError if the run cannot start, and OSError.
+    Without a `given` file, this is the run's own, which may not exist until `create_key` writes it. `continues` says
+    that the run is resumed or starts from an archive, so that the key must be the earlier one.
+
+    Raises RunFolderError if the key is missing, wrong or not needed, and OSError.
     """
     if not spec.scheme.facts.encrypted:
         if given is not None:

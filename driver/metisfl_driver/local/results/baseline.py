@@ -12,8 +12,11 @@ from metisfl_driver.local.results.record import RunRecord
 
 
 def trivial_baseline(record: RunRecord) -> TrivialBaseline | None:
-    """The accuracy of the most frequent class, or the RMSE of the mean. It is derived from values that the run shows
-    anyway, so it discloses nothing more. None if they do not determine it."""
+    """Return the score of a model that ignores its inputs, or None if the run's results do not determine it.
+
+    This is the accuracy of the most frequent class, or the RMSE of the mean. It is derived from values that the run
+    shows anyway, so it discloses nothing more.
+    """
     table = record.federation.spec.derived_table
     target = table.target_column if table else None
     if target is not None and target.values is None:

@@ -70,6 +70,7 @@ def _setting_text(path: str, value: str) -> str:
 
 
 def _totals(record: RunRecord) -> dict[str, str]:
+    """Return the cells that summarise a run, by row: its ending, rounds, time, traffic, warnings and best version."""
     document = record.document
     totals = {
         "ending": f"{document.state}: {document.reason}" if record.final else "Unfinished",
@@ -99,6 +100,7 @@ def _metrics(record: RunRecord) -> dict[str, str]:
 
 
 def _curves(record: RunRecord) -> dict[str, list[Point]]:
+    """Return each metric's values over the rounds, with the time and the traffic that the run had used by then."""
     spent = _spent_until_each_round(record)
     pooled = {metric.name for metric in record.document.metrics if metric.pooled}
     pooled |= {f"evaluators_{metric.name}" for metric in record.document.evaluator_metrics if metric.pooled}

@@ -12,8 +12,11 @@ from metisfl_driver.local.results.record import RunRecord
 
 
 def metrics_by_round(record: RunRecord) -> dict[str, dict[int, float]]:
-    """Finite values by name and round: first those of held-out examples, then those of training examples as `train_…`
-    and those of evaluators as `evaluators_…`; in each of these, accuracy and its like before losses."""
+    """Return the finite values of all metrics, by name and then by round.
+
+    Metrics of held-out examples come first, then those of training as `train_…`, then those of evaluators as
+    `evaluators_…`. In each of these groups, losses come last.
+    """
     documents: list[RoundDocument | ModelDocument] = [*record.rounds, *record.models]
     latest = record.document
     held_out = _by_version([*(entry.metrics for entry in documents), latest.metrics])

@@ -24,7 +24,10 @@ def publication_of_run(record: RunRecord) -> Publication:
 
 
 def check_folder(publication: Publication, folder: Path) -> None:
-    """Raises ValueError if the team's results would be overwritten, or other tables be passed on with the folder."""
+    """Check that a publication can be written to `folder`. Raises ValueError if it has other results or tables.
+
+    These could be overwritten, or be passed on together with the publication.
+    """
     own = set()
     if (folder / PAGE).exists():
         own = {*publication_files(publication), *(file.name for file in _earlier_tables(publication, folder))}

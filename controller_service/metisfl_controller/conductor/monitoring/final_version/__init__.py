@@ -1,1 +1,1 @@
-"""Who has made the version with which a run ends, and warnings about it."""
+"""Works out which learners have contributed to a run's final version, and warns of problems with that version."""

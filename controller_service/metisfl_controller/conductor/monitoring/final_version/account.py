@@ -28,7 +28,7 @@ _NAMED_LEARNERS = 3
 
 @dataclass(frozen=True)
 class Population:
-    """What can be expected of the learners. The default is a real federation."""
+    """Says whether all learners are known and expected to stay. Both hold in a real federation."""
 
     is_known: bool = True
     """False if the learners that join are only a sample, as in a simulation whose clients take turns to connect."""
@@ -43,8 +43,10 @@ class Entry:
 
     examples: int
     missing_examples: int
-    """The examples that the version should reflect, and does not. They are a part of an aggregator's examples, or
-    all."""
+    """The number of the learner's examples that the version should reflect, but does not.
+
+    This is all of them if the learner was left out. For an aggregator, it can also be a part.
+    """
 
     weight_share: float | None
     """The learner's share of the version's weight; None if the rule has no weights that are known."""
@@ -78,7 +80,7 @@ class Account:
         return entry.examples / self.examples if entry.examples and self.examples else None
 
     def examples_left_out(self) -> str:
-        """The message of the warning ExamplesLeftOut; empty if there are none."""
+        """Return the message of the warning ExamplesLeftOut, or an empty text if no examples were left out."""
         names = by_number(name for name, entry in self.entries.items() if entry.missing_examples)
         if not names or not self.examples:
             return ""
@@ -114,9 +116,10 @@ class Account:
 def account_of(
     plan: Plan, weights: ModelWeights, members: Members, most_examples: Mapping[str, int], population: Population
 ) -> Account | None:
-    """The account of the newest version in `weights`; None before the first round, and if participants are secret.
+    """Return each learner's examples, weight and last contribution for the newest version in `weights`.
 
-    `most_examples`: the largest number of examples that each learner has reported with an update.
+    `most_examples` is the largest number of examples that each learner has reported with an update. Returns None before
+    the first round, and if participants are secret.
     """
     if weights.newest is None:
         return None
@@ -168,7 +171,7 @@ def _number_of_members(plan: Plan, names: list[str]) -> int:
 
 
 class _Turns:
-    """Decides whether a learner has had its due part in the newest version."""
+    """Decides whether a learner was left out of the newest version, given how often it should contribute."""
 
     def __init__(
         self, plan: Plan, weights: ModelWeights, shares: Mapping[str, float], learners: int, population: Population

@@ -19,7 +19,7 @@ _UNUSABLE = (
 
 @dataclass(frozen=True)
 class FinalReview:
-    """Reads the history, so that it also covers the rounds of an earlier controller."""
+    """Reviews the final version from the stored history, which includes the rounds of earlier controllers."""
 
     plan: Plan
     committed: CommittedState
@@ -41,7 +41,10 @@ class FinalReview:
             self.committed.warnings.add(WarningReason.EXAMPLES_LEFT_OUT, message)
 
     def _lost_loss(self, version: int) -> str:
-        """The message if the loss has become NaN or infinite at all learners. Such values are not stored."""
+        """Return a warning's message if no learner has reported a finite loss for this version, or else an empty text.
+
+        Values that are not finite are not stored, so this is inferred from the warning MetricLeftOut.
+        """
         metrics = self.committed.version_metrics
         name = loss_name(metrics)
         if name is None or name in metrics.get(version, {}):
@@ -52,7 +55,10 @@ class FinalReview:
         return ""
 
     def _divergence(self, first: RoundRecord, final: RoundRecord) -> str:
-        """The message if the loss has risen too far. Without a held-out loss, the training loss takes its place."""
+        """Return a warning's message if the loss has risen too far, or else an empty text.
+
+        Without a held-out loss, the training loss is judged instead.
+        """
         of_learners = self.committed.version_metrics
         if loss_name(of_learners) is None:
             of_learners = {each.version: dict(each.training_means) for each in (first, final)}

@@ -44,7 +44,10 @@ class ClearAttempt:
         return not all(self._streams.is_open(self._members[learner]) for learner in self.problems)
 
     async def collect(self) -> Set[str]:
-        """Returns the contributors. Raises ValueError if their sum cannot be opened."""
+        """Ask the learners, add up their answers, and return who has contributed.
+
+        Raises ValueError if the sum of these contributors cannot be opened.
+        """
 
         def add(learner: str, message: pb.SumMessage) -> None:
             words = signed_words(message.values, self._shape)
@@ -72,8 +75,12 @@ class ClearAttempt:
 
 
 class MaskedAttempt(ClearAttempt):
-    """Learners announce their keys once they have computed their values, unless an earlier attempt has `prepared` an
-    exchange among the same learners. With `looks_ahead`, this attempt prepares one in its last two round trips."""
+    """An attempt at a sum in which masks hide each learner's values from the controller.
+
+    Learners announce their keys once they have computed their values. That step is skipped if an earlier attempt has
+    `prepared` a key exchange among the same learners. With `looks_ahead`, this attempt prepares the next exchange
+    during its last two round trips.
+    """
 
     _unmasking: Unmasking
     """The shares that remove the masks. `collect` creates it."""
@@ -99,6 +106,7 @@ class MaskedAttempt(ClearAttempt):
         self._attestations: dict[int, bytes] = {}
 
     async def collect(self) -> Set[str]:
+        """Exchange keys if that is still needed, add up the masked answers, and return who has contributed."""
         exchange = self._exchange
         following = self.following
         if exchange.shares:
@@ -128,6 +136,7 @@ class MaskedAttempt(ClearAttempt):
         return self._contributors
 
     async def open(self) -> Summands:
+        """Ask the contributors for the shares that remove the masks, and return the unmasked sum."""
         unmasking = self._unmasking
         positions = self._exchange.positions
         following = self.following

@@ -49,11 +49,11 @@ class SumsHost(ABC, Generic[Q]):
 
     @abstractmethod
     def last_task(self) -> pb.SumTask | None:
-        """What ends a learner's Sums call; None while it has to wait."""
+        """Return the task that ends a learner's Sums call, or None while the call has to stay open."""
 
     @abstractmethod
     async def _group_total(self, question: Q) -> Summands | None:
-        """The sum that an aggregator has requested; None if the group ends instead. Raises SumError."""
+        """Compute the sum that an aggregator has requested. Returns None if the group ends instead. Raises SumError."""
 
     @abstractmethod
     async def _save(self, question: str, stored: StoredSum) -> None:
@@ -67,7 +67,10 @@ class SumsHost(ABC, Generic[Q]):
         self._end_calls()
 
     async def requested_total(self, question: Q, seconds: float) -> Summands | None:
-        """A group's sum for its aggregator; None if it is not known within this time. Raises SumError."""
+        """Return the group's sum for its aggregator, or None if it is not ready within `seconds`.
+
+        The computation continues in the background, so the aggregator can ask again. Raises SumError.
+        """
 
         async def total() -> Summands | SumError | None:
             try:

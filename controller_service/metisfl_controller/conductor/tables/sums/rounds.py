@@ -51,7 +51,7 @@ def _patience(plan: Plan, missing: Set[str]) -> float:
 
 @dataclass(eq=False)
 class SumRounds:
-    """The sums of one federation, one at a time. Each is among the contributors of the one before."""
+    """Computes a federation's sums one at a time. Only the contributors of one sum take part in the next."""
 
     plan: Callable[[], Plan]
     joined: Callable[[], Set[str]]
@@ -96,10 +96,12 @@ class SumRounds:
         knows: Callable[[str], bool] = lambda _: True,
         on_answer: Callable[[str, Summands], object] = lambda *_: None,
     ) -> Summands:
-        """The sum of the learners' answers. `knows`: whether a learner can answer the question. `on_answer`: see
-        `ClearAttempt`; it is not called for a stored sum.
+        """Return the sum of the learners' answers to a question. A failed attempt is repeated.
 
-        Raises SumError if there is no sum, UnknownQuestionError, and StateError.
+        `knows` says whether a learner's release can answer the question. `on_answer` is called with each learner's
+        values, unless masks hide them or the sum was already stored.
+
+        Raises SumError if all attempts fail, UnknownQuestionError if a learner cannot answer, and StateError.
         """
         if (stored := self.sums.get(question)) is not None and stored.total is not None:
             return Summands.from_bytes(stored.total, shape)
@@ -118,7 +120,10 @@ class SumRounds:
         raise SumError(f"{why} (tried {MAX_ATTEMPTS} times)")
 
     async def wait_for_contributors(self, question: str) -> Set[str]:
-        """The contributors of a stored total, as soon as all are connected. Raises SumError if they do not return."""
+        """Wait until the contributors of a stored total are connected, and return them.
+
+        Raises SumError if they stay away.
+        """
         return await self._gather(question, 0)
 
     def _attempt(self, learners: Set[str], question: str, shape: Shape) -> ClearAttempt:
@@ -139,6 +144,10 @@ class SumRounds:
         return attempt
 
     async def _complete(self, attempt: ClearAttempt, question: str, quorum: Quorum, *, patient: bool) -> Summands:
+        """Run an attempt, store its total, and return it.
+
+        Raises SumError if too few learners have contributed or, with `patient`, if one has lost its connection.
+        """
         contributors = frozenset(await attempt.collect())
         needed = self._needed(question, quorum.least)
         if len(contributors) < needed:
@@ -170,8 +179,11 @@ class SumRounds:
         return needed if eligible is None else max(least, min(needed, len(eligible)))
 
     async def _gather(self, question: str, least: int) -> Set[str]:
-        """Wait for enough learners, and then some time for the others: a round's deadline for those that are still
-        reading their data. Raises SumError if contributors that nobody can replace do not return."""
+        """Wait until enough learners are connected for a sum, and return them.
+
+        The other learners then get some more time, and those that are still reading their data get a round's deadline.
+        Raises SumError if earlier contributors that are needed do not return.
+        """
         eligible = self._eligible(question)
         began = monotonic()
         enough_at: float | None = None

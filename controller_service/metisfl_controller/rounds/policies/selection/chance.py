@@ -6,7 +6,7 @@ import hashlib
 
 
 def uniform(seed: int, round: int, learner: str) -> float:
-    """A number above 0 and below 1, independent for each learner and round.
+    """Return a pseudo-random number above 0 and below 1, which is independent for each learner and round.
 
     If a learner joins or leaves, the numbers of the others do not change, so mostly the same learners are selected.
     """

@@ -23,5 +23,7 @@ class Selection(Protocol):
     def replacements(
         self, idle: Sequence[Candidate], round: int, count: int, staying: Sequence[Candidate]
     ) -> list[str]:
-        """`count` learners of `idle`, or all if there are fewer, that complete a round. `staying`: its participants
-        that need no replacement."""
+        """Choose `count` of the `idle` learners, or all if there are fewer, to replace missing participants.
+
+        `staying` are the participants that need no replacement.
+        """

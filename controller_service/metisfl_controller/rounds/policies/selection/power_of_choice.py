@@ -41,5 +41,8 @@ class PowerOfChoice:
         return PowerOfChoice(self.candidates, count, self.metric, self.seed).select(idle, round)
 
     def _draw(self, candidate: Candidate, round: int) -> float:
-        """-log(u) / n, which is smallest where u^(1/n) is largest, and does not round to 1 for large n."""
+        """Return a candidate's random sort key, which tends to be smaller for those with more examples n.
+
+        The key -log(u) / n gives the order of u^(1/n), largest first, but does not round to 1 for large n.
+        """
         return -math.log(uniform(self.seed, round, candidate.learner)) / max(candidate.examples, 1)

@@ -32,7 +32,7 @@ class Arrivals:
     """The buffer of the next version, and a queue of results that have to wait for the version after it."""
 
     def __init__(self, buffering: Buffering, newest: int, counted: Iterable[TaskId]) -> None:
-        """`newest`: the newest version. `counted`: tasks whose results are already in a version."""
+        """Start with an empty buffer after version `newest`. `counted` are the tasks that are already in a version."""
         self.buffering = buffering
         self.newest = newest
         self.buffer: list[TaskId] = []

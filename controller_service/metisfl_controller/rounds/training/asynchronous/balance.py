@@ -21,7 +21,7 @@ from collections import OrderedDict
 from typing import NamedTuple
 
 MIN_ROUNDS = 1e-3
-"""The least that an update makes up for, so that it still changes a model of single precision."""
+"""The fewest rounds that an update stands for, so that its step is large enough to change a float32 model."""
 
 
 class _Member(NamedTuple):
@@ -38,8 +38,11 @@ class _Member(NamedTuple):
 
 
 class Balance:
-    """Chooses the step size of each update. Its members are the learners whose next update is expected. No call visits
-    all of them."""
+    """Chooses the step size of each update, so that fast learners do not outweigh slow ones.
+
+    Its members are the learners whose next update is expected. It keeps running sums, so that no call has to loop over
+    all of them.
+    """
 
     def __init__(self) -> None:
         self._clock = 0.0

@@ -21,8 +21,10 @@ def update_key(task: TaskId) -> UpdateKey:
 
 
 class CountedUpdates:
-    """The latest `remembered` updates of each learner. A learner only holds the results that are not committed yet, so
-    everything before these updates is taken to count already."""
+    """Remembers the latest `remembered` updates of each learner that have been counted.
+
+    Older updates are assumed to be counted too, because a learner only holds results that are not committed yet.
+    """
 
     def __init__(self, remembered: int) -> None:
         self._remembered = remembered

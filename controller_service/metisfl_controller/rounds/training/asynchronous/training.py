@@ -150,6 +150,7 @@ class BufferTraining:
         self._arrivals.buffering = plan.buffering
 
     def begin(self, version: int, reports: Mapping[str, EvaluationReport], now: float) -> None:
+        """Open the buffer for the version after `version`, and add the results that have been waiting for it."""
         self._began_at = now
         self._begun = self._open = True
         self._restart_deadline(now)
@@ -165,6 +166,10 @@ class BufferTraining:
         self._fold_waiting()
 
     def next_step(self, now: float, *, last: bool) -> Step | None:
+        """Close the version if its buffer is full, and give up if no updates arrive.
+
+        Otherwise, give idle learners work.
+        """
         if self._arrivals.full:
             return Close()
         if last:
@@ -343,8 +348,11 @@ class BufferTraining:
         self._emit(m.Warn(WarningReason.UPDATE_REFUSED, message, task.learner, self._newest + 1))
 
     def _stop_waiting(self, since: float) -> None:
-        """Learners that have been silent or lost since this time no longer hold back the others' steps, or keep old
-        versions on disk. Their results still count if they return with them."""
+        """Stop waiting for learners that have been silent or lost since this time.
+
+        They then no longer reduce the others' step sizes, or keep old versions on disk. Their results still count if
+        they return with them.
+        """
         self._balance.release_silent(since)
         for learner in list(takewhile(lambda lost: self._lost_at[lost] < since, self._lost_at)):
             del self._lost_at[learner]

@@ -24,7 +24,7 @@ STEP_SECONDS = 30.0
 
 
 class KeyExchange:
-    """The exchange for one attempt at a round."""
+    """Runs the exchange of keys and secret shares for one attempt at a round."""
 
     def __init__(
         self,
@@ -35,7 +35,7 @@ class KeyExchange:
         now: float,
         shifts: Shifts = (),
     ) -> None:
-        """`session` is the unique id of the exchange, and `shifts` says how updates are packed."""
+        """Begin to collect keys. `session` identifies the exchange, and `shifts` says how updates are packed."""
         self.shifts = shifts
         self.roster: Roster | None = None
         """The learners' keys, once the roster is fixed."""

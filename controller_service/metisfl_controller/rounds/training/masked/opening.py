@@ -27,12 +27,15 @@ SPARE_SECONDS = 2.0
 
 
 class Opening:
-    """One masked sum. Times are on the clock of the machine's `now`."""
+    """Collects the shares that remove the masks from one sum. Times are on the clock of the machine's `now`."""
 
     def __init__(
         self, masked: masks.MaskedSum, ready: Mapping[str, object], emit: Callable[[m.Command], None], now: float
     ) -> None:
-        """`ready`: the connected learners, which the caller keeps up to date."""
+        """Ask the contributors that are connected.
+
+        `ready` holds the connected learners, and the caller keeps it current.
+        """
         self.masked = masked
         self._ready = ready
         self._emit = emit
@@ -87,7 +90,10 @@ class Opening:
             self._unable.add(task.learner)
 
     def next_step(self, now: float) -> m.CommitRound | None:
-        """What to commit when there are enough answers; None if it has to wait, or if `failure` is set."""
+        """Return the command that commits the round, once enough contributors have answered.
+
+        Returns None while it has to wait, and after it has set `failure`.
+        """
         if self._unmasking is None:
             return None
         if not self._has_confirmations:

@@ -73,10 +73,10 @@ class MaskedTraining(RoundTraining):
     # ---- a round's course
 
     def _repeat(self, unopened: m.CommitRound) -> None:
-        """Prepare to start a round whose sum could not be opened again, with exactly the same contributors.
+        """Prepare to repeat a round whose sum could not be unmasked, with exactly the same contributors.
 
-        Their shares may arrive late, or may have reached an earlier controller, so the sum can still become known.
-        Training is repeatable: a second sum of other learners would differ from it by single updates.
+        The first sum can still become known, because its shares may arrive late or may have reached an earlier
+        controller. Training is repeatable, so comparing it with a sum of other learners would reveal single updates.
         """
         self._required = frozenset(unopened.contributors)
         self._attempts = unopened.attempts
@@ -116,6 +116,7 @@ class MaskedTraining(RoundTraining):
         return opened
 
     def next_step(self, now: float, *, last: bool) -> Step | None:
+        """Advance the key exchange or the unmasking, and return what to do with the round, or None to keep waiting."""
         if self._wrapped is not None:
             return self._repeat_wrapped(self._wrapped)
         if self._opening is not None:
@@ -167,8 +168,11 @@ class MaskedTraining(RoundTraining):
         return GiveUp(failure.reason, message)
 
     def _weigh_again(self, open_round: OpenRound, now: float) -> GiveUp | None:
-        """Repeat the session with new weights, or give up if no time is left. No weight is above 1, so an update of
-        more examples than expected counts too little in this sum."""
+        """Start a new session with larger example counts, or give up if no time is left.
+
+        A relative weight is at most 1. So a learner that has more examples than expected counts too little in the
+        current sum.
+        """
         why = f"round {open_round.number}: learners report more examples than their train_examples"
         if not self._plan.on_request:
             open_round.deadline_at = now + self._plan.round_deadline
@@ -184,6 +188,7 @@ class MaskedTraining(RoundTraining):
     # ---- sessions
 
     def _begin_session(self, open_round: OpenRound, now: float) -> None:
+        """Start a new key exchange for the round, and forget the reports of the previous one."""
         assert self._plan.min_contributors is not None
         self._sessions += 1
         session = str(self._task(open_round, "all"))
@@ -304,6 +309,7 @@ class MaskedTraining(RoundTraining):
         self._opening = None
 
     def _next_opening_step(self, opening: Opening, now: float) -> Step | None:
+        """Close the round if its sum can be unmasked. If that has failed, repeat the round or give up."""
         self._opened = opening.next_step(now)
         if self._opened is not None:
             return Close()
@@ -335,6 +341,7 @@ class MaskedTraining(RoundTraining):
         return BeginAgain()
 
     def _closing_command(self, closed: OpenRound) -> m.Command:
+        """Return the command that stores the round's masked sum, which must happen before it is unmasked."""
         exchange = self._exchange
         commit = self._commit_round(closed)
         assert exchange is not None
@@ -378,6 +385,10 @@ class MaskedTraining(RoundTraining):
             self._opening.failed(task)
 
     def appeared(self, learner: str, now: float) -> bool:
+        """Resume the work of a learner that has become ready, and return whether it has a task.
+
+        A learner that has restarted after the roster was fixed has lost its keys, and needs a new key exchange.
+        """
         if self._opening is not None:
             return self._opening.appeared(learner)
         participant = self._open.participants.get(learner) if self._open else None
@@ -404,7 +415,9 @@ class MaskedTraining(RoundTraining):
         return relative_weight(report.examples, self._exchange.largest_examples)
 
     def _largest_examples(self, tasks: Collection[TaskId]) -> int:
-        """The number of examples with weight 1. With weighting Participants, this is 1."""
+        """Return the number of examples that gets relative weight 1: the most that any of these learners is expected to
+        report.
+        """
         announced = self._learners.selector.examples
         reported = self._reported_examples
         members = {task.learner for task in tasks}

@@ -79,6 +79,7 @@ class SwarmTraining(RoundTraining):
         super().begin(version, reports, now)
 
     def next_step(self, now: float, *, last: bool) -> Step | None:
+        """Collect updates as in any round. Afterwards, let learners take turns until one has merged them."""
         if not self._closing:
             self._closed_at = now
             return super().next_step(now, last=last)
@@ -96,6 +97,7 @@ class SwarmTraining(RoundTraining):
         return self._next_turn(self.round, now)
 
     def _next_turn(self, closed: OpenRound, now: float) -> GiveUp | None:
+        """Ask the next learner to merge, or give up if too few updates or no suitable learners are left."""
         if not closed.has_quorum:
             message = f"round {closed.number}: {closed.done} usable updates are left, and {closed.quorum} are needed"
             return GiveUp(RunReason.QUORUM_NOT_REACHED, f"{message} ({closed.failures})")
@@ -134,6 +136,7 @@ class SwarmTraining(RoundTraining):
         self._learners.discard(task, why)
 
     def commit(self) -> None:
+        """Stop accepting updates at the first call. At the second, commit the model that a learner has merged."""
         assert self.round is not None
         if not self._closing:
             self._close(self.round)

@@ -9,11 +9,14 @@ from metisfl_controller.rounds.bookkeeping.learners import by_number
 
 
 class Turns:
-    """The turn moves on by one learner with each round. Contributors come before other learners, because they have
-    just shown that they work, and need not download their own update."""
+    """Chooses the learner that merges a swarm's updates. The turn moves on by one learner with each round.
+
+    Contributors come before other learners, because they have just shown that they work, and need not download their
+    own update.
+    """
 
     def __init__(self, max_attempts: int) -> None:
-        """`max_attempts` is the number of turns that a learner gets in one round."""
+        """Start without missed turns. `max_attempts` is the number of turns that a learner gets in one round."""
         self._max_attempts = max_attempts
         self._missed: Counter[str] = Counter()
         """Turns without a result in this round."""

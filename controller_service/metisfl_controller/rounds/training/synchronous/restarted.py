@@ -14,6 +14,7 @@ class RestartedTraining(RoundTraining):
     and learners that have delivered pay again."""
 
     def _ask_again(self, open_round: OpenRound, now: float) -> None:
+        """Discard the round's sum, and give all remaining participants and their replacements new tasks."""
         ready = self._learners.ready
         staying = [name for name in open_round.having(Standing.DONE) if name in ready]
         added = self._next_attempt(open_round, staying, now)

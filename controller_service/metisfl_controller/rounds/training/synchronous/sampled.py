@@ -24,7 +24,7 @@ class Sampled(Synchronous):
 
 
 class SampledTraining(RoundTraining):
-    """Shows neither the participants nor their number."""
+    """Trains in rounds whose status and records reveal neither the participants nor their number."""
 
     @property
     def status(self) -> RoundStatus | None:

@@ -41,6 +41,7 @@ class SemiSynchronous(Synchronous):
         """The round in which the numbers of batches were computed."""
 
     def open(self, version: int, ready: Set[str], now: float) -> OpenRound:
+        """Open a round, and compute the learners' numbers of batches from their timings if that is due."""
         opened = super().open(version, ready, now)
         timed = ready & self._batch_seconds.keys()
         due = opened.number - self._computed_in >= self._pacing.recompute_every

@@ -11,7 +11,7 @@ from metisfl_controller.rounds.plan import Plan
 
 @dataclass
 class SiteWait:
-    """The wait of one round. Times are on the clock of the machine's `now`."""
+    """Tracks whether one round is waiting for absent sites. Times are on the clock of the machine's `now`."""
 
     learners: Learners
     awaited: tuple[str, ...] = ()
@@ -39,6 +39,7 @@ class SiteWait:
         return now >= self._replace_at or not open_round.waits
 
     def _needed_sites(self, open_round: OpenRound, plan: Plan) -> tuple[str, ...]:
+        """Return the absent sites among the participants, or nothing if the round can reach its quorum without them."""
         sites = self.learners.sites
         # A secret sample has no quorum.
         if not sites.exist or plan.sampling_rate is not None:

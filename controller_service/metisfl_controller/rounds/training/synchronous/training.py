@@ -116,6 +116,7 @@ class RoundTraining:
         return opened
 
     def next_step(self, now: float, *, last: bool) -> Step | None:
+        """Return the protocol's decision about the open round, or None to keep waiting. Further attempts start here."""
         assert self._open is not None
         self._wait.update(self._open, self._plan, now)
         if self._wait.awaited:
@@ -130,8 +131,10 @@ class RoundTraining:
         return None
 
     def _step_without_sites(self, open_round: OpenRound, now: float) -> Step | AskAgain | None:
-        """The round waits for its absent sites, unless others can replace them. That is allowed after the last attempt,
-        too, because absent sites do not fail a round."""
+        """Return AskAgain if other learners can replace the absent sites, or None to keep waiting for these.
+
+        Replacements are allowed after the last attempt too, because absent sites do not make a round fail.
+        """
         if not self._wait.may_replace(open_round, now):
             return None
         idle = self._eligible - open_round.participants.keys()
