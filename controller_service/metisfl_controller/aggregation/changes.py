@@ -65,7 +65,7 @@ class Changes(Mapping[str, Array]):
     """
 
     def __init__(self, ranges: Mapping[str, TensorRange], content: Buffer, base: Mapping[str, Array] | None) -> None:
-        """`base` is the model to subtract, or None if the content is already a difference."""
+        """Wrap an encoded upload. `base` is the model to subtract, or None if `content` is a difference."""
         self._ranges = ranges
         self._content = content
         self._base = base

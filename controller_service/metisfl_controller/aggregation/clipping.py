@@ -21,7 +21,7 @@ class NormClip:
     """Computes the factor that scales an upload's update down to a maximum norm."""
 
     def __init__(self, bound: float, encoding: Encoding) -> None:
-        """`bound` must be above 0."""
+        """Clip uploads with this `encoding` to the norm `bound`, which must be above 0."""
         self._bound = bound
         self._encoding = encoding
 

@@ -40,7 +40,7 @@ class Contributions:
     """The latest model of each learner. All methods block. Changes are only durable after `sync`."""
 
     def __init__(self, directory: Path, nbytes: int) -> None:
-        """`nbytes`: size of each model. Raises OSError."""
+        """Keep models of `nbytes` each in `directory`. Raises OSError if that cannot be created."""
         make_directory(directory)
         self._directory = directory
         self._nbytes = nbytes
@@ -60,8 +60,7 @@ class Contributions:
         return sorted(self._of)
 
     def weighted_largest(self, segments: int) -> list[float]:
-        """For each of the segments, Σ_k p_k · max |w_k|, which is an upper bound of any weighted sum of these
-        models."""
+        """Return, for each segment, an upper bound of the weighted sum of these models: Σ_k p_k · max |w_k|."""
         bounds = []
         for segment in range(segments):
             bounds.append(math.fsum(kept.weight * kept.largest[segment] for kept in self._of.values()))

@@ -65,7 +65,10 @@ class Engine:
     """Owns the aggregation thread, which `close` ends. Until then, every future that was returned completes."""
 
     def __init__(self, threads: int, compiler: CompilerProcess | None = None) -> None:
-        """`compiler`: a process that is compiling the kernels of the first call of `compile`."""
+        """Start the aggregation thread.
+
+        `compiler` is a process that is already compiling the kernels for the first call of `compile`.
+        """
         self.threads = threads
         self._compiler = compiler
         self._queue: queue.SimpleQueue[_Item] = queue.SimpleQueue()

@@ -80,7 +80,7 @@ class MaskedMean(Rule):
 
     @staticmethod
     def kept_bytes(layout: Layout) -> int:
-        """Memory that it needs in addition to `inner`: the sum and the mean."""
+        """Return the bytes for the masked sum and its mean, which are needed in addition to the inner rule's."""
         return 4 * (masked_words(layout) + SPARE_WORDS) + layout.nbytes
 
     def reset(self) -> None:
@@ -110,7 +110,7 @@ class MaskedMean(Rule):
         self._empty = False
 
     def _parts(self) -> tuple[NDArray[np.uint32], NDArray[np.uint32]]:
-        """The masked sum of the values, and that of the check values, which is empty without packing."""
+        """Return the two parts of the masked sum: its values, and its check values, which only packing has."""
         if (packing := self._packing) is None:
             return self._sum[: self._words], self._sum[:0]
         return self._sum[: packing.words - CHECK_WORDS], self._sum[packing.words - CHECK_WORDS : packing.words]
@@ -188,7 +188,7 @@ class MaskedMean(Rule):
 
 
 def _restore_whole(words: NDArray[np.uint32], into: NDArray[Any], weights: float, contributors: int) -> None:
-    """The weighted mean of a segment in fixed point. Integers are rounded."""
+    """Decode the fixed-point sum of a segment, and write its weighted mean to `into`. Integers are rounded."""
     for start in range(0, len(into), _BLOCK):
         block = words[start * fixed_point.PIECES : (start + _BLOCK) * fixed_point.PIECES]
         mean = fixed_point.mean_of(block, weights, contributors)

@@ -128,7 +128,7 @@ class MemoryPlan:
         travelling: int = 1,
         stored_updates: int = 0,
     ) -> MemoryPlan:
-        """The plan for models with this layout and a budget in bytes.
+        """Divide a memory budget in bytes among the models and the uploads of a federation with this layout.
 
         `upload_bytes`: size of an encoded upload. `kept_bytes`: memory that the rule needs. `max_slots`: upper limit,
         even if more would fit. `travelling`: number of versions that are kept in encoded form. `stored_updates`: number

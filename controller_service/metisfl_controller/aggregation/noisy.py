@@ -26,7 +26,7 @@ _TILE = 1 << 16
 
 
 def effective_aggregation(spec: FederationSpec) -> AggregationSpec:
-    """`spec.aggregation`, with the clipping of differential privacy if the controller does it."""
+    """Return `spec.aggregation`, with the clipping norm of differential privacy if the controller clips."""
     if spec.differential_privacy is None or not spec.noise.facts.at_controller:
         return spec.aggregation
     return spec.aggregation.model_copy(update={"clip_norm": spec.differential_privacy.clip_norm})

@@ -87,7 +87,7 @@ def every_kernel() -> Iterator[Kernel]:
 
 
 def kept_bytes(spec: AggregationSpec, layout: Layout, learners: int, transport: Transport = LOSSLESS) -> int:
-    """Memory for the rule and the stored updates, in addition to the models that are served or being created."""
+    """Return the bytes that the rule and the stored updates need, beyond the models being served or created."""
     if transport.scheme.facts.encrypted:
         return transport.stored(layout).nbytes
     # One update at a time is decoded to a whole model to store it.

@@ -138,12 +138,12 @@ class ConfiguredRule(Rule):
     @classmethod
     @abstractmethod
     def kernels(cls, spec: AggregationSpec, encoding: Encoding, learners: int) -> Iterator[Kernel]:
-        """The kernels that it needs for a round with this number of learners. `encoding`: that of the uploads."""
+        """Yield the kernels that the rule needs for this number of learners, whose uploads have this `encoding`."""
 
     @classmethod
     @abstractmethod
     def kept_bytes(cls, spec: AggregationSpec, layout: Layout, learners: int) -> int:
-        """Memory that it needs in addition to the models that are served or being created."""
+        """Return the bytes that the rule needs, beyond the models that are being served or created."""
 
     @classmethod
     def max_slots(cls, spec: AggregationSpec) -> int:

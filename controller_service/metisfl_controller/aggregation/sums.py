@@ -30,7 +30,7 @@ class SegmentSums:
     result does not depend on how they are divided into calls."""
 
     def __init__(self, encoded: EncodedSegment, allocate: Callable[[int], Buffer]) -> None:
-        """`encoded`: the encoded form of the segment in the terms. `allocate` may raise OSError."""
+        """Allocate the sums for a segment that is `encoded` in this way in the terms. `allocate` may raise OSError."""
         self.encoded = encoded
         self.values = allocate(8 * encoded.segment.elements).view(np.float64)
         self.empty = True

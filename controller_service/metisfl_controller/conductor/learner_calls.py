@@ -231,7 +231,10 @@ class LearnerCalls:
             del self._conductor.registry.learners[learner.id]
 
     async def version(self, number: int, *, unrounded: bool = False) -> GlobalModel | None:
-        """A version for download; None if it is not served. Raises StateError and OSError."""
+        """Return a model version for a learner to download, or None if it is not served.
+
+        With `unrounded`, it is in full precision. Raises StateError and OSError.
+        """
         versions = self._conductor.versions.serving.unrounded if unrounded else self._conductor.served
         return await versions.of(number)
 

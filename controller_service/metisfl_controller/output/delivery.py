@@ -70,7 +70,7 @@ class _Target:
     """Whether versions have been copied that the lineage file does not contain."""
 
     def seconds_to_lineage(self, now: float) -> float | None:
-        """How long the lineage file can wait; None if it is up to date."""
+        """Return the seconds until the lineage file has to be written, or None if it is up to date."""
         if self.lineage_written_at is None:
             return 0.0
         if not self.lineage_outdated:

@@ -133,8 +133,11 @@ def part_bytes(size: int) -> int:
 
 
 def _words(error: BaseException) -> str:
-    """The first line of an error, without changing details, so that repeated errors have the same text. Query strings
-    are removed, because signed URLs contain secrets there."""
+    """Return an error's first paragraph as one short line that is safe to log.
+
+    Durations are removed, so that repeated errors have the same text. Query strings are removed, because signed URLs
+    contain secrets there.
+    """
     text = re.sub(r"\?\S+", "?…", str(error).strip().partition("\n\n")[0])
     text = re.sub(r" in [0-9.]+[mµn]?s\b(, after [^-]*[^- ])?", "", text)
     text = re.sub(r"\s+", " ", text) or type(error).__name__

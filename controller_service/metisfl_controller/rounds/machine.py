@@ -184,7 +184,7 @@ class Machine:
         return self.phase in (Phase.BETWEEN, Phase.COMMITTING) and self._training.will_expect(task, self.version)
 
     def why_late(self, task: TaskId) -> str:
-        """Why the result of a task that is not expected does not count."""
+        """Return the reason to give a learner whose result for this task no longer counts."""
         return self._training.why_late(task)
 
     # ---- events

@@ -259,7 +259,7 @@ class Plan:
 
 
 def quorum_of(participants: int, percent: int) -> int:
-    """`percent` of the participants, rounded up, and at least one."""
+    """Return the number of updates for a quorum: `percent` of the participants, rounded up, and at least 1."""
     return max(1, math.ceil(participants * percent / 100))
 
 

@@ -31,7 +31,7 @@ class Request:
         return self.deadline_at + self.overtime
 
     def plan(self, plan: Plan, now: float) -> Plan:
-        """The plan for this round: `plan` with the settings of the request."""
+        """Return `plan` with the deadline and the evaluation that this request asks for."""
         # A version is evaluated if it is a multiple of this number. The model in a request is never version 0.
         every = 1 if self.evaluate else sys.maxsize
         left = max(0.0, self.deadline_at - now)

@@ -132,7 +132,10 @@ class IssuedCertificates:
         return present
 
     def recognise(self, serial: str, key: str, now: float) -> Issued:
-        """The entry of a valid certificate with this key. Raises UnknownCertificateError or RevokedError."""
+        """Check that a certificate is valid and was issued for this key, and return its entry.
+
+        Raises UnknownCertificateError or RevokedError.
+        """
         entry = self._issued.get(serial)
         if entry is None or entry.key != key or now >= entry.expires_at:
             raise UnknownCertificateError("the certificate is unknown or has expired: enrol again")
@@ -187,7 +190,7 @@ class IssuedCertificates:
         return learner
 
     def _free(self, group: str, key: str, now: float) -> int:
-        """The ordinal that already belongs to this key, or else the first one without a certificate."""
+        """Return the ordinal that already belongs to this key, or else the group's first one without a certificate."""
         free = None
         for ordinal in range(self.group_sizes[group]):
             live = self._live(f"{group}-{ordinal}", now)

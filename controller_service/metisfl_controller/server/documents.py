@@ -218,7 +218,7 @@ def _state_of_delayed_round(conductor: Conductor, status: RoundStatus) -> _State
 
 
 def _waiting(conductor: Conductor, why: str) -> _State:
-    """The state of a federation that has too few learners, with the sites that it expects back."""
+    """Return the state of a federation that waits for learners. Its message names the sites expected back."""
     members = conductor.committed.members
     expected = [name for name in conductor.machine.awaited if not members.get(name).has_left]
     if expected:
@@ -227,7 +227,7 @@ def _waiting(conductor: Conductor, why: str) -> _State:
 
 
 def _away(conductor: Conductor) -> str:
-    """What to add to the message of a federation that waits, if sites have decided not to take part."""
+    """Return a remark on the sites that have paused, declined or left, to append to a waiting federation's message."""
     external = {group.name for group in conductor.federation.spec.training_groups if group.external}
     decisions = {
         learner.id: learner.departure
@@ -278,7 +278,7 @@ def round_document(record: RoundRecord, committed: CommittedState) -> RoundDocum
 
 
 def _staleness(record: RoundRecord) -> float:
-    """Mean of version − 1 − base over the tasks whose results are in the version."""
+    """Return by how many versions a round's updates were out of date, on average."""
     bases = [TaskId.parse(task).base_version for task in record.tasks]
     if not bases:
         return 0.0
@@ -362,8 +362,10 @@ def _learners(conductor: Conductor, listed: list[Learner], account: Account | No
 
 
 def _not_returned(conductor: Conductor, account: Account | None) -> list[LearnerDocument]:
-    """Learners of the account that this controller has not met since it was restarted. Learners that are started with
-    the controller are about to return, unless the run has ended."""
+    """Return documents for earlier learners that have not joined since this controller was restarted.
+
+    While the run goes on, only sites are listed. Other learners start with the controller, and are about to return.
+    """
     if account is None or conductor.federation.spec.parent is not None:
         return []
     committed = conductor.committed

@@ -210,7 +210,7 @@ class Events:
 
 
 def _as_of(document: FederationDocument) -> tuple[object, ...]:
-    """The values that rounds and models depend on."""
+    """Return the parts of the status whose change means that a viewer's rounds and models must be read again."""
     return (
         document.committed_rounds,
         document.metrics,

@@ -65,7 +65,7 @@ class KeptUpdates:
             outdated.unlink(missing_ok=True)
 
     def updates(self) -> list[KeptUpdate]:
-        """All stored updates, by learner, oldest first. Blocks."""
+        """List all stored updates, by learner and oldest first. This blocks."""
         kept = []
         paths = self._directory.glob(f"*/*{_SUFFIX}")
         for path in sorted(paths, key=lambda path: (path.parent.name, _age(path))):

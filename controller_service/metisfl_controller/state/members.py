@@ -48,7 +48,7 @@ class Members:
             self.put(name, self.get(name)._replace(is_away=True))
 
     def unsaved(self) -> dict[str, Member]:
-        """The members that have changed since the last call, for the caller to store."""
+        """Return the members that have changed since the last call. The caller has to store them."""
         changed = {name: self.known[name] for name in self._changed}
         self._changed.clear()
         return changed

@@ -110,7 +110,7 @@ class PublishedForm:
         return digest
 
     def _spans(self, file: BinaryIO, ties: dict[str, str]) -> Iterator[_Span]:
-        """All tensors of a file, one after the other, followed by those that are tied to them."""
+        """Yield the byte range of all tensors in a file, and then again the range of each tied tensor."""
         found = read_header(file)
         yield _Span(file, found.data, sum(location.nbytes for location in found.locations.values()))
         for same_as in ties.values():

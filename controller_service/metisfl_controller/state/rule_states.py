@@ -64,7 +64,7 @@ class Provenance:
         return entries
 
     def transferable(self, state: Mapping[str, Buffer]) -> dict[str, Buffer]:
-        """The arrays that another federation may use."""
+        """Return the arrays of a rule's state that another federation may use: those not about single learners."""
         return {name: array for name, array in state.items() if name not in self.learner_state}
 
 

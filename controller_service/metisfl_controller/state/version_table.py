@@ -85,7 +85,10 @@ class VersionTable:
             )
 
     def describe(self, file: Path) -> PublishedFile | None:
-        """The published file of a version; None if that is the version's own file. Raises OSError or ValueError."""
+        """Return the checksum and size of a version's published file, or None if it is published as it is stored.
+
+        Raises OSError or ValueError.
+        """
         form = self._form_of(file)
         return None if form is None else form.describe(file)
 

@@ -75,7 +75,7 @@ class WarningList:
             self._changed = True
 
     def unsaved(self) -> list[WarningDocument] | None:
-        """All entries if any has changed since the last call, for the caller to store."""
+        """Return all entries for the caller to store, or None if none has changed since the last call."""
         changed = self._changed
         self._changed = False
         self.has_new_entries = False

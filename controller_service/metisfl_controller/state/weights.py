@@ -152,7 +152,7 @@ class ModelWeights:
         return _normalised(self._in_model)
 
     def shares_of_run(self) -> Mapping[str, float]:
-        """Each learner's share of the factors of all updates so far."""
+        """Return each learner's share of the weight of all updates so far."""
         return _normalised(self._factor_sums)
 
     def due_shares(self) -> Mapping[str, float]:

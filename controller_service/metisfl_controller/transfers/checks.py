@@ -53,7 +53,7 @@ def _initial_sections(announced: Sequence[model_pb2.Section]) -> Sections:
 
 
 def declared_unsent_tensors(message: model_pb2.UnsentTensors, layout: Layout) -> UnsentTensors:
-    """The unsent tensors of an initial model. Raises UploadError."""
+    """Read and check which tensors the initial model declares as frozen or tied. Raises UploadError."""
     try:
         unsent = UnsentTensors.from_proto(message)
         names = unsent.whole(layout)

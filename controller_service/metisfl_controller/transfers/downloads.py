@@ -77,7 +77,7 @@ class Download:
         return f"offsets {list(offsets)[:5]} are not a border between chunks of {count} of {nbytes} bytes"
 
     async def attachment(self) -> Attachment:
-        """The whole download for a task. It is created once. Raises RetiredError."""
+        """Return the whole download in the form that is attached to a task. It is created once. Raises RetiredError."""
         if self._attachment is None:
             payloads: list[int] = []
             messages = [frames.encode(message) async for message in self.stream((), payloads.append)]
@@ -91,8 +91,11 @@ class Download:
     async def stream(
         self, offsets: Sequence[int], sent: Callable[[int], None], names: Mapping[str, str] | None = None
     ) -> AsyncIterator[pb.DownloadResponse | bytes]:
-        """The messages of a download from these offsets on. `sent`: called with the size of each payload. `names`:
-        the receiver's names for tensors, where they differ. Raises RetiredError."""
+        """Yield the messages of the download, from these offsets on.
+
+        `sent` is called with the size of each payload. `names` has the receiver's names for tensors, where they differ.
+        Raises RetiredError if the download is interrupted.
+        """
         yield self._header_with(names) if names else self._header
         starts = [*offsets, *[0] * (len(self._chunks) - len(offsets))]
         for chunks, start in zip(self._chunks, starts, strict=True):
@@ -160,7 +163,7 @@ class HeldDownload(Download):
 
 
 def update_download(base_version: int, sections: Sections, content: Buffer) -> Download:
-    """An encrypted update, which one learner downloads once."""
+    """Return the download of a swarm's encrypted update, for the learner that merges."""
     header = pb.DownloadHeader(model_version=base_version, sections=sections.announce())
     return Download("the update", header, [content[: sections.nbytes]], on_demand=True)
 

@@ -40,7 +40,7 @@ _IDENTITY = "identity"
 async def download(
     url: str, headers: Mapping[str, str], proxies: Mapping[str, str], folder: Path, log: ContextLogger
 ) -> tuple[BinaryIO, Mapping[str, str]]:
-    """The content as an unlinked file in `folder`, which the caller closes, and the headers of the response.
+    """Download a URL into an unlinked file in `folder`. Returns that file, which the caller closes, and the headers.
 
     `proxies`: an environment with proxy variables. Raises DownloadError and OSError."""
     with ExitStack() as files:

@@ -154,8 +154,10 @@ class StagingPool:
         """Why no further uploads can be received."""
 
     def request(self, received: Callable[[], int]) -> Slot:
-        """Memory for one upload, which is available immediately or later. `received`: returns the number of received
-        bytes."""
+        """Request a slot for one upload. It can be used once its `admitted` is done.
+
+        `received` returns how many bytes of the upload have arrived.
+        """
         slot = Slot(self, received)
         self._admission.request(slot, self._now)
         self._decide()

@@ -62,7 +62,7 @@ class Cluster:
         return f"namespace '{self.namespace}' (context '{self.context}')"
 
     def get(self, path: str, query: Mapping[str, str] | None = None, headers: Mapping[str, str] | None = None) -> Any:
-        """The decoded JSON response. Raises RefusedError, or ClusterError if there is no response."""
+        """Send a GET request, and return the decoded JSON. Raises RefusedError, or ClusterError without a response."""
         return self._decoded(self._call("GET", path, headers or {}, query or {}))
 
     def merge(self, path: str, body: Json) -> Any:

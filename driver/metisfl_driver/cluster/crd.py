@@ -55,7 +55,7 @@ def crd(*, rules: bool = True) -> dict[str, Any]:
 
 
 def crd_yaml(*, rules: bool = True) -> str:
-    """`crd()` as YAML text, as stored in manifests/ and in the chart."""
+    """Return the CustomResourceDefinition as YAML, as it is stored in manifests/ and in the chart."""
     return yaml_text(crd(rules=rules))
 
 

@@ -61,7 +61,10 @@ class LiveView:
             self._sleep(POLL_SECONDS)
 
     def _look(self) -> ChangesDocument:
-        """The state according to the Federation object. `absent` is empty if there is a controller."""
+        """Read the Federation object, and return the state and the actions that it implies for the page.
+
+        The result's `absent` says why there is no controller, and is empty if there is one.
+        """
         try:
             found = federation(self._cluster, self._name)
             request_controller(self._cluster, self._name, found)

@@ -48,7 +48,10 @@ def site_states(document: FederationDocument) -> list[str]:
 
 
 def _columns(evaluation: EvaluationDocument) -> dict[str, float]:
-    """Each metric, followed by the same metric of the model that was trained on this learner's data only."""
+    """Return a learner's metrics by column, each followed by its local baseline if there is one.
+
+    The baseline is the same metric of a model that was trained on this learner's data only.
+    """
     columns = {}
     for name, value in evaluation.metrics.items():
         columns[name] = value

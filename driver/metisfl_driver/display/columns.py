@@ -8,7 +8,7 @@ from rich.cells import cell_len
 
 
 def in_columns(rows: Sequence[Sequence[str]], right: Container[int] = ()) -> list[str]:
-    """One line for each row. `right`: the columns that are aligned to the right.
+    """Return the rows as lines with aligned columns. The columns in `right` are aligned to the right.
 
     Widths are counted in the terminal's cells, of which a Chinese character takes two.
     """

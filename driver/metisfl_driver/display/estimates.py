@@ -124,7 +124,7 @@ def fixed(value: float, decimals: int) -> str:
 
 
 def range_text(least: float | None, most: float | None, decimals: int | None = None) -> str:
-    """The ends of a range that were rounded before, with their own digits or with so many `decimals`."""
+    """Format a range as "least to most". Its ends keep their own digits, unless `decimals` is given."""
     if decimals is None or least is None or most is None:
         return f"{known(least)} to {known(most)}"
     return f"{fixed(least, decimals)} to {fixed(most, decimals)}"

@@ -149,7 +149,7 @@ def _refusal_of(process: FailedProcess) -> str:
 
 
 def _member_settings(variables: Mapping[str, str]) -> dict[str, str]:
-    """The site's choices that apply to the group's learners, too."""
+    """Return the site's variables that also apply to the learners behind its aggregator."""
     passed = (
         LearnerVariable.COMMAND,
         LearnerVariable.COMMAND_DIR,

@@ -201,7 +201,7 @@ def _needed(declared: Iterable[str] | None, extras: Iterable[str]) -> list[Requi
 
 
 def _resolved(file: Path, listed: RequirementsFile) -> tuple[dict[str, _Release], list[Requirement]]:
-    """The releases that pip would install, and what these packages need. Nothing is installed."""
+    """Return the releases that pip would install, by name, and their requirements. Nothing is installed."""
     releases = {}
     needed = []
     for package in _pip_report(file, listed):

@@ -46,7 +46,7 @@ class CenteredClip(GatheringRule):
         radius: float | None = None,
         allocate: Callable[[int], Buffer] = aligned_zeros,
     ) -> None:
-        """`radius`: τ > 0, in the unit of the updates' norms; None for the median distance."""
+        """Create the rule. `radius` is the clipping radius τ > 0, or None to use the median distance."""
         super().__init__(encoding, allocate=allocate)
         self._iterations = iterations
         self._radius = radius

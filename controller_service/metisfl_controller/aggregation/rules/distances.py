@@ -27,7 +27,7 @@ class Span:
     inner products, because ‖u_k − v‖² = G_kk − 2 · (G c)_k + cᵀ G c."""
 
     def __init__(self, products: Floats) -> None:
-        """`products` is the matrix G (K, K) of the updates' inner products."""
+        """Create the span from the matrix G (K, K) of the updates' inner products."""
         self.within = np.isfinite(np.diagonal(products))
         """(K,): whether the norm of each update is in the range of float64. The others must have coefficient 0."""
         self._products = np.where(self.within[:, None] & self.within[None, :], products, 0.0)

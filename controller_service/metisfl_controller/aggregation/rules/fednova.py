@@ -29,7 +29,7 @@ class FedNova(WeightedMean):
     implements: ClassVar[AggregationRule] = AggregationRule.FED_NOVA
 
     def __init__(self, encoding: Encoding, options: MeanOptions = PLAIN, *, local_momentum: float = 0.0) -> None:
-        """`local_momentum`: ρ of the learners' SGD, 0 ≤ ρ < 1."""
+        """Create the rule for learners whose SGD has the momentum `local_momentum`, with 0 ≤ ρ < 1."""
         super().__init__(encoding, options)
         self.needs_base = True
         self._momentum = local_momentum

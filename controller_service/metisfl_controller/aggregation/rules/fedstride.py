@@ -25,7 +25,7 @@ class FedStride(FedAvg):
     implements: ClassVar[AggregationRule] = AggregationRule.FED_STRIDE
 
     def __init__(self, encoding: Encoding, options: MeanOptions = PLAIN, *, models: int = 1) -> None:
-        """`models`: maximum number of models per pass."""
+        """Create the rule, which adds at most `models` uploads in one pass."""
         super().__init__(encoding, options)
         self.models_per_pass = models
 

@@ -46,7 +46,7 @@ class GeometricMedian(GatheringRule):
         smoothing: float,
         allocate: Callable[[int], Buffer] = aligned_zeros,
     ) -> None:
-        """`smoothing`: ν > 0, in the unit of the updates' norms."""
+        """Create the rule. `smoothing` is ν > 0, the smallest distance by which a weight is divided."""
         super().__init__(encoding, allocate=allocate)
         self._iterations = iterations
         self._smoothing = smoothing

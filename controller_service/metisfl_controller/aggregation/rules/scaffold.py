@@ -86,7 +86,10 @@ class Scaffold(ConfiguredRule):
         warn: Warn,
         allocate: Callable[[int], Buffer] = aligned_zeros,
     ) -> None:
-        """`uploads` must have a control section. `allocate` is the same as for `mean`."""
+        """Create the rule with a global control variate of zero.
+
+        `mean` averages the models. `uploads` must have a control section, and `allocate` is the same as for `mean`.
+        """
         assert uploads.control is not None
         self.needs_base = mean.needs_base
         self._mean = mean

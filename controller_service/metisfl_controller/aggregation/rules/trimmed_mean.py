@@ -40,7 +40,7 @@ class TrimmedMean(GatheringRule):
         fraction: Decimal,
         allocate: Callable[[int], Buffer] = aligned_zeros,
     ) -> None:
-        """`fraction`: β, 0 ≤ β < 0.5."""
+        """Create the rule, which leaves out the share `fraction` of the values at each end, with 0 ≤ β < 0.5."""
         super().__init__(encoding, allocate=allocate)
         self._fraction = fraction
 

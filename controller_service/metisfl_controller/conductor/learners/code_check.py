@@ -91,7 +91,7 @@ class CodeCheck:
         return latest.divides_tables or not latest.sha256
 
     def refusal(self, request: pb.JoinRequest) -> str | None:
-        """Why this learner may not join; None if it may."""
+        """Return why a learner may not join with its code, or None if it may."""
         if request.code_sha256 and not re.fullmatch("[0-9a-f]{64}", request.code_sha256):
             return "code_sha256 is not a hexadecimal SHA-256"
         if request.only_to_leave or not self.spec().learner.same_code:

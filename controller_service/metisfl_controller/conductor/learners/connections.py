@@ -398,7 +398,7 @@ class Connections:
             self.declared = learner.layout, learner.unsent
 
     def _mismatch(self, learner: Learner) -> str | None:
-        """How a learner's model differs from the federation's; None if it does not, or if one is not known yet."""
+        """Return how a learner's model differs from the federation's, or None if they match or one is unknown."""
         if self.committed.layout is None:
             return None
         # Names come first: a missing column also changes the layout, and its name says more than a shape.

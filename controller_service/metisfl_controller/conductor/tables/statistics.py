@@ -212,7 +212,7 @@ class Statistics(SumsHost[Question]):
         return total
 
     async def _presence(self, minimum: int) -> tuple[dict[str, int], Set[str]] | None:
-        """How many learners have each column, and which learners were counted; None if that is not known."""
+        """Return how many learners have each column, and which learners were counted, or None if that is unknown."""
         question = Presence()
         text = question.to_json()
         with suppress(UnknownQuestionError):

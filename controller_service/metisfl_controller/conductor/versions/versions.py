@@ -218,7 +218,10 @@ class Versions:
             self.update_writer.take(upload)
 
     async def _staged(self, fold: m.Fold) -> Staged:
-        """An upload in the form that the rule expects, in memory that is not reused until it is dropped."""
+        """Wait until an upload is stored, and return it in the form that the rule expects.
+
+        Its memory is not reused until the upload is dropped.
+        """
         slot = self.uploads.of(fold.task).slot
         slot.set_use(Use.IN_USE)
         await slot.settled()

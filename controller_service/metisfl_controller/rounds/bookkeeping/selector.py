@@ -35,8 +35,10 @@ class Selector:
         """The known learners in natural order. They are sorted again only if there are new ones."""
 
     def choose(self, ready: Collection[str], round: int, extra: int = 0) -> list[str]:
-        """The participants of this round, chosen from `ready`, in natural order. `extra`: how many to select in
-        addition to those needed."""
+        """Choose the participants of a round from the `ready` learners, and return them in natural order.
+
+        `extra` is the number to select in addition to those needed.
+        """
         return by_number(self.policy.select(self._candidates(ready), round, extra))
 
     def replacements(self, idle: Collection[str], round: int, count: int, staying: Iterable[str]) -> list[str]:

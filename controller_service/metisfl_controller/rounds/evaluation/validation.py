@@ -35,7 +35,7 @@ class Validation:
         )
 
     def awaited(self, plan: Validating) -> str:
-        """Which evaluators still have to connect, as text; empty if there are enough."""
+        """Return a text that says which evaluators still have to connect. It is empty if there are enough."""
         if plan.enough is not None:
             lacking = plan.enough - len(self.present)
             return plural(lacking, "more evaluator") if lacking > 0 else ""

@@ -117,7 +117,7 @@ class Training(Protocol):
         """Whether this task's result may count as soon as the next version after `version` is started."""
 
     def why_late(self, task: TaskId) -> str:
-        """Why a result that is not expected does not count."""
+        """Return the reason to give a learner whose result for this task no longer counts."""
 
     def delivered(self, task: TaskId, report: TrainingReport, now: float) -> None:
         """Count an expected result that has arrived."""

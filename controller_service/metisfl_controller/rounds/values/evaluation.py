@@ -79,7 +79,10 @@ def totals(reports: Iterable[EvaluationReport]) -> dict[str, Total]:
 
 
 def combined_metrics(reports: Collection[EvaluationReport]) -> dict[str, Mean]:
-    """The metrics of a version. Those for which any learner has sent sums are pooled, and the others are means."""
+    """Combine the learners' reports into the metrics of a version.
+
+    A metric for which any learner has sent sums is computed from their total. The others are weighted means.
+    """
     pooled = {name for report in reports for name in report.sums}
     found = totals(reports)
     values = values_of({name: total.sums for name, total in found.items()})

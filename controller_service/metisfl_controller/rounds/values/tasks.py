@@ -14,8 +14,9 @@ class Kind(StrEnum):
 
 
 def incarnation(starts: int, now: float) -> int:
-    """A number for the task ids of one start of the controller: the number of `starts` with this state directory,
-    followed by the milliseconds of `now`.
+    """Return the number that identifies one start of the controller in its task ids.
+
+    It is the number of `starts` with this state directory, followed by the milliseconds of `now`.
 
     It increases with each start, whatever happens to the clock. After a backup was restored, the same number of starts
     may occur again, but the time differs. `now`: seconds since the epoch.

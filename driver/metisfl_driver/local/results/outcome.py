@@ -242,7 +242,7 @@ def _metric_text(value: float, error: float | None, version: int | None, pooled:
 
 
 def _model_files(outcome: Outcome) -> dict[str, tuple[Path | None, str]]:
-    """Each file with a remark, by its label. The run's result comes first."""
+    """Return the last and the best model file, each with a remark, by label. The run's result comes first."""
     best = outcome.best
     if best is None:
         return {"model": (outcome.model, "")}

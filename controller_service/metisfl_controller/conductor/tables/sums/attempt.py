@@ -58,7 +58,7 @@ class ClearAttempt:
         return self._contributors
 
     async def open(self) -> Summands:
-        """The sum of the contributors' values. Raises ValueError."""
+        """Return the sum of the contributors' values. Raises ValueError if it cannot be computed."""
         return Summands.of(self._total, self._shape, len(self._contributors))
 
     async def _ask_question(self, accept: Callable[[str, pb.SumMessage], None]) -> Set[str]:

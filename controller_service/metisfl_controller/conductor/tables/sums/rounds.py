@@ -43,7 +43,10 @@ NO_QUORUM = Quorum(frozenset(), 0)
 
 
 def _patience(plan: Plan, missing: Set[str]) -> float:
-    """How long to wait for contributors, in seconds. Only `termination` limits the wait for sites."""
+    """Return how many seconds to wait for the `missing` contributors.
+
+    If all of them are sites that may return, only the spec's `termination` limits the wait.
+    """
     if all(plan.is_site(learner) and plan.may_return(learner) for learner in missing):
         return math.inf
     return MAX_ATTEMPTS * plan.round_deadline

@@ -17,8 +17,10 @@ class Selection(Protocol):
         """The metric that it uses, if any."""
 
     def select(self, ready: Sequence[Candidate], round: int, extra: int = 0) -> list[str]:
-        """The learners for this round (from 1), chosen from `ready`, which is in natural order. `extra`: how many to
-        select in addition, if there are enough, to replace some that will not deliver."""
+        """Choose the learners for a round from `ready`, which is in natural order. Rounds count from 1.
+
+        `extra` more are selected if there are enough, to make up for some that will not deliver.
+        """
 
     def replacements(
         self, idle: Sequence[Candidate], round: int, count: int, staying: Sequence[Candidate]

@@ -152,7 +152,7 @@ class MaskedTraining(RoundTraining):
         self._restart_session(open_round, now, self._next_attempt(open_round, staying, now))
 
     def _explained(self, failure: GiveUp, open_round: OpenRound) -> GiveUp:
-        """The protocol's failure, with the causes that are particular to masks."""
+        """Return the failure of a round with a message that adds what went wrong in secure aggregation."""
         message = failure.message
         if waiting := self._waiting_for_keys(open_round):
             failures = f" ({open_round.failures})" if open_round.failures else ""

@@ -24,16 +24,16 @@ class RoundProtocol(Protocol):
     plan: Plan
 
     def open(self, version: int, ready: Set[str], now: float) -> OpenRound:
-        """The round that starts from this version, without participants."""
+        """Create the round that starts from this version. It has no participants yet."""
 
     def admits(self, open_round: OpenRound, learner: str) -> bool:
         """Whether a learner that connects during a round takes part in it immediately."""
 
     def steps(self, learner: str) -> int | None:
-        """Number of batches for this learner in the open round. None: as in `spec.training`."""
+        """Return how many batches a learner trains in the open round, or None to follow `spec.training`."""
 
     def delivered(self, learner: str, report: TrainingReport) -> None:
         """Take note of a learner's report about an update that counts."""
 
     def next_step(self, open_round: OpenRound, ready: Set[str], now: float) -> Step | AskAgain | None:
-        """What to do with the round; None if it has to wait."""
+        """Decide whether to close the round, try it again or give up. Returns None to keep waiting."""

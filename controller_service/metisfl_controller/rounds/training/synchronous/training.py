@@ -186,7 +186,7 @@ class RoundTraining:
         return [*closed.having(Standing.PENDING, Standing.LOST)]
 
     def _closing_command(self, closed: OpenRound) -> m.Command:
-        """The command for the updates of a closed round."""
+        """Return the command that processes the updates of a closed round. Here, it commits them."""
         return self._commit_round(closed)
 
     def _commit_round(self, closed: OpenRound) -> m.CommitRound:
@@ -255,7 +255,7 @@ class RoundTraining:
         self._emit(self._adding_command(task, report))
 
     def _adding_command(self, task: TaskId, report: TrainingReport) -> m.Command:
-        """The command for an update that counts."""
+        """Return the command that processes an accepted update. Here, it adds the update to the sums."""
         return m.Fold(task, self._weigh(report), report.batches)
 
     def _weigh(self, report: TrainingReport) -> float:
