@@ -37,7 +37,7 @@ class LazyGroup(click.Group):
         return command
 
     def sections(self, context: click.Context) -> Mapping[str, Iterable[str]]:
-        """The headings of the help text, with the names of their commands."""
+        """Return the headings of the help text, each with the names of its commands."""
         return {"Commands": self.list_commands(context)}
 
     def format_commands(self, context: click.Context, formatter: click.HelpFormatter) -> None:

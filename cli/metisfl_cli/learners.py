@@ -33,14 +33,20 @@ _PACKAGES = (str(Path(__file__).parent), *metisfl_learner.__path__)
 
 
 def learners_of(federation: Federation, *, external: bool = True) -> list[Terms]:
-    """All possible learners that train, in the order of their groups. `external`: also those at other sites."""
+    """Return the terms of every possible learner that trains, in the order of the groups.
+
+    With `external`, those at other sites are included.
+    """
     terms = LocalTerms(federation, PartitionPlan.of(federation.spec))
     groups = [group for group in federation.spec.training_groups if external or not group.external]
     return [terms.of(group.name, ordinal) for group in groups for ordinal in range(group.size)]
 
 
 def chosen_learner(federation: Federation, name: str | None) -> Terms:
-    """The learner of the option --learner, by default the first that trains. Raises click.UsageError."""
+    """Return the terms of the learner that --learner names, by default the first that trains.
+
+    Raises click.UsageError.
+    """
     if federation.spec.evaluates_only:
         raise click.UsageError("this federation has only evaluators; give the file with which the model was trained")
     learners = learners_of(federation)
@@ -52,7 +58,7 @@ def chosen_learner(federation: Federation, name: str | None) -> Terms:
 
 
 def read_federation(context: click.Context, file: Path, overrides: Iterable[str] = ()) -> Federation:
-    """The Federation in a file. After this, the current process finds the learners' code like learner processes do.
+    """Read the Federation in a file, and let this process import the learners' code as their own processes would.
 
     Raises click.UsageError.
     """
@@ -72,7 +78,10 @@ def read_federation(context: click.Context, file: Path, overrides: Iterable[str]
 
 
 def federation_of(entrypoint: str, overrides: Iterable[str] = ()) -> Federation:
-    """A Federation with a single learner whose code is in the current folder. Raises click.UsageError."""
+    """Return a Federation with a single learner of this class, whose code is in the current folder.
+
+    Raises click.UsageError.
+    """
     document = {
         "apiVersion": f"{API_GROUP}/{API_VERSION}",
         "kind": KIND,

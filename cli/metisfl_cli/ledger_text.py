@@ -16,7 +16,7 @@ _QUESTION_CHARACTERS = 100
 
 
 def ledger_lines(entries: Iterable[Entry]) -> Iterator[str]:
-    """One line for each entry, and one with the totals."""
+    """Yield one line for each ledger entry, and a last one with the totals."""
     counts: Counter[str] = Counter()
     sent = 0
     for entry in entries:
@@ -124,7 +124,10 @@ def _as_text(value: object) -> str:
 
 
 def _listed(label: str, items: list[Entry] | str, key: str) -> str:
-    """Return the label with one field of each item; empty without items. A list that was too long is a digest."""
+    """Return the label followed by the field `key` of each item, or an empty string without items.
+
+    `items` is a digest if the list was too long for the ledger.
+    """
     if not isinstance(items, str):
         items = " and ".join(item[key] for item in items)
     return f"{label} {items}" if items else ""

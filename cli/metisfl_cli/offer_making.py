@@ -37,7 +37,7 @@ _NEEDS_TLS = "sites accept offers only from federations with TLS; remove spec.se
 
 
 def read_cards(folder: Path) -> dict[str, SiteCard]:
-    """The public files of sites, by their names. Raises OfferError."""
+    """Read the sites' public files (*.pub) in a folder, and return them by the sites' names. Raises OfferError."""
     cards: dict[str, SiteCard] = {}
     for file in sorted(folder.glob("*.pub")):
         card = settings.read(file, SiteCard, "SiteCard")
@@ -47,8 +47,10 @@ def read_cards(folder: Path) -> dict[str, SiteCard]:
 
 
 def datasets_of(cards: Mapping[str, SiteCard], folder: Path) -> dict[str, set[str]]:
-    """The names of each site's data sets. A site sends its public file only once, so its description in `folder` can
-    list newer ones."""
+    """Return the names of each site's data sets.
+
+    A site sends its public file only once, so its description in `folder` can list newer ones.
+    """
     datasets = {name: set(card.spec.datasets) for name, card in cards.items()}
     with suppress(OfferError):  # An offer needs no description. `metisfl check --sites` says what is wrong with it.
         for name, description in read_descriptions(folder).items():
@@ -76,7 +78,7 @@ class Source:
         """Read the run in a folder. Raises OfferError, SpecError, BundleError, UnicodeError and OSError."""
         if (identity := RunIdentity.of(root)) is None:
             raise OfferError(f"{root} is not the folder of a run; name the --output of `metisfl run`")
-        # As if the user's own file were here: the run's copy then has another name, if there is one.
+        # If the user's own federation.yaml is in this folder, the run's copy has another name. Look for that first.
         as_run = RunFolder(root, root / "federation.yaml")
         federation = load_federation(as_run.federation if as_run.federation.exists() else RunFolder(root).federation)
         try:
@@ -229,8 +231,10 @@ def make_offers(source: Source, code: Code, sites: Sequence[str], now: datetime,
 
 
 def offered_to(study: str, inbox: str, sites: Sequence[str]) -> tuple[str, list[str]]:
-    """The id of a study, and the sites that were offered it. `study`: a run's folder, or a name or an id in the inbox.
-    Raises OfferError."""
+    """Return the id of a study, and the sites that were offered it.
+
+    `study` is a run's folder, or a name or an id in the inbox. Raises OfferError.
+    """
     run = RunIdentity.of(Path(study))
     wanted = study if run is None else study_id(run.federation, run.uid)
     found = {site: Inbox(inbox, site).ids(wanted) for site in sites}

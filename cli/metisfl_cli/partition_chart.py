@@ -38,8 +38,10 @@ class DataShare:
 
 
 def drawn(shares: Sequence[DataShare]) -> Iterator[str]:
-    """One line for each learner: a bar for the number of examples, and a column for each class whose height shows its
-    number of examples."""
+    """Yield the lines of the chart: a heading, and one line for each learner.
+
+    A line has a bar for the number of examples, and a column for each class whose height shows its number of examples.
+    """
     classes = sorted({label for share in shares for label in share.classes})
     if len(classes) > _MAX_CLASSES:
         classes = []
@@ -61,7 +63,7 @@ def _column(count: int, highest: int) -> str:
 
 
 def _names(classes: Sequence[Any]) -> str:
-    """One character for each class, or else the first and the last class."""
+    """Return the heading of the class columns: all names if each is one character, or else the first and the last."""
     names = [str(label) for label in classes]
     if all(len(name) == 1 for name in names):
         return "".join(names)

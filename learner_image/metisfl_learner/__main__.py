@@ -24,8 +24,11 @@ from metisfl_learner.user_code.checks import RaisedError
 from metisfl_learner.user_code.worker import Worker
 
 _NO_MESSAGE = "the learner was killed or has crashed; see its log"
-"""The termination message until there is another. Without any, Kubernetes would take the end of the log, which may
-quote data, and the operator would copy that into the Federation's conditions."""
+"""The termination message that is written at the start, and that remains if the process is killed.
+
+Without a message, Kubernetes would take the end of the log, which may quote data, and the operator would copy that into
+the Federation's conditions.
+"""
 
 
 def main() -> int:
@@ -72,7 +75,10 @@ def _run(settings: Settings, worker: Worker) -> ExitCode:
 
 
 def _finish_script() -> None:
-    """Wait for the code after a script's loop. Raises FatalError if it has not run to its end."""
+    """Wait for the code that follows a script's training loop to finish.
+
+    Raises FatalError if it does not run to its end.
+    """
     try:
         ScriptLearner.finish()
     except ScriptError as error:
@@ -88,8 +94,10 @@ def _write_outcome(settings: Settings, outcome: JoinOutcome, message: str) -> No
 
 
 def _raised_by_user(error: FatalError) -> BaseException | None:
-    """Return the exception of the entrypoint's code, whose traceback is useful. For other errors, the message is
-    sufficient, or the traceback has already been logged."""
+    """Return the exception whose traceback should be logged, if the user's entrypoint raised one, and otherwise None.
+
+    For other errors, the message is sufficient, or the traceback has already been logged.
+    """
     cause = error.__cause__ if error.code is ExitCode.ENTRYPOINT else None
     while isinstance(cause, RaisedError):
         cause = cause.__cause__

@@ -20,8 +20,10 @@ class ReportedError(Exception):
 
 
 class ConfidentialError(Exception):
-    """An error whose message quotes the site's data, so the controller only gets `shared`, also where errors are
-    shared."""
+    """An error whose message quotes the site's data.
+
+    The controller gets only the text `shared`, even from a site that shares its errors.
+    """
 
     def __init__(self, message: str, *, shared: str = "") -> None:
         super().__init__(message)
@@ -29,15 +31,18 @@ class ConfidentialError(Exception):
 
 
 def shareable_text(error: Exception, *, share_text: bool, place: str = "") -> str:
-    """Return the text of an error for the controller. It may contain data, so without `share_text`, it is only the name
-    of the exception's type and the `place` that the gate has released."""
+    """Return the text about an error that may be sent to the controller.
+
+    A message may contain data. Without `share_text`, the text therefore has only the exception's type and `place`, the
+    line of code that the site allows to be named.
+    """
     cause = error.origin if isinstance(error, ReportedError) else error
     if isinstance(cause, ConfidentialError):
         return cause.shared
     if share_text:
         return str(error)
     if isinstance(cause, FatalError) and cause.code not in (ExitCode.ENTRYPOINT, ExitCode.LEARNER_FAILED):
-        return str(cause)  # of connections and hangs, in words of this package
+        return str(cause)  # These messages, about connections and hangs, are this package's own and contain no data.
     text = f"{type(cause).__name__}; the message stays at the site unless METISFL_SHARE_ERRORS is set there"
     return f"{text}; raised in {place}" if place else text
 

@@ -38,7 +38,10 @@ _FOR_TABLES = (
     "metisfl_learner.tables.site_rows",
     "metisfl_learner.tables.table",
 )
-"""A learner imports these, and with them pandas and Pydantic, once it knows that the federation has a table."""
+"""The modules to preload for tables.
+
+A learner would import them, and with them pandas and Pydantic, once it knows that the federation has a table.
+"""
 
 
 def main() -> int:

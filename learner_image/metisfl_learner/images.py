@@ -141,7 +141,8 @@ def _is_image(file: Path) -> bool:
                 kind = image.format
         except UnidentifiedImageError:
             return False
-    return kind is not None and kind not in _NOT_DECODED and kind not in ("PDF", "PALM")  # Those are only written.
+    # Pillow can write these two formats, but not read them.
+    return kind is not None and kind not in _NOT_DECODED and kind not in ("PDF", "PALM")
 
 
 def _has_wide_channels(image: ImageFile.ImageFile) -> bool:

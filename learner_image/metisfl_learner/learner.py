@@ -92,14 +92,13 @@ class PartitionPlace:
 
 @dataclass
 class Layouts:
-    """What an adapter knows about the way in which release 0.3 declared its model: see
-    `LearnerContext.earlier_layout`."""
+    """Records how an adapter's model would have been declared by release 0.3. See `LearnerContext.earlier_layout`."""
 
     differ: bool = False
-    """Whether that release declares other tensors."""
+    """Whether release 0.3 declares the model's tensors differently."""
 
     can_mix: bool = False
-    """Whether that release trains the model correctly all the same, so that a mean may include its learners."""
+    """Whether release 0.3 still trains the model correctly, so that its learners may be averaged with newer ones."""
 
 
 @dataclass(frozen=True)

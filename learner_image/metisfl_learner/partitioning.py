@@ -125,7 +125,10 @@ def dirichlet(labels: ArrayLike, index: int, count: int, alpha: float, seed: int
 
 @dataclass(frozen=True)
 class _Values:
-    """One value for each example. Equal values are the same key of a cache, whichever array holds them."""
+    """An array with one value for each example, wrapped so that it can be a cache key.
+
+    Arrays with equal values are equal keys.
+    """
 
     content: Hashable
     name: str
@@ -229,8 +232,10 @@ def _shuffled(random: np.random.RandomState, examples: int, shares: NDArray[np.f
 
 
 def _transfers(sizes: Indices, minimum: int) -> Iterator[tuple[int, int]]:
-    """Yield from which partition to which to move one example after the other, until all have at least `minimum`. Each
-    is taken from the partition that is then the largest, or the first of those."""
+    """Yield (giver, taker) pairs of partitions, each of which moves one example, until all have at least `minimum`.
+
+    The giver is always the partition that is then the largest, or the first of several such.
+    """
     largest = [(-size, index) for index, size in enumerate(sizes.tolist())]
     heapq.heapify(largest)
     for taker in np.flatnonzero(sizes < minimum).tolist():

@@ -49,7 +49,7 @@ class Terms:
     """`spec.training.seed`."""
     layout_flags: LayoutFlags = field(default_factory=LayoutFlags, kw_only=True)
     has_contributed: bool = field(default=False, compare=False, kw_only=True)
-    """Not compared, as it only decides on a warning."""
+    """Whether an update of this learner is already in the model. Not compared, as it only decides on a warning."""
     passes_attestations: bool = field(default=True, compare=False, kw_only=True)
     """Whether the controller passes attestations on. Not compared, as it only decides on a warning or a refusal."""
     statistics: str = ""

@@ -10,4 +10,4 @@ class SimulationError(Exception):
 
 
 class LearnerEndedError(SimulationError):
-    """The process of a learner that trains would have ended, and with it a run."""
+    """A training learner has failed in a way that would end its process, and so would end a real run."""

@@ -32,11 +32,14 @@ from metisfl_simulation.progress import SimulationProgress
 from metisfl_simulation.scenario import Scenario
 
 STOP_SECONDS = 30.0
-"""Time for the coordination process to finish a commit and to end its workers."""
+"""The time that the coordination process gets, after an interrupt, to finish a commit and to end its workers."""
 
 
 def scenario_of(definition: Definition, population: Path | Population | None, *, training: bool) -> Scenario:
-    """Draw the clients. Traces are beside the population's file, or in the current folder. Raises InputError."""
+    """Return the scenario of a federation, with clients drawn from the population.
+
+    Trace files are looked up beside the population's file, or else in the current folder. Raises InputError.
+    """
     folder = Path()
     if isinstance(population, Path):
         folder = population.parent
@@ -58,8 +61,11 @@ def launch(
     ray: str | None = None,
     import_paths: Sequence[Path] = (),
 ) -> Ended:
-    """Simulate to the end. All processes have ended when this returns. Failures and interrupts are part of the outcome.
-    Raises RunFolderError, DiskError and OSError."""
+    """Run a simulation to its end, and return its outcome.
+
+    All processes have ended when this returns. Failures and interrupts are part of the outcome. Raises RunFolderError,
+    DiskError and OSError.
+    """
     uid = _prepare(definition, scenario, folder, resume)
     code = [folder.source, definition.beside] if definition.source else [definition.beside]
     paths = (*code, *import_paths)
@@ -97,7 +103,7 @@ def launch(
 
 
 def ending_lines(ended: Ended, folder: RunFolder, resume_command: str) -> list[str]:
-    """The result for a terminal."""
+    """Return the lines that show a simulation's result in a terminal."""
     # The first line has the real time, and the summary has the simulated one.
     first, *rest = result_lines(replace(ended.outcome, training_seconds=None), folder, resume_command)
     summary = ended.summary.lines() if ended.summary else []

@@ -51,7 +51,7 @@ class Note:
 
 @dataclass(frozen=True)
 class Ended:
-    """The coordination process's last message. `summary`: only if the federation has ended."""
+    """The coordination process's last message. It has a `summary` only if the federation has ended."""
 
     outcome: Outcome
     summary: Summary | None = None

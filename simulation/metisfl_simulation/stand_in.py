@@ -13,7 +13,10 @@ from metisfl.spec.protocol import ProtocolType
 
 
 class CountRounds(Aggregation):
-    """A rule that reads no update. It is called once in a round, whereas a mean wakes the engine for each update."""
+    """A stand-in aggregation rule that adds 1 to the model and reads no update.
+
+    It is called once in a round, whereas a mean would wake the engine for each update.
+    """
 
     def aggregate(self, model: Weights, updates: Sequence[Update]) -> Weights:
         return {name: values + 1 for name, values in model.items()}

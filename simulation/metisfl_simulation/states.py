@@ -15,7 +15,10 @@ _UNFINISHED = ".unfinished"
 
 
 def read_state(folder: Path) -> dict[str, bytes]:
-    """All files by relative path; empty if the folder does not exist. Raises OSError."""
+    """Return the content of all files in a state directory, by relative path.
+
+    The result is empty if the folder does not exist. Raises OSError.
+    """
     files = (Path(parent, name) for parent, _, names in os.walk(folder) for name in names if name != _UNFINISHED)
     return {str(file.relative_to(folder)): file.read_bytes() for file in files}
 
@@ -44,7 +47,7 @@ class StateDirectories:
 
     @contextmanager
     def containing(self, state: Mapping[str, bytes]) -> Iterator[Path]:
-        """A directory with only these files. Raises OSError."""
+        """Provide a temporary state directory that contains exactly the files in `state`. Raises OSError."""
         folder = next(self._paths)
         if self._empty:
             self._empty.pop().rename(folder)

@@ -10,10 +10,11 @@ from metisfl.spec.field_table import NEEDS_A_RUN, ROWS
 
 
 def refusals(spec: FederationSpec) -> list[str]:
-    """One line for each field that is set and cannot be simulated."""
+    """Return a message for each field of the spec that is set and cannot be simulated."""
     document = spec.model_dump(mode="json", by_alias=True, exclude_none=True, exclude_defaults=True)
     reasons = dict(refusal for key, value in document.items() for refusal in _refused(key, value))
-    if spec.table is not None and spec.table.has_statistics:  # also by default
+    # Statistics are on by default, so the loop above may not have seen them.
+    if spec.table is not None and spec.table.has_statistics:
         reasons["table.statistics"] = (
             "clients add up no statistics; set it to Disabled, and table.scaling to Range or None"
         )

@@ -503,8 +503,10 @@ def _read_policy(file: Path) -> PolicySpec:
 
 
 def _prepare_record(policy: PolicySpec, state_dir: Path) -> dict[str, str]:
-    """Add the other default state directories to the data set's record, because earlier releases kept limits there.
-    Returns the variables with which all processes of the site find the record."""
+    """Prepare the record of the data set's limits, and return the environment variables that locate it.
+
+    The other default state directories are added to the record, because earlier releases kept limits there.
+    """
     from metisfl.sites.budget_file import RecordError
     from metisfl.sites.record import Record, limits_of, records_folder
     from metisfl.variables import LearnerVariable

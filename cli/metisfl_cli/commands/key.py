@@ -16,7 +16,10 @@ _Command = TypeVar("_Command", bound=Callable[..., Any])
 
 
 def key_option(help: str, *, required: bool = False) -> Callable[[_Command], _Command]:
-    """The option `--key`, as the argument `key_file`. The file is checked before the command runs."""
+    """Return a decorator that adds the option `--key`, which the command gets as `key_file`.
+
+    The file is checked before the command runs.
+    """
 
     def checked(_context: click.Context, _option: click.Parameter, file: Path | None) -> Path | None:
         if file is not None:

@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 
 
 def parse_version(_context: click.Context, _option: click.Parameter, text: str | None) -> Version | None:
-    """The callback of options that choose a model version."""
+    """Parse the value of an option that chooses a model version: a number or "best". This is a Click callback."""
     if text is None:
         return None
     if text.lower() == "best":
@@ -143,7 +143,7 @@ def decrypt(file: Path, key_file: Path, output: Path | None) -> None:
 
 
 def _key_for(target: Path, key_file: Path) -> ModelKey:
-    """The key for a model that is written to `target`. Raises click.UsageError."""
+    """Read the model key, after checking that writing to `target` would not overwrite it. Raises click.UsageError."""
     if target.exists() and target.samefile(key_file):
         raise click.UsageError(f"{target} is the model key; choose another file with -o")
     return read_key(key_file)

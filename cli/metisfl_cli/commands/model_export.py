@@ -29,7 +29,7 @@ _PREDICTION = {
         "outputs = model.eval()(torch.from_numpy(x))",
     ],
 }
-"""How each exported file computes its outputs for the inputs `x`."""
+"""For each kind of exported file, the lines of Python that compute its outputs for the inputs `x`."""
 
 
 @click.command(short_help="Convert a trained model to the format of its framework.")

@@ -112,7 +112,7 @@ def _chosen_template(
 
 
 def federation_name(folder: Path) -> str:
-    """The folder's name, converted to a valid name for a federation."""
+    """Return the folder's name, converted to a valid name for a federation."""
     from metisfl.spec.federation import MAX_NAME_LENGTH
 
     return plain_name(folder.absolute().name, MAX_NAME_LENGTH) or DEFAULT_NAME

@@ -170,7 +170,11 @@ def init(
 
 
 def _gaps_to_accept(named: tuple[str, ...]) -> list[Gap]:
-    """Return the gaps of this machine and the `named` ones. Files and ScriptNetwork are only accepted by name."""
+    """Return the confinement gaps to accept: those of this machine, and the `named` ones.
+
+    A gap is a restriction that cannot be enforced. The gaps Files and ScriptNetwork are accepted only if they are
+    named. Raises OfferError if this machine has the gap Files and it is not named.
+    """
     from metisfl_site.offers import OfferError, confining
 
     of_machine = confining.gaps() - {Gap.SCRIPT_NETWORK}
@@ -333,7 +337,8 @@ def approve(folder: SiteFolder, study: str, digest: str, allow_similar_rows: boo
     if preview.refused:
         if not allow_similar_rows:
             raise OfferError(f"{'; '.join(preview.lines())}. To approve it with an exception, add {row_sets.OPTION}")
-        found.decided("approve", digest, Decider(), datetime.now(UTC))  # A wrong digest must grant nothing.
+        # Check the digest first, so that a wrong one grants no exception.
+        found.decided("approve", digest, Decider(), datetime.now(UTC))
         row_sets.allow(folder, found.offer, preview.exception)
     _decide(folder, found, "approve", by, digest)
     if preview.doubt:

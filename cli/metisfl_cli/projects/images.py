@@ -16,13 +16,16 @@ _OTHER_PART = re.compile(r"(?<![a-z])(test(ing)?|val(id|idation)?)(set|data)?(?!
 
 
 def folder_of_classes(folder: Path) -> Path:
-    """Return the folder below `folder` whose subfolders are the classes, which train and test must not become."""
+    """Return the folder whose subfolders are the classes: `folder` itself, or one below it.
+
+    Wrapping folders are skipped, and of folders such as train and test, the one for training is used.
+    """
     subfolders = _subfolders(folder)
     if len(subfolders) == 1 and _subfolders(subfolders[0]):
         return folder_of_classes(subfolders[0])  # Archives often wrap their content in another folder.
     is_divided = any(_OTHER_PART.search(each.name) for each in subfolders)
     for each in subfolders:
-        # Among vehicles, train is a class.
+        # A folder named train can also be a class of vehicles, so further evidence is needed.
         if _TRAINING_PART.search(each.name) and (is_divided or len(_subfolders(each)) > 1):
             click.echo(f"Note: only {each} is used, and a fifth of its images is held out", err=True)
             return folder_of_classes(each)
@@ -30,7 +33,7 @@ def folder_of_classes(folder: Path) -> Path:
 
 
 def classes_in(folders: Sequence[Path]) -> list[str]:
-    """The classes of all sites together. Prints what each folder has, and what is skipped."""
+    """Return the sorted classes of all sites together, and print what each folder has and what is skipped."""
     classes: set[str] = set()
     for folder in folders:
         if not (found := _classes_of_site(folder)):

@@ -11,13 +11,16 @@ _MAX_GROUP_NAME = 20
 
 
 def plain_name(text: str, max_length: int) -> str:
-    """Lower-case letters, digits and hyphens; empty if `text` has none of them."""
+    """Convert a text to a name of lower-case letters, digits and hyphens.
+
+    The result is empty if no letter or digit remains.
+    """
     plain = unicodedata.normalize("NFKD", text.casefold()).encode("ascii", "ignore").decode()
     return re.sub(r"[^a-z0-9]+", "-", plain)[:max_length].strip("-")
 
 
 def site_names(paths: Sequence[Path]) -> list[str]:
-    """A different name for each site: that of its file, or else that of its folder, or else a number."""
+    """Return a different name for each site: that of its file, or else that of its folder, or else a number."""
     for texts in ([path.stem for path in paths], [path.parent.name for path in paths]):
         names = [plain_name(text, _MAX_GROUP_NAME) for text in texts]
         if all(names) and len(set(names)) == len(names):

@@ -63,7 +63,7 @@ def check_rows(files: Sequence[Path], drafted: Json, parameters: Mapping[str, st
 def _drafts(
     files: Sequence[Path], target: str | None, types: Mapping[str, ColumnType], parameters: Mapping[str, str]
 ) -> tuple[dict[Path, Json], dict[str, list[Path]]]:
-    """The draft of each file, and the files of each note."""
+    """Draft a declaration for each file. Returns the drafts by file, and for each note the files that caused it."""
     drafts = {}
     notes: dict[str, list[Path]] = {}
     for file in files:
@@ -75,8 +75,10 @@ def _drafts(
 
 
 def _disputed_types(drafts: Sequence[Json]) -> dict[str, ColumnType]:
-    """One type for each column that is a number in some files and a category in others. A count can be 0 or 1 at one
-    site, and a stage can be a number at all sites but the one that has 3a."""
+    """Choose one type for each column that is a number in some files and a category in others.
+
+    A count can be 0 or 1 at one site, and a stage can be a number at all sites but the one that has 3a.
+    """
     types = {}
     for name, columns in _columns_by_name(drafts).items():
         if len({column["type"] for column in columns}) > 1:

@@ -64,7 +64,7 @@ def show_note(note: str) -> None:
 
 
 def table_yaml(drafted: Mapping[str, Any]) -> str:
-    """The declaration, indented as a field of `spec`."""
+    """Return the declaration as YAML, indented as a field of `spec`."""
     lines = ["  table:", "    columns:"]
     for column in drafted["columns"]:
         fields = ", ".join(_field_yaml(key, value) for key, value in column.items())

@@ -40,7 +40,7 @@ class Template:
     """How to use the model after the run."""
 
     def files(self, name: str) -> dict[str, str]:
-        """The text of each file, for a federation of this name."""
+        """Return the text of each file of the project, filled in for a federation of this name."""
         from metisfl.spec.reading.documents import yaml_text
 
         replacements = {f"name: {DEFAULT_NAME}": yaml_text({"name": name}).strip(), **self.replacements}
@@ -115,7 +115,7 @@ def _show_task(target: Mapping[str, Any], *, is_chosen: bool) -> None:
 
 
 def _sites(names: Sequence[str], paths: Sequence[Path], parameters: Mapping[str, str]) -> dict[str, str]:
-    """The replacements that give the learners their data."""
+    """Return the template's replacements that define the learner groups and give them their data."""
     if len(paths) == 1:
         common = {"data": str(paths[0]), **parameters}
         groups = ["    # Three learners divide the data among them.", "    - name: site", "      replicas: 3"]

@@ -19,9 +19,10 @@ target_argument = click.argument("name", metavar="FOLDER|NAME")
 
 
 def local_run(name: str, namespace: str | None, kube_context: str | None) -> LocalRun | None:
-    """The run in the folder `name`, or None if the command is meant for a cluster. Raises click.ClickException.
+    """Return the run in the folder `name`, or None if the command is meant for a cluster.
 
-    A Federation takes precedence over a folder of the same name, for which users write `./name`.
+    A Federation takes precedence over a folder of the same name, for which users write `./name`. Raises
+    click.ClickException.
     """
     path = Path(name)
     if namespace or kube_context or not (path.is_dir() or "/" in name):
@@ -58,7 +59,8 @@ def _is_in_cluster(name: str) -> bool:
         if isinstance(error.__cause__, RefusedError) and error.__cause__.code == 404:
             click.echo(f"using the folder ./{name}, because the cluster has no Federation of this name", err=True)
             return False
-        # The cluster may have it, and a local model must not pass for the cluster's.
+        # The cluster may have this Federation, so do not fall back on the folder: its model could be mistaken for the
+        # cluster's.
         raise click.ClickException(f"{error}; {advice}") from error
     click.echo(f"using the Federation in {cluster.location}; {advice}", err=True)
     return True

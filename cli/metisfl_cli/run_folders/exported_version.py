@@ -1,4 +1,4 @@
-"""Which version of a run `metisfl model export` takes, and what it tells about the choice."""
+"""Chooses which version of a run `metisfl model export` takes, and describes that choice to the user."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ def chosen_file(model: Path, version: str | None) -> Path:
 
 
 def version_lines(file: Path) -> list[str]:
-    """Names the version in `file`, and a better one if its run has kept one."""
+    """Return lines that say which version `file` holds, and that point to a better one if the run has kept one."""
     folder = RunFolder(file.parent)
     try:
         document = read_record(folder.summary).document

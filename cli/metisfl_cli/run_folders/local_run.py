@@ -76,7 +76,10 @@ class LocalRun:
 
     @contextmanager
     def store(self) -> Iterator[Store]:
-        """A temporary copy of the committed state, because opening a Store locks and changes its directory."""
+        """Open a temporary copy of the run's committed state.
+
+        A copy is needed because opening a Store locks and changes its directory.
+        """
         from metisfl_controller.state.records import StateError
         from metisfl_controller.state.store import Store
 

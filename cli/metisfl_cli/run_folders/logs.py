@@ -20,7 +20,10 @@ _ERROR = re.compile(r"\d\d:\d\d:\d\d ERROR |(your code|advice): |\w+Error: ")
 
 
 def read_log(run: LocalRun, learner: str | None, follow: bool, tail: int) -> Iterator[str]:
-    """The text of a log in pieces. With `follow`, it ends when the run does. Raises click.ClickException."""
+    """Yield the last `tail` lines of a log.
+
+    With `follow`, also yield new text until the run ends. Raises click.ClickException.
+    """
     name = (learner or CONTROLLER).replace("/", "-")
     logs = {file.stem: file for file in sorted(run.folder.logs.glob("*.log"))}
     if name not in logs:
@@ -34,7 +37,10 @@ def read_log(run: LocalRun, learner: str | None, follow: bool, tail: int) -> Ite
 
 
 def last_error(run: LocalRun) -> list[str]:
-    """The end of the first log that ends with an error, and the names of the others. Learners come first."""
+    """Return the last lines of the first log that ends with an error, and the names of other such logs.
+
+    The learners' logs are searched before the controller's.
+    """
     logs = sorted(run.folder.logs.glob("*.log"), key=lambda file: (file.stem == CONTROLLER, file))
     failed = [file for file in logs if any(map(_ERROR.match, last_lines(file, _LAST_LINES)))]
     if not failed:

@@ -75,7 +75,7 @@ def status_of(run: LocalRun) -> RunStatus:
 
 
 def site_evaluations(run: LocalRun) -> tuple[FederationDocument, Sequence[EvaluationDocument]]:
-    """The last document, and each learner's metrics of the version that it reports."""
+    """Return the run's last status document, and each learner's metrics for the version that it reports."""
     from metisfl_controller.server.documents import evaluation_document  # It imports the whole controller.
 
     if (document := status_of(run).document) is None:
@@ -108,7 +108,7 @@ def details(run: LocalRun, status: RunStatus) -> list[str]:
 
 
 def diagnosis(run: LocalRun) -> list[str]:
-    """The details, the reason why the run does not make progress, and the next command."""
+    """Return the lines of `metisfl describe`: the run's details, why it makes no progress, and the next command."""
     status = status_of(run)
     lines = details(run, status)
     if run.is_running:

@@ -33,7 +33,7 @@ def results(federation: Federation, terms: Terms, parameters: Mapping[str, str])
     site = _site(federation, replace(terms, secure_aggregation=masks), parameters)
     yield f"  {'table':<12} {plural(site.count_rows(), 'row')}"
     with suppress(ValueError):  # The analysis whose code fails is named below.
-        site.answer(Census().to_json())  # Without it, the site would conclude that it has restarted.
+        site.answer(Census().to_json())  # Answer the census first, or the site would conclude that it has restarted.
     earlier: dict[str, AnalysisResult] = {}
     failed = []
     for entry in spec.analyses or ():

@@ -59,14 +59,17 @@ def try_rule(
 
 
 def try_selection(spec: CustomSelectionSpec, learners: list[str], examples: int) -> list[str]:
-    """The learners of the first round, if all have this many examples. Raises ExtensionError."""
+    """Run the user's selection, and return the learners that it chooses for the first round.
+
+    Every learner is given this number of `examples`. Raises ExtensionError.
+    """
     policy = load(SELECTION, spec)(spec.parameters, 1, spec.seed)
     candidates = [Candidate(learner, examples) for learner in learners]
     return [each.learner for each in selected(policy, candidates, min(spec.learners, len(candidates)))]
 
 
 def _for_rule(values: NDArray[Any]) -> NDArray[Any]:
-    """A read-only copy in the dtype that rules compute in."""
+    """Return a read-only copy of an array, in the dtype that aggregation rules compute in."""
     copy = np.array(values, np.float64 if values.dtype == np.float64 else np.float32)
     copy.flags.writeable = False
     return copy

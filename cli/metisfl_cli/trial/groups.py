@@ -15,7 +15,7 @@ from metisfl_learner.terms import Terms
 
 
 def first_learners(federation: Federation) -> list[Terms]:
-    """The first learner of each local group, beginning with one that trains.
+    """Return the first learner of each local group, beginning with one that trains.
 
     If only external groups train, the first of them is tried too, with this machine's data. Raises click.UsageError.
     """

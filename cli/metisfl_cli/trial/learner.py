@@ -50,13 +50,13 @@ def read_table(federation: Federation, terms: Terms, parameters: Mapping[str, st
 
 
 def initial_model(learner: PreparedLearner) -> Buffer:
-    """The learner's initial weights. Raises LearnerError."""
+    """Return the learner's initial weights as a flat buffer. Raises LearnerError."""
     (model,) = local_steps(pb.Task(), learner).initialise().content.buffers
     return model
 
 
 def metrics_of(learner: PreparedLearner, model: Buffer) -> dict[str, float]:
-    """The metrics that `evaluate` returns; empty without held-out examples. Raises LearnerError."""
+    """Evaluate a model, and return its metrics. They are empty without held-out examples. Raises LearnerError."""
     return own_metrics(local_steps(pb.Task(), learner).evaluate(model))
 
 
@@ -91,8 +91,11 @@ class CpuComparison:
 def compare_with_cpu(
     federation: Federation, terms: Terms, parameters: Mapping[str, str], initial: Buffer
 ) -> CpuComparison | None:
-    """Evaluates and trains two new learners without noise, one on its device and one on the CPU. None if the learner
-    ignores parameter `device`. Raises EntrypointError and LearnerError."""
+    """Evaluate and train a learner on its device and on the CPU, and return how much the results differ.
+
+    Both instances are new, and train without noise. Returns None if the learner ignores the parameter `device`. Raises
+    EntrypointError and LearnerError.
+    """
     terms = replace(terms, differential_privacy=None)
     training = federation.spec.training
     learner = prepare(federation, terms, parameters)
@@ -127,8 +130,10 @@ def _largest_relative_difference(metrics: Mapping[str, float], reference: Mappin
 
 
 def first_charge(federation: Federation, terms: Terms, learner: PreparedLearner) -> PaidTraining | None:
-    """The steps of the learner's first round, paid from a new budget; None if it adds no noise. Raises FatalError if
-    the budget allows none."""
+    """Charge the learner's first round to a new privacy budget, and return its steps.
+
+    Returns None without differential privacy. Raises FatalError if the budget does not allow one round.
+    """
     plan = pb.PrivacyPlan(rounds=federation.spec.termination.max_rounds)
     if (privacy := terms.differential_privacy) is not None and terms.private_statistics:
         with suppress(BudgetSpentError):  # The training then exceeds the budget, too.
@@ -146,7 +151,7 @@ def first_charge(federation: Federation, terms: Terms, learner: PreparedLearner)
 
 
 def participants(spec: FederationSpec) -> int:
-    """About how many learners take part in a round."""
+    """Return about how many learners take part in a round."""
     selection = spec.selection
     count = spec.total_learners
     if selection.random is not None:
@@ -159,13 +164,15 @@ def participants(spec: FederationSpec) -> int:
 
 
 def same_metrics(one: Mapping[str, float], other: Mapping[str, float]) -> bool:
-    """Whether they are equal except for rounding, which may differ on GPUs."""
+    """Return whether two sets of metrics are equal except for rounding, which may differ on GPUs."""
     return one.keys() == other.keys() and all(math.isclose(one[name], other[name], rel_tol=1e-3) for name in one)
 
 
 def largest_difference(layout: Layout, one: Buffer, other: Buffer) -> tuple[str, float] | None:
-    """The tensor with the largest difference between two models, and that difference; None if they are equal bit for
-    bit."""
+    """Return the name of the tensor that differs most between two models, and that difference.
+
+    Returns None if the models are equal bit for bit.
+    """
     if np.array_equal(one, other):
         return None
     theirs = layout.views(other)

@@ -33,7 +33,7 @@ T = TypeVar("T")
 _MAX_TENSORS = 12
 _MAX_LEARNERS = 5
 _ROUNDING = 0.05
-"""Larger relative differences between a device and the CPU get a warning."""
+"""The largest relative difference between a device and the CPU that counts as rounding. Larger ones get a warning."""
 
 
 def results(
@@ -69,6 +69,7 @@ def _repeatability(
     initial: Buffer,
     trained: Buffer,
 ) -> Iterator[str]:
+    """Train a new instance on the same batch, and yield lines that say whether its result equals `trained`."""
     # A new instance, because a learner may keep state between tasks, or choose its data randomly when it starts.
     learner = trial.prepare(federation, terms, parameters)
     again, _ = trial.trained_on_one_batch(learner, federation.spec.training, initial)
@@ -123,7 +124,7 @@ def _first_learner(
     initial = trial.initial_model(learner)
     before = trial.metrics_of(learner, initial)
     trained, report = trial.trained_on_one_batch(learner, training, initial, paid)
-    # In the first call, the framework may compile the model.
+    # Time a second training, because the framework may compile the model in the first.
     _, again = trial.trained_on_one_batch(learner, training, initial, paid)
     after, evaluate_seconds = _timed(lambda: trial.metrics_of(learner, trained))
     yield from _metrics(before, after, report)
@@ -245,7 +246,7 @@ def _privacy(federation: Federation, plan: PrivateTraining) -> Iterator[str]:
 
 
 def _sharing(federation: Federation, plan: PrivateTraining, budget: Budget) -> Iterator[str]:
-    """The noise in a sum, compared with that of DP-SGD on the pooled examples."""
+    """Yield lines that compare the noise in the sum of all learners with that of DP-SGD on their pooled examples."""
     spec = federation.spec
     learners = trial.participants(spec)
     needed = spec.secure_aggregation.min_contributors if spec.secure_aggregation else learners

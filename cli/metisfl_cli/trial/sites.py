@@ -174,7 +174,7 @@ def _doubts_about_values(spec: TableSpec, *, clips: bool) -> Iterator[str]:
 
 
 def _compare_column(declared: ColumnSpec, column: Column) -> tuple[str, str]:
-    """A refusal and a doubt, each of which may be empty."""
+    """Compare a declared column with the site's, and return a reason for refusal and a doubt. Each may be empty."""
     from metisfl_learner.tables.categories import finder
 
     name = f"column {declared.name!r}"

@@ -1,1 +1,4 @@
-"""Learners with the training loop already written, one module a framework; each imports its framework itself."""
+"""Adapters: learners whose training loop is already written.
+
+There is one module for each framework, and only that module imports it.
+"""

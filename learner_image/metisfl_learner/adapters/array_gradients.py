@@ -14,8 +14,10 @@ from metisfl_learner.learner import Array, Weights
 from metisfl_learner.private_training import COMPARING_LOSS, PrivateTraining
 
 Gradient: TypeAlias = Callable[[Weights, Array], Mapping[str, Array]]
-"""A function from weights and the indices of rows to the gradient of their mean loss. A tensor that is left out has
-none."""
+"""A function that takes weights and row indices, and returns the gradient of those rows' mean loss.
+
+It may leave out tensors that have no gradient.
+"""
 
 _TRIED_EXAMPLES = 32
 _TOLERANCE = 1e-3
@@ -23,10 +25,10 @@ _TOLERANCE_16_BITS = 0.05
 
 
 class ArrayGradients:
-    """The private gradients at the weights `model`. Every trainable floating-point tensor gets noise, whichever the
-    rows have a gradient for.
+    """Computes the DP-SGD gradients of a NumPy model at the weights `model`.
 
-    Methods raise ValueError if `gradient` changes the weights, or returns a gradient for another tensor.
+    Every trainable floating-point tensor gets noise, even if the rows have no gradient for it. The methods raise
+    ValueError if `gradient` changes the weights, or returns a gradient for a tensor that is not trainable.
     """
 
     def __init__(self, model: Weights, not_trainable: Collection[str], gradient: Gradient) -> None:
@@ -40,14 +42,15 @@ class ArrayGradients:
                 self._size += array.size
 
     def noisy_mean(self, batch: Array, privacy: PrivateTraining) -> dict[str, Array]:
-        """Return the gradient for one step on the latest of the task's batches."""
+        """Return the clipped, noisy mean gradient of `batch`, which must be the batch that the task yielded last."""
         return self._named(privacy.noisy_mean_of_units(self._of_units(batch, privacy), self._size))
 
     def clipped_sums(self, batch: Array, privacy: PrivateTraining) -> dict[str, Array]:
-        """Return the argument of `privacy.submit` for the task's batch."""
+        """Return the sum of the batch's clipped gradients by tensor name, in the form that `privacy.submit` takes."""
         return self._named(privacy.clipped_sum_of_units(self._of_units(batch, privacy), self._size))
 
     def _of_units(self, batch: Array, privacy: PrivateTraining) -> Iterator[Array]:
+        """Return the flat gradient of each privacy unit (an example or a person) in the batch."""
         model = _read_only(self._model)
         return (self._flat(model, rows) for rows in privacy.units(batch))
 
@@ -55,7 +58,11 @@ class ArrayGradients:
         return {name: flat[part].reshape(self._model[name].shape) for name, part in self._slices.items()}
 
     def check(self, examples: int) -> None:
-        """Raise ValueError if the gradient of some of the `examples` is not the mean of their own gradients."""
+        """Check on a sample of rows that their joint gradient is the mean of their individual gradients.
+
+        DP-SGD clips each example's gradient, so it cannot train a loss that compares examples. `examples` is the number
+        of training rows. Raises ValueError if the check fails.
+        """
         random = np.random.default_rng(0)
         # At weights of zero, different losses can have the same gradient.
         moved = {name: self._model[name] + random.normal(0, 0.02, self._model[name].shape) for name in self._slices}
@@ -79,6 +86,7 @@ class ArrayGradients:
             )
 
     def _flat(self, model: Weights, rows: Array) -> NDArray[np.float64]:
+        """Return the gradient of these rows as one float64 vector over all trainable tensors."""
         flat = np.zeros(self._size)
         for name, values in self._gradient(model, rows).items():
             if name not in self._slices:
@@ -88,7 +96,10 @@ class ArrayGradients:
 
 
 def _read_only(model: Weights) -> Weights:
-    """Return read-only views of the weights. What `gradient` wrote into them would have no noise."""
+    """Return read-only views of the weights.
+
+    If `gradient` could write into them, data would reach the model without noise.
+    """
     views = {name: array.view() for name, array in model.items()}
     for view in views.values():
         view.flags.writeable = False

@@ -1,7 +1,7 @@
-"""Notices a metric that is the best value so far of another one, and that only a site's own model has reached.
+"""Detects a "best so far" metric whose value was reached by the site's own model and by no global model.
 
-Lightning also validates during training, before the mean. A module that logs its best accuracy then reports that of
-the site's own model for all later versions.
+Lightning also validates during local training, before the sites' models are averaged. A module that logs its best
+accuracy then keeps reporting the local model's value for all later versions of the global model.
 """
 
 from __future__ import annotations
@@ -15,7 +15,9 @@ _Metrics = dict[str, float]
 
 
 class BestValues:
-    """The metrics of all validations of one module."""
+    """Records the metrics of every validation of one module, and warns of a best value that only the local model
+    reached.
+    """
 
     def __init__(self) -> None:
         self._sanity_checks: list[_Metrics] = []
@@ -27,7 +29,7 @@ class BestValues:
         (self._sanity_checks if sanity_check else self._all).append(_numbers(metrics))
 
     def add_global(self, metrics: Mapping[str, Any], warn: Callable[[str, str], object]) -> None:
-        """Record the validation of a version, and warn if it repeats the best value of the site's own model."""
+        """Record a validation of the global model, and warn if it repeats the best value of the site's own model."""
         latest = _numbers(metrics)
         self._all.append(latest)
         self._global.append(latest)
@@ -46,6 +48,7 @@ class BestValues:
 
 
 def _is_best_so_far(name: str, source: str, history: Sequence[_Metrics]) -> bool:
+    """Return whether the metric `name` always equals the running minimum or maximum of the metric `source`."""
     for better in (min, max):
         best = accumulate((metrics.get(source, math.nan) for metrics in history), better)
         if all(_has_value(metrics, name, value) for metrics, value in zip(history, best, strict=True)):

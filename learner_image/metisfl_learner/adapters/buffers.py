@@ -1,4 +1,4 @@
-"""Which arrays of a model are buffers, if only their names and values are known."""
+"""Guesses from names and values which arrays of a model are buffers, that is, not trained by an optimiser."""
 
 from __future__ import annotations
 

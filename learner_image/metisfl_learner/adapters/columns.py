@@ -23,8 +23,11 @@ def check_same_columns(train: list[str], test: list[str]) -> None:
 
 
 def column_names(train: Any, test: Any) -> dict[str, list[str]]:
-    """Return the input names of examples that are a tuple, list or dictionary of tables and arrays. Raises ValueError
-    if the held-out tables have other columns."""
+    """Return the column names of the examples' tables, in the form of `Learner.input_names`.
+
+    The examples are a tuple, list or dictionary of tables and arrays. Raises ValueError if the held-out tables have
+    other columns than the training tables.
+    """
     trained = _of_all_tables(train)
     held_out = _of_all_tables(test)
     check_same_columns(trained, held_out)

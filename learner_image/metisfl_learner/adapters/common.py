@@ -14,21 +14,24 @@ from metisfl_learner.learner import LearnerContext
 from metisfl_learner.warnings.pending_warnings import Warn
 
 EVALUATION_BATCH = 512
-"""Examples in a batch that is only evaluated."""
+"""The number of examples in an evaluation batch."""
 
 _SPELLED = {"+": "plus", "-": "minus", "/": "slash", ".": "dot", " ": "space", "<": "below", ">": "above"}
 
 
 def batches_in_order(examples: int, size: int = EVALUATION_BATCH) -> Iterator[NDArray[np.int64]]:
-    """Yield the indices of `examples` examples, batch by batch, each once. For training there is
-    `TrainingTask.batches`."""
+    """Yield the indices from 0 to `examples` - 1 in order, in batches of `size`.
+
+    Training uses `TrainingTask.batches` instead.
+    """
     order = np.arange(examples)
     return (order[start : start + size] for start in range(0, examples, size))
 
 
 def class_labels(targets: Any) -> NDArray[Any] | None:
-    """Return targets that are the class of each example, as an array; None for others, such as those of a
-    regression."""
+    """Return the targets as an array if they are one class label for each example, and otherwise None, as for a
+    regression.
+    """
     try:
         labels = np.asarray(targets)
     except ValueError:  # lists of different lengths, for example
@@ -37,7 +40,7 @@ def class_labels(targets: Any) -> NDArray[Any] | None:
 
 
 class ExampleMeans:
-    """Means over examples, from means over batches.
+    """Combines the means of several batches into means over all of their examples.
 
     Values may be scalars of any framework. They are only converted to numbers at the end, so that a loop need not wait
     for the GPU after each batch.
@@ -92,7 +95,7 @@ def _spelled_out(name: str) -> str:
 
 
 def warn_of_restarting_schedule(context: LearnerContext) -> None:
-    """Warn of an optimiser that is not kept, and whose learning rate depends on its own count of steps."""
+    """Warn that the learning rate schedule restarts in every round, because the optimiser's step count is not kept."""
     context.warn(
         "ScheduleRestarts",
         "the optimizer's schedule starts at step 0 in every round; pass keep_optimizer=True to continue it",

@@ -1,4 +1,4 @@
-"""How many examples are evaluated at once.
+"""Chooses the batch size for evaluations.
 
 A batch of the training's size is known to fit into memory. Larger batches are faster, and are used for models whose
 inputs and activations are small.
@@ -9,10 +9,13 @@ from __future__ import annotations
 from metisfl_learner.adapters.common import EVALUATION_BATCH
 
 _BYTES_ABOVE_TRAINING = 2**21
-"""A batch is only larger than those of training while its inputs and each layer's outputs are at most this large."""
+"""The memory limit for an evaluation batch that is larger than a training batch.
+
+It applies to the batch's inputs and to each layer's outputs.
+"""
 
 _BYTES_WITHOUT_TRAINING = 2**24
-"""The same limit for a learner that has had no training task, such as an evaluator."""
+"""The memory limit for an evaluation batch of a learner that has not trained yet, such as an evaluator."""
 
 
 def evaluation_size(example_bytes: int, training_size: int | None) -> int:

@@ -16,15 +16,17 @@ class KeptArrays:
     """Arrays that are kept in the learner's state directory, or in memory without one."""
 
     def __init__(self, context: LearnerContext, what: str = "optimizer-state", *, essential: bool = False) -> None:
-        """`what` and `essential`: see `Checkpoints`."""
+        """Create the store. `what` names its files, and `essential` has the same meaning as in `Checkpoints`."""
         self._essential = essential
         self._context = context
         self._what = what
         self._stores: dict[str, ArrayStore] = {}
 
     def load(self, like: Sequence[Array]) -> Sequence[Array]:
-        """Return the arrays that the task in progress starts from, with the shapes and dtypes of `like`, or else
-        `like`."""
+        """Return the saved arrays that the current task starts from, or `like` if none were saved.
+
+        The result has the shapes and dtypes of `like`.
+        """
         saved = self._store(like).load(sum(array.nbytes for array in like))
         if saved is None:
             return like
@@ -46,7 +48,10 @@ class KeptArrays:
 
 
 class KeptOptimizer:
-    """An optimiser's arrays. Another kind of optimiser does not get them, even if its arrays have the same shapes."""
+    """Stores an optimiser's arrays between tasks.
+
+    They are not restored into another kind of optimiser, even if the shapes match.
+    """
 
     def __init__(self, context: LearnerContext) -> None:
         self._warn = context.warn
@@ -54,8 +59,10 @@ class KeptOptimizer:
         self._digest = KeptArrays(context, "optimizer-kind")
 
     def load(self, kind: str, new: Sequence[Array]) -> Sequence[Array]:
-        """Return the arrays that the task in progress starts from. `new`: those of an optimiser that has taken no
-        step."""
+        """Return the saved optimiser state that the current task starts from.
+
+        If there is none for this `kind` of optimiser, return `new`, the state before any step.
+        """
         digest = _digest(kind, new)
         if np.array_equal(self._digest.load([digest])[0], digest):
             return self._arrays.load(new)

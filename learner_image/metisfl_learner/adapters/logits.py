@@ -9,8 +9,11 @@ from metisfl_learner.pooling import PooledMetrics
 
 
 def add_outputs(pooled: PooledMetrics, outputs: Array, targets: Array) -> None:
-    """Add outputs whose loss is not known: risks, values, boolean decisions, or logits as in `add_logits`. Raises
-    ValueError."""
+    """Add a model's outputs to the pooled metrics, without knowing its loss.
+
+    Depending on the metrics and the dtype, the outputs are read as risks, regression values, boolean decisions or
+    logits (see `add_logits`). Raises ValueError if they are ambiguous or do not fit.
+    """
     are_decisions = outputs.dtype == np.bool_
     outputs = outputs.astype(np.float64)
     targets = targets.astype(np.float64)

@@ -9,7 +9,10 @@ from metisfl_learner.tables.options import FileOptions
 
 
 class StatisticsLearner(Learner):
-    """For `table.statistics: Only` and for `spec.analyses`. Contributes all rows of the file in parameter `data`."""
+    """The learner for `table.statistics: Only` and `spec.analyses`.
+
+    It has no model, and contributes all rows of the file that the parameter `data` names.
+    """
 
     framework = "pandas"
 

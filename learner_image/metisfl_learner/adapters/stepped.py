@@ -39,7 +39,10 @@ def stepped_tensors() -> Iterator[Mapping[int, Any]]:
 
 
 def warn_of_unsent(tensors: Sequence[Any], warn: Callable[[str, str], object]) -> None:
-    """Warn of trained tensors that are neither sent nor personal. They have no names, so shapes identify them."""
+    """Warn that these tensors are trained but are not part of the model.
+
+    They have no names, so the warning lists their shapes.
+    """
     if tensors:
         shapes = listed((str(list(tensor.shape)) for tensor in tensors), 4)
         warn(

@@ -1,4 +1,7 @@
-"""A learner that stands for a group: it has the group's controller run a round, and sends the result."""
+"""The aggregator: a learner that represents a group of learners in a parent federation.
+
+To train, it has the group's own controller run a round, and sends the result to the parent.
+"""
 
 from metisfl_learner.aggregator.learner import Aggregator
 

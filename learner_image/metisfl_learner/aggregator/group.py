@@ -67,7 +67,10 @@ class Group:
             time.sleep(POLLING.longest / 2)
 
     def model(self, version: int | None = None, *, sent_only: bool = True) -> Weights:
-        """Return a version, by default the newest. `sent_only`: frozen tensors and additional names may be left out."""
+        """Download a version of the group's model, by default the newest.
+
+        With `sent_only`, frozen tensors and the second names of tied tensors may be left out.
+        """
         folder = self.context.state_dir
         return self.call(lambda: read_model(self.controller.open_model(version, sent_only=sent_only), folder))
 
@@ -80,11 +83,10 @@ class Group:
         until_evaluated: bool = False,
         repeat_failed: bool = True,
     ) -> RequestedRoundDocument:
-        """Start the round unless the controller already has it, and wait for its end. Also raises TaskCancelled
-        and OutOfBudgetError.
+        """Start a round of the group unless its controller already has it, and return the round when it has ended.
 
-        `until_evaluated`: return as soon as the metrics of `weights` are known. `repeat_failed`: start the round again
-        if it failed before this call.
+        With `until_evaluated`, return as soon as the metrics of `weights` are known. With `repeat_failed`, start the
+        round again if it failed before this call. Raises GroupError, TaskCancelled and OutOfBudgetError.
         """
 
         def poll() -> RequestedRoundDocument:

@@ -33,8 +33,10 @@ from metisfl_learner.tables.contribution import StatisticsNeeded
 
 
 class Aggregator(Learner):
-    """The learner that represents a group: see `metisfl.federation.groups`. The parent gets one model for each round,
-    with the sum of the examples."""
+    """The learner that represents a group of learners in a parent federation (see `metisfl.federation.groups`).
+
+    In each round, the parent gets one model from it, with the total number of the group's examples.
+    """
 
     framework = AGGREGATOR
     supports = (Capability.PROXIMAL_TERM, Capability.PRIVATE_TRAINING)
@@ -49,7 +51,10 @@ class Aggregator(Learner):
         self._begun: Progress | None = None
         """Identifies the task whose round `evaluate_before_training` has started."""
         self._result: TrainingResult | None = None
-        """The result of that round, if another request has replaced it in the group's controller."""
+        """The result of the round that `evaluate_before_training` has started.
+
+        It is kept if another request has replaced that round in the group's controller.
+        """
         self._is_record_checked = False
         _warn_of_group_terms(context)
 
@@ -58,12 +63,12 @@ class Aggregator(Learner):
         pass_statistics(self._group)
         status = self._group.wait_until_ready()
         self.train_examples = sum(learner.train_examples for learner in status.learners)
-        # With 0, learners that are still missing would never be asked to evaluate.
+        # Report at least 1 while learners are missing. With 0, the parent would never ask the group to evaluate.
         self.test_examples = sum(learner.test_examples for learner in status.learners) or int(not is_complete(status))
         self._tensors = tensors = self._group.call(self._controller.tensors)
         self.ties = {**tensors.ties, **tensors.declared_ties}
         self.input_names = InputNames.from_json(tensors.input_names).lists
-        # Like a FlowerLearner that is connected to the parent itself.
+        # Declare the tensors as a FlowerLearner would if it were connected to the parent directly.
         all_trainable = context.earlier_layout or (context.all_trainable and "flower" in tensors.frameworks)
         untrained = set() if all_trainable else set(tensors.not_trainable)
         # A script with arrays declares no statistics if it is connected to such a parent itself.
@@ -154,8 +159,11 @@ class Aggregator(Learner):
         )
 
     def _check_record(self, task: TrainingTask) -> None:
-        """Warn once if the group has lost track of its privacy budget. Learners without a record begin with the
-        parent's. That does not help those with an old copy of theirs, and does not cover held-out rows."""
+        """Warn if the group's record of its privacy budget is behind what the parent knows. This is checked only once.
+
+        A learner without any record starts from the parent's figure. That does not help a learner with an outdated copy
+        of its record, and the parent's figure does not cover held-out rows.
+        """
         if self._is_record_checked:
             return
         self._is_record_checked = True

@@ -12,8 +12,11 @@ from metisfl_learner.learner import TrainingTask, Weights
 
 RESERVE_FRACTION = 0.1
 RESERVE_SECONDS = 4.0
-"""A group's round closes before its parent's, by the larger of these two and at most by half of the time. In that time
-the group removes masks and commits the mean, and the aggregator reads and encodes it."""
+"""The time by which a group's round closes before its parent's: the larger of these two, but at most half of the time
+that is left.
+
+In it, the group removes masks and commits the mean, and the aggregator reads and encodes it.
+"""
 
 PARENT_ATTEMPTS = 3
 """Number of deadlines for which a parent waits for a quorum."""

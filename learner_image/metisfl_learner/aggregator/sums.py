@@ -1,4 +1,4 @@
-"""An aggregator's part in statistics and analyses: questions go down to its group, and the group's sums go up."""
+"""Passes the parent's questions for statistics and analyses to an aggregator's group, and returns its sums."""
 
 from __future__ import annotations
 
@@ -21,7 +21,10 @@ T = TypeVar("T")
 
 
 def pass_statistics(group: Group) -> None:
-    """Give the group the federation's statistics, if it has any. Raises StatisticsNeeded and GroupError."""
+    """Pass the federation's table statistics on to the group, if they are known.
+
+    Raises StatisticsNeeded if they must be collected first, and GroupError if the group fails.
+    """
     tables = group.context.tables
     tables.is_used = True
     if tables.statistics:
@@ -31,12 +34,15 @@ def pass_statistics(group: Group) -> None:
 
 
 class _GroupSums:
-    """The base of an aggregator's `Contribution`."""
+    """The base class for an aggregator's `Contribution`, which answers with the sum of its group's answers."""
 
     rows: None = None
 
     def __init__(self, group: Group, request_sum: Callable[[str], bytes]) -> None:
-        """`request_sum`: waits some time for the group's answer to a question, and is empty if there is none yet."""
+        """Set up the requests to the group.
+
+        `request_sum` waits a while for the group's answer to a question, and returns empty bytes if there is none yet.
+        """
         self._group = group
         self._request_sum = request_sum
 
@@ -64,7 +70,7 @@ class _GroupSums:
 
 
 class GroupStatistics(_GroupSums):
-    """An aggregator's `Contribution` to the statistics."""
+    """Answers the parent's questions about table statistics with the sums of an aggregator's group."""
 
     def __init__(self, group: Group, table: TableSpec) -> None:
         super().__init__(group, group.controller.sum)
@@ -76,8 +82,11 @@ class GroupStatistics(_GroupSums):
         return Moments().totals(self._table, self._sum(Moments())).rows
 
     def answer(self, question: str) -> Summands:
-        """Return the group's answer. The group keeps its sum of the moments. To the parent, the group is one site that
-        has a column or not."""
+        """Return the group's answer to a question about the statistics.
+
+        The group's controller keeps its sum of the moments, so several answers can be derived from it. When the parent
+        counts the sites that have a column, the whole group counts as one site.
+        """
         asked = read_question(question)
         match asked:
             case Presence():
@@ -96,7 +105,7 @@ class GroupStatistics(_GroupSums):
 
 
 class GroupAnalyses(_GroupSums):
-    """An aggregator's `Contribution` to the analyses."""
+    """Answers the parent's questions for analyses with the sums of an aggregator's group."""
 
     def __init__(self, group: Group) -> None:
         super().__init__(group, group.controller.sum_of_analysis)

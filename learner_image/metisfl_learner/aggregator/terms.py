@@ -54,7 +54,10 @@ _OLDER_CONTROLLER = (
 
 
 def main(refusal: str = "") -> int:
-    """Returns the exit status (`metisfl_learner.exits`)."""
+    """Print the group's terms as JSON, or report `refusal` to the controller if it is given.
+
+    Returns the exit status.
+    """
     try:
         settings = Settings.from_environment(os.environ)
         if refusal:
@@ -127,12 +130,15 @@ def _expressions(fields: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def _declaration(settings: Mapping[str, Any]) -> str:
-    """Return the group's own copy of JoinResponse.table."""
+    """Return the table declaration in the group's settings as JSON, in the form of `JoinResponse.table`."""
     return json.dumps({**settings["table"], **_expressions(settings)}) if settings.get("table") is not None else ""
 
 
 def _implied_settings(response: pb.JoinResponse) -> dict[str, Any]:
-    """Return what follows from the aggregator's own terms, for controllers that send no settings for groups."""
+    """Derive the group's settings from the aggregator's own terms.
+
+    This is for older controllers, which send none for groups.
+    """
     if not response.HasField("secure_aggregation"):
         return {}
     masks = response.secure_aggregation
@@ -143,8 +149,10 @@ def _implied_settings(response: pb.JoinResponse) -> dict[str, Any]:
 
 
 async def ask(settings: Settings) -> pb.JoinResponse:
-    """Join and leave. Raises FatalError if the controller or the site's policy refuses, or if the controller cannot
-    be reached."""
+    """Join the federation only to get its terms, leave again, and return them.
+
+    Raises FatalError if the controller or the site's policy refuses, or if the controller cannot be reached.
+    """
     gate = site_gate(settings)
     request = join_request(settings, AGGREGATOR, list(Capability))
     request.code_sha256 = gate.release_code(settings.entrypoint, Code(settings.code_sha256, {}))

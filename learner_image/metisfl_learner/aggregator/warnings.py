@@ -11,10 +11,12 @@ from metisfl_learner.warnings.pending_warnings import PendingWarnings
 
 
 def forward_warnings(of_group: Iterable[WarningDocument], pending: PendingWarnings) -> None:
-    """Add new and changed entries of the group's list to the aggregator's warnings, and withdraw removed ones.
+    """Copy new and changed warnings of the group to the aggregator's own, and withdraw those that the group has
+    removed.
 
-    In a private study, members send only harmless warnings, unless the group still has the terms of another federation.
-    Built-in reasons are checked again, because the list can have entries from earlier terms or from earlier releases.
+    A private study lets only harmless warnings leave a site. The group's learners have already applied that rule,
+    unless the group still runs on the terms of another federation. Built-in reasons are checked again, because the list
+    can have entries from earlier terms or from earlier releases.
     """
     has_same_terms = "GroupOutdated" not in pending.messages
     forwarded = {(each.reason, each.member): each for each in pending.latest if each.member and not each.withdrawn}

@@ -40,7 +40,10 @@ _ADVICE = {
     r"before Module.__init__\(\) call": "call super().__init__() in the first line of your module's constructor",
     r"^(IndentationError|TabError)": "indent all lines of a block by the same number of spaces, and use no tabs",
 }
-"""The advice for each pattern in the text of the frameworks' errors, which have no types or codes of their own."""
+"""Maps patterns of the frameworks' error messages to advice.
+
+These errors have no types or codes that tell them apart.
+"""
 
 
 @contextmanager

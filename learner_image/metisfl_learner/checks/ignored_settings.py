@@ -61,10 +61,10 @@ def warn_if_given(
 
 
 class ParameterCheck:
-    """Names the parameters that a learner has not read, once it has both trained and evaluated.
+    """Warns of the parameters that a learner's code has not read, once it has both trained and evaluated.
 
-    The controller shows those that nobody reads. An evaluator tells only the controller, and logs nothing, because it
-    also gets the parameters for training.
+    The controller shows those that no learner reads. An evaluator tells only the controller, and logs nothing, because
+    it also gets the parameters for training.
     """
 
     def __init__(self, context: LearnerContext, *, evaluates: bool) -> None:

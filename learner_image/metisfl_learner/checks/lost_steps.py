@@ -18,7 +18,7 @@ _SAMPLE = 1024
 """The number of values that are compared in each tensor."""
 
 _FEWEST_CHANGES = 16
-"""With fewer changes of small weights, the ratio could be chance."""
+"""The least number of changed small weights that counts as evidence. With fewer, the ratio could be chance."""
 
 _RATIO = 4
 """Steps count as lost if the smaller half of the weights has this many times the changes of the larger half."""

@@ -15,7 +15,7 @@ from metisfl_learner.learner import Array, Learner, LearnerContext, TrainingTask
 
 _SAMPLE = 1024
 _EXACT_INTEGERS = 2**40
-"""Means are computed in float64. Integers below this keep their value in a mean of 4,000 updates."""
+"""The limit below which an integer keeps its value in a float64 mean of 4,000 updates."""
 _TERMS = {"proximal_mu": "FedProx's proximal penalty", "correction": "SCAFFOLD's correction"}
 """The description of each term, by the attribute of a TrainingTask."""
 
@@ -23,8 +23,11 @@ _TERMS = {"proximal_mu": "FedProx's proximal penalty", "correction": "SCAFFOLD's
 def check_steps(
     learner: Learner, task: TrainingTask, received: Weights, trained: Weights, without_terms: Collection[str] = ()
 ) -> None:
-    """Warn of a training that took no steps, lost them, or lacks a term. Adapters call this after training.
-    `without_terms` names the tensors to whose gradients the task's terms were never added."""
+    """Warn if a training changed no weight, lost its steps to rounding, or lacked a FedProx or SCAFFOLD term.
+
+    It also warns of integers that are too large for a mean. Adapters call this after training. `without_terms` names
+    the tensors to whose gradients the task's terms were never added.
+    """
     large = next((name for name in trained if has_large_integers(trained[name])), None)
     if large:
         learner.context.warn(
@@ -68,7 +71,9 @@ def warn_of_unused_optimizer(context: LearnerContext) -> None:
 
 
 def has_large_integers(array: Array) -> bool:
-    """Return whether a mean of equal copies of the array might differ from it."""
+    """Return whether the array has int64 values so large that averaging could change them, even if all copies are
+    equal.
+    """
     if getattr(array, "dtype", None) != np.int64:
         return False
     return bool(np.max(array, initial=0) >= _EXACT_INTEGERS or np.min(array, initial=0) <= -_EXACT_INTEGERS)
@@ -89,10 +94,10 @@ def warn_of_earlier_layout(context: LearnerContext) -> None:
 
 @contextmanager
 def observed_task(context: LearnerContext, task: TrainingTask) -> Iterator[TrainingTask]:
-    """Yield the task for a `train` method, and warn afterwards of the terms and settings that it has not read, and so
-    cannot have applied.
+    """Yield a copy of the task that records which attributes `train` reads, and warn afterwards of those it ignored.
 
-    A subclass of an adapter inherits `supports`, also if it has a training loop of its own.
+    A setting, or a FedProx or SCAFFOLD term, that was never read cannot have been applied. `supports` does not show
+    this, because a subclass of an adapter inherits it even if it has its own training loop.
     """
     asked = _asked_terms(task)
     given = given_settings(task)

@@ -28,13 +28,18 @@ _MAPPINGS: Mapping[str, tuple[str, Callable[[Any], bool]]] = {
 
 
 def documented(learner: _Learner) -> _Learner:
-    """Return a view of `learner` for reading one of these members. It warns about those that it ignores."""
+    """Return a view of `learner` whose attributes are guaranteed to have their documented form.
+
+    If a subclass uses a member's name for something else, the view warns and returns the base class's member.
+    """
     return cast("_Learner", _View(learner))
 
 
 def declare(learner: Learner, name: str, found: Mapping[str, Any]) -> None:
-    """Add what an adapter has found to the mapping `name`. The learner's entries take precedence, and an attribute of
-    its own stays as it is."""
+    """Add the entries that an adapter has `found` to the learner's mapping attribute `name`.
+
+    The learner's own entries take precedence. If the learner uses the name for something else, nothing changes.
+    """
     declared = getattr(learner, name)
     if _is_mapping(name, declared):
         setattr(learner, name, {**found, **declared})

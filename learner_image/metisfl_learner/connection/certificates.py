@@ -43,7 +43,7 @@ _IDENTITY_FILE = "learner.pem"
 _NEXT_KEY_FILE = "next.key"
 
 OTHER_SERVER = "another server answers at the controller's address, and is sent nothing"
-"""Describes an error of TLS after the learner has enrolled."""
+"""The explanation of a TLS error that occurs after the learner has enrolled."""
 
 Enroll = Callable[[pb.EnrollRequest], Awaitable[pb.EnrollResponse]]
 
@@ -100,7 +100,10 @@ class LearnerCertificate:
 
 
 class CertificateStore:
-    """This learner's certificate on disk. `ordinal`: None if the controller assigns it. Blocking calls are short."""
+    """Stores this learner's certificate on disk, and requests new ones. Its blocking calls are short.
+
+    `ordinal` is None if the controller assigns it.
+    """
 
     def __init__(
         self,
@@ -111,7 +114,10 @@ class CertificateStore:
         instance: str,
         now: Callable[[], float] = time.time,
     ) -> None:
-        """`given`: METISFL_TLS_DIR; `state`: METISFL_STATE_DIR. Raises FatalError."""
+        """Load the certificates from `given` (METISFL_TLS_DIR) and `state` (METISFL_STATE_DIR).
+
+        Raises FatalError if those in `given` cannot be used.
+        """
         self._given = given
         self._folder = state / "tls"
         self._group = group

@@ -110,9 +110,12 @@ class ControllerClient:
         ledger: Ledger | None = None,
         relay: Path | None = None,
     ) -> None:
-        """With certificates, the connection uses mutual TLS, and `certify` must be called before all other calls.
-        `ledger`: gets the terms of each Join, and each message before it is sent. `relay`: a Unix socket that leads to
-        the address."""
+        """Open a channel to the controller at `address`.
+
+        With `certificates`, the connection uses mutual TLS, and `certify` must be called before all other calls.
+        `ledger` records the terms of each Join, and each message before it is sent. `relay` is a Unix socket that leads
+        to the address.
+        """
         self._ledger = ledger or Ledger()
         self.address = address
         self._target = address if relay is None else f"unix:{quote(str(relay))}"
@@ -165,7 +168,7 @@ class ControllerClient:
             await self._replace(self._certified_channel())
 
     async def renewal_due(self) -> None:
-        """Return when the certificate should be renewed."""
+        """Wait until the certificate is due for renewal. Without TLS, this never returns."""
         if self._certificates is None:
             await asyncio.Event().wait()
             return
@@ -235,8 +238,11 @@ class ControllerClient:
         await self._downloads.transfer(lambda call: transfers.receive(call, lease_id, into))
 
     async def upload(self, lease_id: str, result: Result, packer: Zstd | None, *, granted: bool = False) -> pb.Receipt:
-        """Upload a result, after the frozen tensors that belong to it. It starts where the controller asks for it, or
-        at once if its task has `granted` it. Also raises TransferError."""
+        """Upload a result, preceded by its frozen tensors if it has any, and return the receipt.
+
+        The upload starts at the offset that the controller asks for. If the task has already `granted` the upload, it
+        starts at once. Raises AioRpcError and TransferError.
+        """
         if result.frozen is not None:
             receipt = await self._send(lease_id, result, result.frozen, None)
             if receipt.outcome not in (pb.OUTCOME_ACCEPTED, pb.OUTCOME_DUPLICATE):

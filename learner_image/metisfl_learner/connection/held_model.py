@@ -1,4 +1,7 @@
-"""The model that a learner holds with codec Int4 (`metisfl.wire.held`), and the downloads that bring it up to date."""
+"""Keeps the learner's copy of the model up to date with codec Int4, which downloads only differences to that copy.
+
+The copy is called the *held* model: see `metisfl.wire.held`.
+"""
 
 from __future__ import annotations
 
@@ -22,10 +25,17 @@ class OtherHeldError(TransferError):
 
 
 class StepDownload:
-    """One step towards the held model of a version. The header says what it contains: see `HeldStep`."""
+    """One download that brings the learner's held model closer to a version.
+
+    It contains a whole model, a difference, or no change, as its header says (`HeldStep`).
+    """
 
     def __init__(self, version: int, whole: Sections, checksum: bytes) -> None:
-        """`whole`: the sections of a whole model. `checksum`: of the model that the learner holds, or empty."""
+        """Prepare a download of `version`.
+
+        `whole` describes the sections of a whole model. `checksum` is that of the model that the learner holds, or
+        empty if it holds none.
+        """
         self.what = f"version {version}"
         self.arriving = Reassembly()
         self.step = pb.HeldStep()
@@ -103,8 +113,12 @@ class HeldModel:
     async def fetch(
         self, version: int, whole: Sections, receive: Callable[[StepDownload], Awaitable[None]], log: ContextLogger
     ) -> ReceivedModel:
-        """Return the model to train on for this version. `whole`: the sections of a whole model. `receive`: completes a
-        download. Raises what that raises, and RefusedError."""
+        """Download steps until the held model reaches `version`, and return that model.
+
+        `whole` describes the sections of a whole model, and `receive` completes one download. If a difference gives a
+        wrong checksum, the whole model is downloaded. Raises RefusedError if that has a wrong checksum too, and
+        whatever `receive` raises.
+        """
         while True:
             held = self._model
             download = StepDownload(version, whole, self._checksum)

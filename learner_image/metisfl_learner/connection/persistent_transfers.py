@@ -38,7 +38,7 @@ class PersistentTransfers:
         self._granted = ""
 
     def expect(self, task: pb.Task) -> None:
-        """Note whether a task that starts has granted the upload of its result."""
+        """Note whether a new task already grants the upload of its result, which then need not ask first."""
         self._granted = task.task_id if task.granted else ""
 
     async def download(self, into: Incoming, log: ContextLogger) -> None:
@@ -49,7 +49,8 @@ class PersistentTransfers:
         """Upload a result, and return its receipt. Raises RefusedError."""
 
         def attempt(lease_id: str) -> Awaitable[pb.Receipt]:
-            # Only once. Later attempts ask what has arrived, and whether the controller has room.
+            # The task's grant is used only once. Later attempts ask what has arrived, and whether the controller has
+            # room.
             granted = self._granted == result.task_id
             if granted:
                 self._granted = ""

@@ -15,7 +15,7 @@ class ReusedMemory:
     """Hands out the same memory again if nothing refers to it any more. The user's code may keep received weights."""
 
     def __init__(self, max_bytes: float = math.inf) -> None:
-        """Buffers above `max_bytes` are not kept."""
+        """Create an empty pool for one buffer. Buffers larger than `max_bytes` are not kept for reuse."""
         self._max_bytes = max_bytes
         self._memory = aligned_zeros(0)
         self._in_use: Callable[[], Buffer | None] = lambda: None

@@ -364,8 +364,10 @@ async def _next(messages: AsyncIterator[T], seconds: float | None) -> T:
 
 
 async def _ended(messages: AsyncIterator[Any]) -> None:
-    """Wait for the controller to end the stream. Cancelling it would interrupt the controller's remaining work for this
-    call."""
+    """Wait for the controller to end the stream.
+
+    Cancelling it would interrupt the controller's remaining work for this call.
+    """
     with suppress(TransferError, grpc.aio.AioRpcError):
         await _next(messages, END_SECONDS)
 

@@ -30,9 +30,12 @@ class Placement:
     mixed_precision: str = ""
     """The narrower dtype of some operations, such as "bfloat16"."""
     peak_memory: Callable[[], int | None] | None = None
-    """The most bytes that this process has had allocated on the device."""
+    """A function that returns the most bytes that this process has had allocated on the device."""
     cpu_scope: Callable[[], AbstractContextManager[Any]] = nullcontext
-    """For frameworks that parameter `device` does not control: a learner created and used in it computes on the CPU."""
+    """Returns a context in which a learner is created and run on the CPU.
+
+    It is for frameworks that the parameter `device` does not control.
+    """
 
     @property
     def on_cpu(self) -> bool:

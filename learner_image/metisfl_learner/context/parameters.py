@@ -39,7 +39,9 @@ class Parameters(dict[str, str]):
         return super().__iter__()
 
     def __reduce__(self) -> Any:
-        """A checkpoint with the parameters must load without this package. `torch.load` accepts an OrderedDict."""
+        """Pickle the parameters as an OrderedDict, so that `torch.load` can read a checkpoint with them without this
+        package.
+        """
         return OrderedDict(self).__reduce__()
 
     def get(self, name: str, default: Any = None) -> Any:

@@ -21,9 +21,10 @@ _MISSING = ("", "nan", "none", "<na>", "nat")
 
 
 class Persons:
-    """The persons of some rows, numbered from 0. `ids`: a number or a text for each row. `name`: for messages.
+    """Maps rows to the persons that they belong to, who are numbered from 0.
 
-    Raises ValueError, with a message that contains neither ids nor the number of rows.
+    `ids` has a number or a text for each row. `name` says in messages which rows these are. Raises ValueError, with a
+    message that contains neither ids nor the number of rows.
     """
 
     def __init__(self, ids: Any, name: str = "train") -> None:
@@ -85,7 +86,10 @@ class SitePersons:
 
 @dataclass(eq=False)
 class PersonIds:
-    """What one instance of a learner says about its persons. Without `required`, that has no effect."""
+    """Collects the person ids that a learner declares or that its tables contain.
+
+    They are used only if `required` is set.
+    """
 
     required: bool = False
     _of_tables: dict[bytes | None, Any] = field(default_factory=dict)

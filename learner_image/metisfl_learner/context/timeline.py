@@ -1,4 +1,4 @@
-"""Which round a learner's thread is working on, so that kept state can follow when a round is repeated."""
+"""Tracks which round a learner is working on, so that its kept state can be rolled back if a round is repeated."""
 
 from __future__ import annotations
 
@@ -15,8 +15,11 @@ class Moment:
     version: int
     """The model version that it has received."""
     training: tuple[int, int] | None
-    """Round and seed, if it trains. The pair increases with each training of a learner, also if protocol Asynchronous
-    asks for several in one round. Unlike task ids, it is the same after a restart, and behind an aggregator."""
+    """The round and the seed if the task is a training, and otherwise None.
+
+    The pair increases with each training of a learner, even if protocol Asynchronous asks for several in one round.
+    Unlike task ids, it is the same after a restart, and behind an aggregator.
+    """
     overlaps: bool = False
     """Whether it is a training that has begun before its task arrived, or the evaluation that follows such a
     training."""
@@ -24,7 +27,7 @@ class Moment:
 
 @dataclass
 class Timeline:
-    """The execution that a learner is in. All state of one learner shares this object."""
+    """Tracks which execution of a task the learner is in. All of a learner's stores of kept state share this object."""
 
     earlier_uids: tuple[str, ...] = ()
     """The federations whose rounds this one continues, newest first."""
@@ -35,7 +38,11 @@ class Timeline:
     _undo: list[Callable[[], None]] = field(default_factory=list, init=False, repr=False)
 
     def enter(self, task: pb.Task, *, overlaps: bool = False) -> None:
-        """Begin a task, before the learner's code runs. Calls with the same message object belong to one execution."""
+        """Begin the execution of a task, before the learner's code runs.
+
+        An early training that was not confirmed is undone, unless this is the evaluation that overlaps it. Further
+        calls with the same message object do nothing.
+        """
         if task is self._task:
             return
         self._task = task
@@ -56,10 +63,13 @@ class Timeline:
             self.now = replace(self.now)
 
     def unless_confirmed(self, undo: Callable[[], None]) -> None:
-        """Register how to take back what an early training has saved, if another task comes instead of its own."""
+        """Register a function that undoes what an early training has saved.
+
+        It is called if another task arrives instead of the expected one.
+        """
         self._undo.append(undo)
 
     def confirm(self, task: pb.Task) -> None:
-        """Enter the task that an early training was for."""
+        """Keep what an early training has saved, and enter its task, which has now arrived."""
         self._undo.clear()
         self.enter(task)

@@ -9,8 +9,11 @@ from numpy.typing import NDArray
 
 
 class Usage:
-    """The steps of one training. `TrainingTask.batches` adds them, and so do adapters for data with batches of their
-    own. It keeps four bytes for each row."""
+    """Counts the steps of one training, and which rows they use.
+
+    `TrainingTask.batches` adds the steps, and so do adapters for data that form their own batches. The count takes four
+    bytes for each row.
+    """
 
     def __init__(self, min_batch_size: int = 0) -> None:
         self.min_batch_size = min_batch_size
@@ -22,14 +25,20 @@ class Usage:
         self._position = 0
 
     def add(self, rows: NDArray[np.int64], examples: int) -> None:
-        """Add a step on these different indices into `examples` rows. No indices stand for a step of unknown size."""
+        """Record a step on the distinct indices `rows` of a data set with `examples` rows.
+
+        Empty `rows` mean that the step's size is unknown.
+        """
         if examples not in self._uses:
             self._uses[examples] = np.zeros(examples, np.int32)
         self._last = rows, examples
         self._count(1)
 
     def add_next(self, size: int, examples: int) -> None:
-        """Add a step of which only the size is known, or 0. Such steps are taken to go through the rows one by one."""
+        """Record a step of `size` rows whose indices are unknown.
+
+        Such steps are assumed to go through the data set in order. A size of 0 means that the size is unknown too.
+        """
         self.add((self._position + np.arange(min(size, examples))) % examples, examples)
         self._position += size
 

@@ -94,7 +94,7 @@ def _check_time_steps(entry: AnalysisSpec, least: str, analyses: Sequence[Analys
 
 @dataclass(frozen=True)
 class AnalysesGate:
-    """The gate's part for the sums of accepted analyses. See `Gate.begin_sums`."""
+    """Applies the site's policy to each answer for an accepted analysis. `Gate.begin_sums` creates it."""
 
     policy: PolicySpec | None
     record: SiteRecord
@@ -114,7 +114,10 @@ class AnalysesGate:
         self.ledger.analysis(question, rows, **step)
 
     def release_answer(self, question: str, answer: Summands) -> Summands:
-        """Judge the rows behind an answer, and return what is sent. A site without rows for an analysis adds zeros."""
+        """Check the rows behind an answer against the policy, and return the answer to send.
+
+        A site without rows for an analysis may answer, with zeros.
+        """
         if self.policy is not None:
             sizes = Sizes.of(answer)
             least = self.policy.min_examples

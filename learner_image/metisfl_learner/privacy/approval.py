@@ -1,4 +1,4 @@
-"""Holds a federation to the site's policy and to the terms that its steward approved (docs/operations/offers.md).
+"""Checks that a federation keeps to the terms that the site's steward has approved (docs/operations/offers.md).
 
 A Federation can be edited after its approval, and a controller can send anything.
 """

@@ -28,8 +28,10 @@ from metisfl_learner.user_code.checks import OutOfBudgetError
 from metisfl_learner.warnings.pending_warnings import Warn
 
 _HELD_OUT = "/held-out"
-"""Follows the federation's UID in the account of its held-out rows. A data set's record adds up all accounts, because
-another fold or share moves rows from one to the other."""
+"""The suffix that is added to a federation's UID to name the account of its held-out rows.
+
+A data set's record adds up all accounts, because another fold or share moves rows from one to the other.
+"""
 
 _NOTICEABLE = 1.1
 """A warning says if the site's budget raises the noise by more than this factor."""
@@ -37,7 +39,11 @@ _NOTICEABLE = 1.1
 
 @dataclass(frozen=True)
 class Steps:
-    """A training, and its place in the plan: it is in the first of `rounds_left`, of `rounds` in all."""
+    """The DP-SGD steps of one training, for which the privacy budget is charged.
+
+    There are `count` steps with the sampling rate `rate`. `rounds_left` includes this training's round, and `rounds` is
+    the planned total.
+    """
 
     rate: float
     count: int
@@ -70,7 +76,10 @@ class Steps:
 
 @dataclass(frozen=True, kw_only=True)
 class Answer(Steps):
-    """A sum of the statistics, or the histogram of an evaluation: one step on all rows, with a fixed noise."""
+    """The privacy cost of one noisy answer: a sum for the statistics, or the histogram of an evaluation.
+
+    It is charged as one step on all rows, with the fixed noise `multiplier`.
+    """
 
     rate: float = 1.0
     count: int = 1
@@ -113,10 +122,12 @@ class Charge:
 
 @dataclass(frozen=True)
 class SiteBudget:
-    """The budget in a site's policy, for all federations together. Federations add up. Learners behind the site's own
-    aggregator, its `members`, have different examples, so the one that has spent most counts.
+    """The privacy budget that a site's policy sets for all federations together.
 
-    `person`: set if it is the budget of a person, see `PolicySpec.protected_person`. A person's ε also counts for a
+    The costs of different federations add up. With `members`, the learners are behind the site's own aggregator and
+    have different examples, so only the one that has spent most counts.
+
+    `person` is set if the budget protects persons (see `PolicySpec.protected_person`). A person's ε also counts for a
     budget of rows, because what hides all rows of a person hides each of them. A row's ε says nothing about a person.
     """
 
@@ -172,7 +183,10 @@ class SiteBudget:
         return noise
 
     def _reserved(self, terms: Terms, accounts: Sequence[Account], member: str) -> Divergences:
-        """Return what the federation's private metrics will still cost, so that training leaves it to them."""
+        """Return the cost that the federation's private metrics have yet to pay.
+
+        Training must leave that much of the budget unspent.
+        """
         privacy = terms.differential_privacy
         if privacy is None or not privacy.private_evaluations:
             return as_divergences()
@@ -182,8 +196,11 @@ class SiteBudget:
 
 
 class Budgets:
-    """The budgets of one learner. `dataset`: a record in which other learners of the federation may count, too. Raises
-    FatalError if a file is damaged."""
+    """Charges one learner's privacy budgets: that of the federation, and the site's if it has one.
+
+    `dataset` is the record of the data set, which other learners of the federation may use too. Raises FatalError if a
+    file is damaged.
+    """
 
     def __init__(self, state_dir: Path, site: SiteBudget | None = None, dataset: SiteRecord | None = None) -> None:
         self.state_dir = state_dir
@@ -209,11 +226,11 @@ class Budgets:
         *,
         has_unreported: bool = False,
     ) -> Charge:
-        """Charge the steps to all budgets, and block until that is on disk. `known`, `reported` and `has_unreported`
-        are what the controller says was spent: see `pb.PrivacyPlan`.
+        """Charge the steps to all budgets, and return the noise to use and the total spent.
 
-        Raises OutOfBudgetError if the federation's budget does not allow the steps, and FatalError if the site's does
-        not or if a file cannot be used.
+        This blocks until the charge is on disk. `known`, `reported` and `has_unreported` are what the controller says
+        was spent: see `pb.PrivacyPlan`. Raises OutOfBudgetError if the federation's budget does not allow the steps,
+        and FatalError if the site's does not or if a file cannot be used.
         """
         assert terms.differential_privacy is not None
         with self.locked() as accounts:

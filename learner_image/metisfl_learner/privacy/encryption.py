@@ -1,4 +1,4 @@
-"""What the schemes share that encrypt updates and versions with the learners' model key."""
+"""The base class of the schemes that encrypt updates and model versions with the learners' shared model key."""
 
 from __future__ import annotations
 

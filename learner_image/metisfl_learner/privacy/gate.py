@@ -43,14 +43,14 @@ if TYPE_CHECKING:
 
 
 class Gate:
-    """Checks the site's policy, charges, and writes the ledger, for learners, evaluators and aggregators alike.
+    """Controls everything that leaves a site: it enforces the policy, charges the privacy budget and writes the ledger.
 
-    `accept…` decides whether the learner takes part. `begin_…` checks and charges what is asked for, before the work.
-    `release_…` judges what really happened, and removes from the result what must stay. The client adds each message to
-    `ledger` when it sends it.
+    Learners, evaluators and aggregators all use it. The `accept…` methods decide whether the learner takes part. The
+    `begin_…` methods check and charge a request before the work starts. The `release_…` methods check what really
+    happened, and remove from the result what must not leave. The client adds each message to `ledger` when it sends it.
 
-    Methods raise FatalError, which is a PolicyError if the policy refuses. From `begin_…` on, they write to disk, so
-    they must not run on an event loop.
+    Methods raise FatalError, which is a PolicyError if the policy refuses. The `begin_…` and `release_…` methods may
+    write to disk, so they must not run on an event loop.
     """
 
     def __init__(
@@ -67,9 +67,11 @@ class Gate:
         share_sums: bool = True,
         is_external: bool = False,
     ) -> None:
-        """`rules` are those of the site's policy file. Without `budgets`, differential privacy is refused. For
-        `is_external`, see `check_analyses`. `row_record` keeps the rows of analyses, and defaults to that of
-        `record`."""
+        """Create a gate for a site.
+
+        `rules` are those of the site's policy file. Without `budgets`, differential privacy is refused. For
+        `is_external`, see `check_analyses`. `row_record` keeps the rows of analyses, and defaults to that of `record`.
+        """
         self.ledger = ledger or Ledger()
         self.safeguards = safeguards or Safeguards()
         self.record = record or SiteRecord()
@@ -146,8 +148,11 @@ class Gate:
             self._rules.check_examples(examples)
 
     def accept_rows(self, tables: Sequence[UsedRows], log: ContextLogger) -> None:
-        """Judge the rows that expressions have chosen for statistics, training or validation, before any of them is
-        used. Writes to disk. If all answers have noise, a refusal would be the only exact one, so nothing is judged."""
+        """Check that the rows which the federation's expressions select do not single out a few persons.
+
+        This is called before the rows are used for statistics, training or validation, and it writes to disk. Nothing
+        is checked if all answers have noise, because a refusal would then be the only exact answer.
+        """
         if tables and not self.private_metrics:
             from metisfl.sites.row_sets import TABLE
             from metisfl_learner.privacy.similar_rows import SimilarRows
@@ -202,11 +207,11 @@ class Gate:
         warnings: PendingWarnings,
         used_rows: Callable[[], UsedRows] | None = None,
     ) -> AnalysesGate | StatisticsGate:
-        """Check that the learner may contribute to sums. `rows` is the number of the site's own training rows, or None
-        for an aggregator. For `used_rows`, see `StatisticsNeeded`.
+        """Check that the learner may contribute to sums, and return the object that checks each of its answers.
 
-        Returns the part of the gate that each answer passes: `begin_answer` before it is computed, and `release_answer`
-        afterwards. These also raise ValueError.
+        Call that object's `begin_answer` before an answer is computed, and `release_answer` afterwards. These also
+        raise ValueError. `rows` is the number of the site's own training rows, or None for an aggregator. For
+        `used_rows`, see `StatisticsNeeded`.
         """
         # Imported only here, because learners without a table start faster without pydantic.
         from metisfl_learner.privacy.analyses import AnalysesGate
@@ -268,8 +273,12 @@ class Gate:
         self.ledger.write(TRAINING, taskId=task.task_id, round=task.round, **settings, **baseline)
 
     def begin_private_steps(self, steps: Steps, examples: int) -> int:
-        """Judge steps on secret samples of `examples` rows. Returns the number of rows that they count as: all of them,
-        or with weak noise the expected size of the samples."""
+        """Check DP-SGD steps against the policy's minimum sizes, and return the number of rows that they count as
+        using.
+
+        The steps draw secret samples from `examples` rows. With strong noise, they count as using all rows. With weak
+        noise, only the expected size of the samples counts.
+        """
         if self._rules is not None and self._rules.relies_on_noise(self.budget, steps.shared):
             self._rules.check_examples(examples)
             self._rules.check_steps(examples, smallest=examples)
@@ -281,7 +290,10 @@ class Gate:
         return used
 
     def charge(self, task: pb.Task, steps: Steps, context: LearnerContext) -> Charge:
-        """Pay for a training with differential privacy. Also raises OutOfBudgetError."""
+        """Charge the privacy budgets for a training, record that in the ledger, and return the charge.
+
+        Raises OutOfBudgetError if the federation's budget is spent.
+        """
         assert self._terms is not None
         assert self._budgets is not None
         plan = task.privacy
@@ -322,7 +334,10 @@ class Gate:
     # ---- what has happened
 
     def release_code(self, entrypoint: str, code: Code) -> str:
-        """Return the digest for Join. The names of the files stay at the site, except in `release_error`."""
+        """Record the learner's code in the ledger, and return its digest for the Join request.
+
+        The names of its files stay at the site, except in `release_error`.
+        """
         self._code_files = {path: name for name, path in code.files.items()}
         if code.sha256:
             self.ledger.write("code", entrypoint=entrypoint, sha256=code.sha256, files=sorted(code.files))
@@ -363,8 +378,10 @@ class Gate:
         return [sums]
 
     def release_rows(self, task: pb.Task, usage: Usage | None, warn: Warn) -> int:
-        """Judge the rows behind an update or a baseline. `usage`: as its training has left it. Returns their number;
-        0 if it is not known."""
+        """Check the rows that a training or a baseline has used against the policy, and return their number.
+
+        `usage` is the count after the training. The result is 0 if the rows were not counted.
+        """
         if usage is None:
             return 0
         if usage.observed:
@@ -374,8 +391,10 @@ class Gate:
         return 0
 
     def release_group_rows(self, task: pb.Task, examples: int, warn: Warn) -> None:
-        """Judge the rows behind an aggregator's update. `examples` is the total that its learners have counted, or 0 if
-        one of them has not."""
+        """Check the number of rows behind an aggregator's update against the policy.
+
+        `examples` is the total that its learners have counted, or 0 if one of them has not counted.
+        """
         if self._rules is None or not self._rules.limits_rows:
             return
         if examples:

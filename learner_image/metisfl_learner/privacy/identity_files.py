@@ -17,8 +17,10 @@ _MAKE = "make one with `ssh-keygen -t ed25519 -N '' -f FILE`"
 
 
 def read_identities(identity: Path, peers: Path) -> Identities:
-    """Read this learner's private key from `identity`, and the public keys of all learners from `peers`, which has one
-    per line. Raises FatalError."""
+    """Read this learner's private key from `identity`, and all learners' public keys from `peers`, one per line.
+
+    Raises FatalError.
+    """
     own = _private_key(identity)
     known = _public_keys(peers)
     if own.public_key().public_bytes_raw() not in known:

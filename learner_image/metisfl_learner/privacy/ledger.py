@@ -41,7 +41,7 @@ _HIDDEN = "***"
 
 @dataclass(frozen=True)
 class Site:
-    """The class that a site runs, and its own parameters, which override the federation's."""
+    """What a site has chosen itself, for the ledger: its learner class, command, confinement and own parameters."""
 
     entrypoint: str
     parameters: Mapping[str, str]
@@ -77,8 +77,11 @@ def _without_secrets(name: str, value: str) -> str:
 
 
 class Ledger:
-    """Without a `state_dir`, nothing is recorded. If the ledger is `required`, a learner ends when it is damaged or
-    cannot be written. Otherwise, the learner logs a warning and continues. Methods raise FatalError."""
+    """Writes the site's ledger, the record of what a learner is asked for and what it sends.
+
+    Without a `state_dir`, nothing is recorded. If the ledger is `required`, the methods raise FatalError when it is
+    damaged or cannot be written. Otherwise, the learner logs a warning and continues.
+    """
 
     def __init__(self, state_dir: Path | None = None, *, required: bool = False, site: Site | None = None) -> None:
         self._site = {} if site is None else site.fields()

@@ -53,7 +53,10 @@ class _Session:
 
 @dataclass(frozen=True)
 class Comparison:
-    """What a learner with an identity key compares with the others, and what it does if they cannot."""
+    """The terms that a learner with an identity key checks to be equal at all learners of a sum.
+
+    It also says what to do if other learners or the controller are too old for this check.
+    """
 
     for_sums: str = ""
     for_training: str = ""
@@ -61,12 +64,12 @@ class Comparison:
 
     is_controller_outdated: bool = False
     is_required: bool = False
-    """Whether the policy refuses learners that do not attest."""
+    """Whether the policy refuses learners that do not sign (attest) the terms that they were given."""
 
     @classmethod
     def of(cls, terms: Terms, *, is_required: bool = False) -> Comparison:
         noise = terms.differential_privacy or pb.DifferentialPrivacy()
-        # Not `stable_split`: a site that began with release 0.2 keeps its own.
+        # `stable_split` is not compared, because a site that began with release 0.2 keeps its own.
         common = [terms.table, terms.analyses, noise.epsilon, noise.delta, noise.clip_norm]
         common += [noise.noise_multiplier, noise.persons]
         if noise.colluders:
@@ -95,8 +98,11 @@ class Masks(Protection):
         *,
         colluders: int = 0,
     ) -> None:
-        """`identities` is given if this learner knows the others' identity keys. `colluders` is above 0 with shared
-        noise."""
+        """Set up masking on these terms.
+
+        `identities` is given if this learner knows the others' identity keys. `colluders` is above 0 if the learners
+        share the noise.
+        """
         self._colluders = colluders
         self._terms = terms
         self._identities = identities
@@ -165,8 +171,8 @@ class Masks(Protection):
             case "contributors":
                 confirmations = {share.position: share.content for share in step.contributors.confirmations}
                 opened = session.secrets.answer(step.contributors.positions, confirmations)
-                # Never sent unasked, after a broken stream: the round may have begun again, and then two sums would
-                # become known that can differ by one learner.
+                # This reply is not kept for resending after a broken stream. The round may have begun again, and the
+                # controller would then learn two sums that can differ by one learner.
                 return pb.LearnerMessage(masking=pb.MaskingReply(task_id=task_id, opened=_shares(opened)))
             case "shares":
                 return None
@@ -188,7 +194,8 @@ class Masks(Protection):
         count = sum(not member.attests for member in roster.members)
         if not count:
             return
-        self._identities.check(roster)  # A stranger is not to be taken for an earlier learner.
+        # Check identities first, so that a stranger is not mistaken for an older learner.
+        self._identities.check(roster)
         problem = f"the release of {count} of {len(roster.members)} learners does not attest what they were told"
         if self._colluders:
             raise SecureAggregationError(f"{problem}, so they would not add their shares of the noise; upgrade them")
@@ -240,6 +247,7 @@ class Masks(Protection):
         return replace(result, content=content, report=report)
 
     def _claim_share(self, session: _Session, result: Result) -> None:
+        """With shared noise, check that the update has its share of the noise, and that the roster fits it."""
         assert session.roster is not None
         if result.share is not None:
             if any(shift > 0 for shift in session.roster.shifts):
@@ -297,7 +305,8 @@ class Masks(Protection):
                     f"±{fixed_point.LARGEST:.2g}, and cannot be masked; if it is constant, do not send it"
                 )
             else:
-                # Unlike a change, it does not grow with the number of steps, so FedNova does not divide it.
+                # These values are not changes and do not grow with the number of steps, so FedNova does not divide
+                # them.
                 fixed_point.split(values, relative_weight(result.report.examples, largest), vector[part])
         if clipped:
             self._warn(
@@ -317,6 +326,7 @@ class Masks(Protection):
         return Told(self._statement(session, (*settings, *step)), terms)
 
     def _weight(self, report: pb.TrainingReport, largest: int) -> float:
+        """Return the weight of an update in the masked sum: its relative number of examples, normalised for FedNova."""
         if report.batches < 1:
             raise SecureAggregationError("an update without a batch of training hides nobody in the sum")
         weight = relative_weight(report.examples, largest)

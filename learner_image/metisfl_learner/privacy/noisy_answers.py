@@ -43,8 +43,10 @@ answer is only paid for."""
 
 @dataclass(frozen=True)
 class NoisyAnswers:
-    """The noisy answers under terms with differential privacy. Methods block. They raise FatalError if the site's
-    budget is spent, or if a file cannot be used."""
+    """Produces the noisy answers of a federation with differential privacy: statistics and metrics.
+
+    The methods block. They raise FatalError if the site's budget is spent, or if a file cannot be used.
+    """
 
     terms: Terms
     budgets: Budgets
@@ -123,7 +125,10 @@ class NoisyAnswers:
             return read_checked(self.budgets.state_dir / FILE, "answers", dict) or {}
 
     def _store(self, key: str, answer: list[int] | None) -> list[int]:
-        """Returns the stored answer, which is that of another process if it was faster."""
+        """Store an answer under `key`, and return it.
+
+        If another process has stored one first, that one is kept and returned.
+        """
         with self.budgets.locked():
             answers = self._read()
             answers[key] = answers.get(key) or answer

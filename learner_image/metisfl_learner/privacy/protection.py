@@ -18,8 +18,11 @@ STEP_KINDS = frozenset({pb.TASK_KIND_MASKING})
 
 
 class Protection(ABC):
-    """Every upload passes through `protect`, and every version through `read`. The other methods are for schemes that
-    exchange messages, and do nothing by default. All are called on the event loop."""
+    """The base class of the schemes that hide updates or models from the controller.
+
+    Every upload passes through `protect`, and every downloaded version through `read`. The other methods are for
+    schemes that exchange messages, and do nothing by default. All are called on the event loop.
+    """
 
     @abstractmethod
     async def protect(self, result: Result, encoder: UpdateEncoder) -> Result:
@@ -28,16 +31,20 @@ class Protection(ABC):
 
     @abstractmethod
     def protect_sum(self, task_id: str, question: str, words: NDArray[np.uint32]) -> NDArray[np.uint32]:
-        """Return what to send as this learner's part of an exact sum (`metisfl.wire.sums`), once the exchange of this
-        task has no reply any more. Raises SecureAggregationError."""
+        """Return the protected form of `words`, this learner's part of an exact sum (`metisfl.wire.sums`).
+
+        Call this after the task's key exchange has finished. Raises SecureAggregationError.
+        """
 
     def attest_sum(self, task_id: str) -> bytes:
         """Return the signature to send with what `protect_sum` has returned, if the learner has an identity key."""
         return b""
 
     def prepare_sum(self, following: pb.FollowingSum) -> pb.MaskingReply | None:
-        """Return the reply to a step of an exchange whose question has not arrived yet; None if this learner
-        declines."""
+        """Take a step of the key exchange for the next sum, before its question arrives.
+
+        Returns the reply, or None if this learner declines.
+        """
         return None
 
     async def read(self, received: ReceivedModel, version: int, layout: Layout) -> ReceivedModel:
@@ -77,7 +84,7 @@ class Protection(ABC):
 
 
 class Clear(Protection):
-    """The controller can read each upload."""
+    """The protection that changes nothing, so the controller can read each upload."""
 
     async def protect(self, result: Result, encoder: UpdateEncoder) -> Result:
         return result

@@ -26,10 +26,11 @@ from metisfl_learner.warnings.pending_warnings import PendingWarnings
 
 @dataclass(eq=False)
 class Questions:
-    """Judges each question before it is answered.
+    """Checks each question about the statistics against the site's policy, and counts it towards `maxStatistics`.
 
-    The questions of one collection count once towards `maxStatistics`, and may be repeated. A controller chooses its
-    federation's UID, so any question that one collection would not have begins another one.
+    All questions of one collection of statistics count once together, and may be repeated. The controller chooses the
+    federation's UID, so the UID cannot identify a collection. Instead, any question beyond those that one collection
+    needs begins a new one.
     """
 
     policy: PolicySpec
@@ -73,7 +74,7 @@ class Questions:
 
 @dataclass(frozen=True)
 class StatisticsGate:
-    """The gate's part for the sums of statistics. See `Gate.begin_sums`."""
+    """Applies the site's policy to each answer about the statistics. `Gate.begin_sums` creates it."""
 
     terms: Terms
     rules: Rules | None
@@ -123,8 +124,11 @@ class StatisticsGate:
         self.warnings.add(reason, message)
 
     def _require_noise(self, is_private: bool) -> None:
-        """Raise FatalError unless statistics have noise exactly if the federation has differential privacy.
-        `is_private` says whether what is asked for has noise, in which case it lacks the limits of exact statistics."""
+        """Raise FatalError if a request's noise does not match the federation's differential privacy.
+
+        `is_private` says whether the request is for noisy statistics. Exact ones are refused with differential privacy.
+        Noisy ones are refused without it, because they lack the limits that protect exact statistics.
+        """
         if self.terms.differential_privacy is not None and not is_private:
             raise FatalError(ExitCode.REFUSED, "the federation has differential privacy, and asks for exact statistics")
         if self.terms.differential_privacy is None and is_private:

@@ -30,8 +30,10 @@ if TYPE_CHECKING:
 
 STRONG_EPSILON = 10.0
 STRONG_DELTA = 1e-3
-"""Up to this budget, noise protects the rows of a small sample. The controller chooses the budget, so without a limit
-it could evade minExamples by asking for almost no noise."""
+"""The largest budget whose noise is trusted to protect the rows of a small sample.
+
+The controller chooses the budget, so without a limit it could evade minExamples by asking for almost no noise.
+"""
 
 _ANY_VALUE = "*"
 _Figure = TypeVar("_Figure", model_pb2.Metric, pb.MetricSums)
@@ -172,11 +174,10 @@ class Rules:
         return max((self.group or self.spec).min_examples, self.spec.min_batch_size) > 1
 
     def relies_on_noise(self, budget: pb.DifferentialPrivacy | None, shared: SharedStep | None = None) -> bool:
-        """Return whether a private training counts as one on all rows of the site, whatever the size of its secret
-        samples.
+        """Return whether a private training's noise is strong enough to treat it as using all of the site's rows.
 
-        A policy that asks for neither masks nor a budget has not agreed to depend on the noise of other sites. The
-        site's own share of a `shared` step must then be enough.
+        The size of its secret samples then does not matter. A policy that asks for neither masks nor a budget has not
+        agreed to depend on the noise of other sites, so the site's own share of a `shared` step must be enough.
         """
         if budget is None or budget.epsilon > STRONG_EPSILON or budget.delta > STRONG_DELTA:
             return False
@@ -185,7 +186,11 @@ class Rules:
         return epsilon_of(shared.cost_without_masks, budget.delta) <= STRONG_EPSILON
 
     def check_samples(self, examples: int, size: int) -> None:
-        """Check the expected sizes of secret samples like `check_steps`, if the site cannot rely on their noise."""
+        """Check the expected sizes of DP-SGD's samples against minExamples and minBatchSize.
+
+        This applies if the noise is too weak to rely on. `examples` is the number of rows in all steps, and `size` that
+        in one.
+        """
         remedy = (
             f"raise training.batchSize, or use an epsilon up to {STRONG_EPSILON:g} with a delta up to "
             f"{STRONG_DELTA:g}; shared noise may also need secureAggregation in the policy"
@@ -285,7 +290,10 @@ class Rules:
             self._reserve("table.person", could_rename(parameters, own), parameters)
 
     def _reserve(self, rule: str, names: Iterable[str], parameters: Mapping[str, str]) -> None:
-        """Refuse the options with these names, unless the policy lists their exact values."""
+        """Raise PolicyError for `rule` if the federation sets one of these parameters, which only the site may set.
+
+        A value that the policy lists explicitly is allowed.
+        """
         if self.group:
             return  # A group's parameters include the site's own. Its aggregator has checked those of the federation.
         for name in names:

@@ -38,9 +38,12 @@ class Safeguards:
     def __init__(
         self, identities: Identities | None = None, state_dir: Path | None = None, key: ModelKey | None = None
     ) -> None:
-        """`identities`: this learner's identity key and those of the others, if the site has them. Without
-        `state_dir`, earlier terms are remembered only until the process ends. With `key`, all terms without encryption
-        are refused. Raises FatalError."""
+        """Load the guarantees that earlier terms gave. Raises FatalError if they cannot be read.
+
+        `identities` has this learner's identity key and those of the others, if the site has them. Without `state_dir`,
+        earlier terms are remembered only until the process ends. With a model `key`, all terms without encryption are
+        refused.
+        """
         self._identities = identities
         self._key = key
         self._file = None if state_dir is None else state_dir / FILE

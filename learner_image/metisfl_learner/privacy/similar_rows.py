@@ -1,4 +1,8 @@
-"""Compares the rows of each analysis with those of all earlier ones on the data set (docs/privacy/site-policy.md)."""
+"""Detects analyses whose rows differ from those of another analysis by only a few persons.
+
+Subtracting the two results could reveal those persons' values. Each analysis is compared with all earlier ones on the
+data set (docs/privacy/site-policy.md).
+"""
 
 from __future__ import annotations
 
@@ -49,7 +53,7 @@ class _Similar(NamedTuple):
 
 
 class _Study:
-    """The sets of one study, in the ids of one history."""
+    """The sets of rows that one study's analyses use. Rows are identified with the key of one `RowHistory`."""
 
     def __init__(self, terms: Terms, used: UsedRows, key: str) -> None:
         self.key = key
@@ -81,8 +85,10 @@ class _Study:
         self.rows = {each: rows for each, rows in self.rows.items() if rows.any()}
 
     def unrecorded(self, history: RowHistory, analysis: str | None) -> list[RecordedSet]:
-        """Return the sets of one analysis or all. One that is recorded was judged before a restart, or by another
-        learner of the group."""
+        """Return the row sets of `analysis`, or of all analyses for None, that the history does not have yet.
+
+        A recorded set was already checked, before a restart or by another learner of the group.
+        """
         recorded = {replace(each, snapshot="", bitmap="") for each in history.sets}
         return [each for each in self.rows if analysis in (None, each.analysis) and each not in recorded]
 
@@ -121,9 +127,10 @@ class _Study:
 
 
 class SimilarRows:
-    """Tells the steward of similar rows, or refuses them. Methods block, and raise PolicyError and FatalError.
+    """Checks whether analyses use nearly the same rows, and then warns the site's steward or refuses them.
 
-    Without a `record`, only the analyses of this study are compared.
+    Without a `record`, only the analyses of this study are compared. The methods block, and raise PolicyError and
+    FatalError.
     """
 
     def __init__(
@@ -145,17 +152,20 @@ class SimilarRows:
         self._known_notices: int | None = None
 
     def begin(self) -> None:
-        """Open the history before a question is counted, so that the sums of a record without row sets are known to be
-        those of earlier releases."""
+        """Open the history of row sets.
+
+        Call this before a question is counted, so that the sums in a record without row sets are known to come from
+        earlier releases.
+        """
         if self._known_notices is None:
             self._with_history(self._begin)
 
     def admit(self, used: UsedRows, analysis: str | None) -> None:
-        """Judge and store the rows of an analysis, before its answer is sent.
+        """Check the rows of an analysis against earlier ones, and record them. Call this before its answer is sent.
 
-        For the census, `analysis` is None. All analyses are then judged, so that a refusal comes before any result.
-        Only the rows of criteria are stored, which the census counts. Rows that are never summed must not stand in the
-        way of a corrected study.
+        `analysis` is None for the census, the first question, which counts the rows. All analyses are then checked, so
+        that a refusal comes before any result. But only the rows of the criteria that the census counts are recorded,
+        because rows that are never summed must not block a corrected study.
         """
         counts_criteria = any(used.criteria.values())
         if analysis not in self._judged and (analysis is not None or self._refuses or counts_criteria):

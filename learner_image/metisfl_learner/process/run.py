@@ -60,7 +60,10 @@ _AT_A_SITE = "it must be in the current folder or on PYTHONPATH; ask the coordin
 
 
 async def run(settings: Settings, worker: Worker) -> tuple[JoinOutcome, str]:
-    """Returns the outcome and its message after STOP or a termination signal. Raises FatalError otherwise."""
+    """Run the learner until the controller sends STOP or the process gets a termination signal.
+
+    Returns the outcome and its message. Raises FatalError if the learner ends in any other way.
+    """
     ended = asyncio.Event()
     loop = asyncio.get_running_loop()
     for number in (signal.SIGTERM, signal.SIGINT):
@@ -241,6 +244,7 @@ def join_request(settings: Settings, framework: str, supports: Collection[Capabi
 def _prepare(
     settings: Settings, learner_class: type[Learner], terms: Terms, kept: KeptRows, splitting: Splitting
 ) -> PreparedLearner:
+    """Create the user's learner for the federation's terms, and check its rows against those of other learners."""
     group = None
     if settings.group_rows is not None:
         group = GroupRows(settings.group_rows, settings.ordinal or 0, settings.row_parts)
@@ -327,7 +331,10 @@ async def report(
 
 
 async def _report_stop(client: ControllerClient, settings: Settings, reason: pb.LeaveReason.ValueType) -> None:
-    """Send the site's reason, if it has one, for a learner without a lease, such as one that imports its code."""
+    """Tell the controller why the site stops, if there is a `reason`.
+
+    This is for a learner that has no lease, for example because it is still importing its code.
+    """
     if reason:
         with suppress(TimeoutError):
             async with asyncio.timeout(STOPPING_SECONDS):

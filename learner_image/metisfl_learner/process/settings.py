@@ -76,7 +76,9 @@ class Settings:
 
     confinement: str = ""
     relay: Path | None = None
-    """For a confined learner: what applies, in words, and the socket that leads to its controller."""
+    """For a confined learner, `confinement` describes its restrictions in words, and `relay` is the socket that leads
+    to its controller.
+    """
 
     group_member: bool = False
     """Whether the site's own aggregator is between this learner and the federation."""

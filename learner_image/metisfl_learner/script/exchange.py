@@ -74,8 +74,11 @@ class ScriptContext:
 
 @dataclass(frozen=True)
 class Settings:
-    """What the loop needs to know before it describes the model. The first fields are those of `LearnerContext`. The
-    defaults stand for a learner of a release without this file."""
+    """The settings that the script's loop needs before it describes the model.
+
+    The first fields are those of `LearnerContext`. The defaults apply if the learner's release does not write this
+    file.
+    """
 
     evaluator: bool = False
     all_trainable: bool = False

@@ -1,4 +1,4 @@
-"""Lets a round end after a trainer's hook that would otherwise follow the callback that ends it."""
+"""Runs a trainer's hook early, so that its effect belongs to the round that a callback is about to end."""
 
 from __future__ import annotations
 

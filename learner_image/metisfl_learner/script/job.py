@@ -47,8 +47,11 @@ _LOG_SECONDS = 60.0
 
 
 class ScriptError(ConfidentialError):
-    """An error of a script. The message has none of the script's output, so the controller always gets it, without
-    `private`."""
+    """An error of a script.
+
+    The controller always gets `message`, which has none of the script's output. `private` is added only in the site's
+    own log.
+    """
 
     def __init__(self, message: str, private: str = "") -> None:
         super().__init__(f"{message} ({private})" if private else message, shared=message)
@@ -100,7 +103,7 @@ class Job:
         return self._guard.returncode or -signal.SIGTERM
 
     def description(self, progress: Progress) -> Message:
-        """Return the first reply of rank 0, once all ranks have begun their loop."""
+        """Wait until all ranks have begun their loop, and return rank 0's description of the model and the examples."""
         self._ranks = self._replies("before its first round", progress)[0]["ranks"]
         first, *others = self._replies("before its first round", progress)
         if any(other["examples"] != first["examples"] for other in others):

@@ -60,7 +60,10 @@ class ScriptLearner(Learner):
         self._ended = False
         self._states = KeptStates(context)
         self._untrained_state: str | None = None
-        """The kept state that the script has begun with; None once it has trained, and empty if that has diverged."""
+        """The name of the kept state that the running script started from.
+
+        It is None once the script has trained, and empty if that training has diverged.
+        """
         self._start()
         ScriptLearner._current = self
         atexit.register(self._close)
@@ -249,8 +252,11 @@ class ScriptLearner(Learner):
         self._untrained_state = self._job.settings.current_state or self._states.initial
 
     def _must_rewind(self) -> bool:
-        """Return whether a Trainer has to start again to train from the right state, as it has when a round is
-        repeated."""
+        """Return whether the script must be restarted to train from the right state, for example when a round is
+        repeated.
+
+        This applies to a Trainer, which cannot return to an earlier state while it runs.
+        """
         return not self._described.get("rewinds", True) and self._untrained_state not in (None, self._states.current())
 
     def _keep(self, name: str, trained: Weights) -> None:
@@ -324,8 +330,11 @@ class ScriptLearner(Learner):
 
 
 def _batch_sizes(examples: int, size: int, steps: int, epochs: int | None) -> list[int]:
-    """Return the number of examples in each step. If each whole epoch took one step more than it has full batches, that
-    step had the remaining examples."""
+    """Return the number of examples in each of the script's steps.
+
+    If the count of steps shows that each epoch had one step more than its full batches, that step gets the remaining
+    examples.
+    """
     whole, rest = divmod(examples, size)
     if epochs and rest and steps == epochs * (whole + 1):
         return ([size] * whole + [rest]) * epochs

@@ -80,8 +80,11 @@ class Epoch(int):
         return epoch
 
     def __reduce__(self) -> Any:
-        """A checkpoint with the epoch must load without this package. Pickle stores a subclass of int as a call, and
-        `torch.load` allows no call that returns an int. So `torch.save` gets a tensor, which also works as an index."""
+        """Pickle the epoch as a plain number, so that a checkpoint with it loads without this package.
+
+        Pickle stores a subclass of int as a call, and `torch.load` allows no call that returns an int. So `torch.save`
+        gets a tensor, which also works as an index.
+        """
         if sys._getframe(1).f_globals.get("__name__") == "torch.serialization":
             return sys.modules["torch"].tensor(int(self), device="cpu").__reduce_ex__(2)
         return int, (int(self),)
@@ -133,7 +136,11 @@ class Loop:
         *,
         watches_checkpoints: bool = False,
     ) -> None:
-        """`watches_checkpoints`: False for trainers, which write checkpoints without being asked to."""
+        """Create the loop.
+
+        With `watches_checkpoints`, it warns if the script saves its local model. Trainers leave that off, because they
+        write checkpoints without being asked to.
+        """
         self._names = names
         self._watches_checkpoints = watches_checkpoints
         self._exchange = exchange
@@ -301,7 +308,10 @@ class Loop:
 
 @contextmanager
 def refusals(exchange: Exchange) -> Iterator[None]:
-    """Tell the learner why the script cannot be federated. Only for this package's own checks."""
+    """Report a ValueError or TypeError of the block to the learner, as the reason why the script cannot be federated.
+
+    The error is raised again. Use this only around this package's own checks, because the message may leave the site.
+    """
     try:
         yield
     except (ValueError, TypeError) as error:

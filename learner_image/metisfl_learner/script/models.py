@@ -101,8 +101,11 @@ def place_of(model: Model) -> tuple[int, int]:
 
 
 class Arrays:
-    """A dictionary of NumPy arrays. One array under two names is tied. Read-only arrays are frozen, and so are integers
-    that a mean could change, unless they are in `not_trainable`."""
+    """A script's model that is a dictionary of NumPy arrays.
+
+    One array under two names counts as tied. Read-only arrays are frozen. So are arrays with integers that a mean could
+    change, unless they are in `not_trainable`.
+    """
 
     personal: Sequence[str] = ()
     labels: Sequence[str] = ()

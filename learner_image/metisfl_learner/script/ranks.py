@@ -23,10 +23,10 @@ def training_metrics(replies: Sequence[Message]) -> dict[str, float]:
 
 
 def site_evaluation(replies: Sequence[Message], test_examples: int, warn: Warn) -> Message:
-    """Return the arguments of the site's `Evaluation`.
+    """Combine the ranks' replies into the arguments of the site's `Evaluation`.
 
-    Ranks whose examples add up to the site's have each evaluated a part. Otherwise, different values cannot be
-    combined: rank 0 may have only its own part, or already the total.
+    If the ranks' examples add up to the site's, each has evaluated a part, and their metrics are averaged. Otherwise,
+    rank 0's reply is used, with a warning if the others differ: it may cover only its own part, or already the total.
     """
     first = replies[0]
     parts = [reply for reply in replies if "examples" in reply]

@@ -173,7 +173,10 @@ class _KeptTrainer(Kept):
 
 
 def _as_read(dataset: Any, args: Any) -> Any:
-    """Return a loader that says which examples the Trainer has, and whether it reads them in workers."""
+    """Wrap a data set in a DataLoader that has workers if the Trainer's has.
+
+    Fingerprints of the examples are then computed in the same kind of process.
+    """
     if isinstance(dataset, dict) and all(isinstance(name, str) for name in dataset):
         return {name: _as_read(part, args) for name, part in dataset.items()}
     return DataLoader(dataset, num_workers=min(1, args.dataloader_num_workers))

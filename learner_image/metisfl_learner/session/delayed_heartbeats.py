@@ -16,7 +16,7 @@ class DelayedHeartbeats:
     """The heartbeats that wait to be sent on one stream. Times are seconds on a clock that never goes back."""
 
     def __init__(self, interval: float, now: float) -> None:
-        """`interval` is the maximum time between two messages."""
+        """Begin with no waiting heartbeats. `interval` is the longest time between two messages."""
         self._interval = interval
         self._waiting: list[tuple[float, pb.Heartbeat]] = []
         self._unresponsive = False
@@ -25,8 +25,10 @@ class DelayedHeartbeats:
         """When the next message must be sent."""
 
     def delay(self, message: pb.LearnerMessage, now: float) -> bool:
-        """Keep the message if it can wait, and return whether it can. Warnings cannot, because the upload that follows
-        them may end the run."""
+        """Hold back a heartbeat message if it can wait, and return whether it was held back.
+
+        A message with warnings cannot wait, because the upload that follows it may end the run.
+        """
         if now >= self.due_at or message.warnings or not message.HasField("heartbeat"):
             return False
         if self._unresponsive or message.heartbeat.activity == pb.ACTIVITY_UNRESPONSIVE:

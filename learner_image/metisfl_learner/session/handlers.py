@@ -80,7 +80,7 @@ Handler: TypeAlias = Callable[[RunningTask], Awaitable[Result | None]]
 
 
 class TaskHandlers:
-    """The handlers of one learner."""
+    """Executes each kind of task for one learner: initialising, training, evaluating and merging."""
 
     def __init__(
         self, transfers: PersistentTransfers, worker: Worker, protection: Protection, *, evaluator: bool
@@ -103,8 +103,10 @@ class TaskHandlers:
         }
 
     async def execute(self, running: RunningTask) -> Result | None:
-        """Returns the result to upload, if the task has one. Raises LearnerError, RefusedError, PolicyError,
-        EncryptionError and TaskCancelled."""
+        """Execute a task, and return the result to upload if it has one.
+
+        Raises LearnerError, RefusedError, PolicyError, EncryptionError and TaskCancelled.
+        """
         self._transfers.expect(running.task)
         return await self._handlers[running.task.kind](running)
 
@@ -254,5 +256,5 @@ async def _take_attached(running: RunningTask, into: Incoming) -> bool:
 
 
 async def _refuse_as_evaluator(running: RunningTask) -> None:
-    # Evaluators have no masks, and the controller decides who is one.
+    # An evaluator has no masks, and the controller decides who is one. It must therefore never send a model.
     raise RefusedError("this learner has joined as an evaluator, and sends no models")

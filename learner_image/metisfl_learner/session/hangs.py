@@ -29,7 +29,10 @@ SLOW_SECONDS = 60.0
 
 
 class HangWatch:
-    """Monitors one worker. After the duration of a lease, its code counts as unresponsive."""
+    """Watches the worker for cancelled calls that keep running.
+
+    Such a call counts as unresponsive after the duration of a lease.
+    """
 
     def __init__(self, worker: Worker, lease: Lease, log: ContextLogger) -> None:
         self.patience_seconds = 0.0
@@ -45,7 +48,10 @@ class HangWatch:
         return self._late is not None and not self._late.result.done()
 
     async def run(self) -> None:
-        """Runs until cancelled. Raises FatalError if the code has not returned in time."""
+        """Watch cancelled calls until this coroutine is itself cancelled.
+
+        Raises FatalError if one does not return in time.
+        """
         while True:
             await self._wait_for(await self._worker.abandoned.get())
 
@@ -76,8 +82,11 @@ class HangWatch:
 
 
 async def dump_stacks_when_blocked() -> None:
-    """Runs until cancelled. If code holds the interpreter lock, no other thread can run, including those of this
-    program. Then all stacks are written to standard error without the lock."""
+    """Write the stacks of all threads to standard error if the event loop is blocked for long.
+
+    If code holds the interpreter lock, no other thread can run or log. faulthandler works without the lock. This
+    coroutine runs until it is cancelled.
+    """
     try:
         while True:
             faulthandler.dump_traceback_later(SLOW_SECONDS)

@@ -51,8 +51,11 @@ RETRY_SECONDS = 2.0
 """Delay after a failed renewal."""
 
 ALIVE_SECONDS = MAX_SILENCE_SECONDS + 20.0
-"""A stream that was open for longer than this had a running controller, even if it sent nothing: keepalive would have
-ended it. Messages that were sent prove nothing, because a proxy may have accepted them."""
+"""The time after which an open stream proves that the controller was running, even if it sent nothing.
+
+Keepalive would have ended the stream otherwise. Messages that were sent prove nothing, because a proxy may have
+accepted them.
+"""
 
 MAX_UNANSWERED = 2
 """After this number of consecutive attempts without a response, for whatever reason, the learner joins again. Some
@@ -74,10 +77,10 @@ class _RenewedError(Exception):
 
 
 class Session:
-    """Runs until the controller sends STOP.
+    """A learner's session: it joins the federation and executes tasks until the controller sends STOP.
 
-    `prepare`: creates the learner for the terms of a Join. It runs in the worker and may raise
-    FatalError. It is only called again if a later Join returns different terms.
+    `prepare` creates the learner for the terms of a Join. It runs in the worker and may raise FatalError. It is only
+    called again if a later Join returns different terms.
     """
 
     def __init__(
@@ -96,8 +99,11 @@ class Session:
         personal_output: Callable[[], ModelOutput] | None = None,
         on_contact: Callable[[bool], None] = lambda _: None,
     ) -> None:
-        """`needs`: capabilities that the controller must have. `output`: gets the published model.
-        `personal_output`: creates an output if there is none, and the learner turns out to have personal tensors."""
+        """Set up the session without connecting yet.
+
+        `needs` are the capabilities that the controller must have. `output` stores the published model. Without one,
+        `personal_output` creates an output if the learner turns out to have personal tensors.
+        """
         self.lease = Lease()
         self._gate = gate or Gate()
         self._needs = [*needs, *self._gate.safeguards.needs]
@@ -125,10 +131,16 @@ class Session:
         may follow those of a final evaluation."""
         self._has_earlier_layout = False
         self._layout_refusal = ""
-        """Why the controller has refused the learner's layout, once it tries that of an earlier release."""
+        """The controller's reason for refusing the learner's layout.
+
+        It is set once the learner tries the layout of an earlier release instead.
+        """
 
     async def run(self) -> str:
-        """Returns the reason of STOP. Raises FatalError if this learner cannot continue."""
+        """Take part in the federation until STOP, and return its reason.
+
+        Raises FatalError if this learner cannot continue.
+        """
         try:
             async with asyncio.TaskGroup() as group:
                 watching = group.create_task(self._watch.run())
@@ -173,6 +185,7 @@ class Session:
         self._request.wants_model = True
 
     async def _serve(self, group: asyncio.TaskGroup) -> str:
+        """Join and execute tasks, reconnecting after each interruption. Returns the reason of STOP."""
         while True:
             try:
                 await self._client.certify()
@@ -382,8 +395,11 @@ class Session:
                 self._outbox.done()
 
     async def _renew(self, runner: TaskRunner) -> None:
-        """Return when there is a new certificate. If possible, the connection is replaced between two tasks. Raises
-        FatalError."""
+        """Wait until the certificate is due, and renew it.
+
+        Unless that is urgent, wait until no task is running, because the connection is replaced afterwards. Raises
+        FatalError.
+        """
         await self._client.renewal_due()
         while True:
             try:
@@ -413,8 +429,8 @@ class Session:
             words = f"{OTHER_SERVER}: {words}"
         if code == grpc.StatusCode.UNAUTHENTICATED:
             if self._served:
-                # The controller was restarted, and responds. This does not apply to one that issues leases which it
-                # then refuses.
+                # The controller has restarted and responds, so retry quickly. One that has never served this learner
+                # may issue leases and then refuse them, and gets the usual delays.
                 self._retries.start_over()
             self._served = False
         delay = self._retries.delay()

@@ -8,8 +8,11 @@ from metisfl.proto.v1 import controller_pb2 as pb
 
 
 class Outbox:
-    """A queue that survives an interrupted stream. Its messages are then dropped, because the next stream begins with
-    Ready, which contains the current state."""
+    """The messages that wait to be sent on the Tasks stream.
+
+    The queue outlives an interrupted stream. Its messages are then dropped, because the next stream begins with Ready,
+    which contains the current state.
+    """
 
     def __init__(self) -> None:
         self._messages: asyncio.Queue[pb.LearnerMessage] = asyncio.Queue()

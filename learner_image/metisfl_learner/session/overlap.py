@@ -83,6 +83,7 @@ class OverlappingHandlers(TaskHandlers):
         return await self._finish(steps, lambda: steps.encode(trained, received), evaluation, start)
 
     async def _take_over(self, running: RunningTask, ahead: _Ahead) -> Result:
+        """Finish a task whose training has begun early: download its version, await the training, and evaluate."""
         early = ahead.training
         progress = early.steps.progress
         progress.deadline = running.steps.progress.deadline

@@ -41,11 +41,13 @@ class _Download(FrozenDownload):
 
 
 class ModelOutput:
-    """The folder of `metisfl join --output`. `key`: the model key, if models are encrypted. `with_best`: also store
-    the best version, if the federation keeps one.
+    """Downloads the final model and stores it in `folder`, the one of `metisfl join --output`.
 
-    `link`: a path that a site's aggregator shares with its learners, whose controller does not have the final
-    model. The aggregator links its file there before it ends the group. The site removes the link when it starts.
+    `key` is the model key, if models are encrypted. With `with_best`, the best version is stored too, if the federation
+    keeps one.
+
+    `link` is a path that a site's aggregator shares with its learners, whose controller does not have the final model.
+    The aggregator links its file there before it ends the group. The site removes the link when it starts.
     """
 
     def __init__(
@@ -58,7 +60,9 @@ class ModelOutput:
         *,
         with_best: bool = True,
     ) -> None:
-        """Raises FatalError now if the folder cannot be written, and not at the end of the federation."""
+        """Create the folder and check that it can be written, so that FatalError is raised now and not when the
+        federation ends.
+        """
         self._file = folder / MODEL_FILE
         self._best_file = folder / BEST_FILE if with_best else None
         self.personal_file = folder / PERSONAL_FILE

@@ -78,12 +78,13 @@ class SumsSession:
             return pb.SumMessage(task_id=task.task_id, values=words.tobytes(), attestation=attestation)
         except ValueError as error:
             self.log.warning("no answer to the query: %s", error)
-            text = shareable_text(error, share_text=True)  # never the cells that an error of a table quotes
+            # This never includes the cells that an error of a table quotes.
+            text = shareable_text(error, share_text=True)
             return pb.SumMessage(task_id=task.task_id, failure=text[:MAX_ERROR_CHARACTERS])
 
     async def _compute(self, question: str) -> None:
         if (contribution := self.contribution) is None:
-            # Evaluators have no protection, and the controller decides who is one.
+            # An evaluator has no masks, and the controller decides who is one. It must therefore never send sums.
             raise ValueError("this learner has joined as an evaluator, and sends no statistics")
         if question != self._question:
             if (rows := contribution.rows) is None:

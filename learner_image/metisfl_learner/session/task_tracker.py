@@ -155,8 +155,10 @@ class TaskTracker:
         ]
 
     def opened(self, task_id: str) -> list[Action]:
-        """Forget a result whose sum is about to become known. The result must not be part of another sum, because the
-        difference of the two would reveal single updates."""
+        """Forget a result whose masked sum the controller is about to unmask, and return the actions for that.
+
+        The result must not be part of another sum, because the difference of the two would reveal single updates.
+        """
         return [self._forget(task_id, "its sum is opened")] if task_id in self.held else []
 
     def ready(self) -> tuple[list[str], str]:

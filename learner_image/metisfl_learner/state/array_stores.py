@@ -60,7 +60,7 @@ class FileStore(ArrayStore):
     """A .npy file, which needs no memory between tasks. Errors only cause a warning."""
 
     def __init__(self, path: Path, what: str, dtype: DTypeLike, warn: Warn) -> None:
-        """`what`: the name of the content in messages."""
+        """Use the file at `path`. `what` names its content in messages."""
         self._path = path
         self._what = what
         self._dtype = np.dtype(dtype)

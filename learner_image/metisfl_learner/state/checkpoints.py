@@ -38,8 +38,11 @@ class _Label(NamedTuple):
 
 
 class Checkpoints(ArrayStore):
-    """One array, in the learner's state directory, or in memory without one. `load` returns the value for the task in
-    progress, so callers must load it in every task."""
+    """Stores one array for each training, so that a repeated round starts from the same value as before.
+
+    The checkpoints are in the learner's state directory, or in memory without one. `load` returns the value for the
+    task in progress, so callers must load it in every task.
+    """
 
     def __init__(
         self,
@@ -51,10 +54,11 @@ class Checkpoints(ArrayStore):
         essential: bool = False,
         inherited: bool = True,
     ) -> None:
-        """`what`: a name for files and messages. `kind`: describes the content; other kinds have other files.
+        """Open the checkpoints that are named `what` in files and messages.
 
-        `essential`: if the federation returns to a round before the oldest checkpoint, continue with that checkpoint
-        instead of none. `inherited`: a restored federation starts with the checkpoints of the one that it continues.
+        `kind` describes the content, and each kind has its own files. With `essential`, the oldest checkpoint is used
+        if the federation returns to a round before it; otherwise the state starts anew. With `inherited`, a restored
+        federation starts with the checkpoints of the one that it continues.
         """
         self._context = context
         self._what = what
@@ -115,6 +119,7 @@ class Checkpoints(ArrayStore):
         return oldest if self._essential else None
 
     def _precedes(self, label: _Label, now: Moment) -> bool:
+        """Return whether the checkpoint `label` was saved before this point of the execution `now`."""
         if now.training is None:
             return label.version <= now.version
         return label.training < now.training or (label.training == now.training and self._saved_at is now)
@@ -148,7 +153,11 @@ class Checkpoints(ArrayStore):
         return store.exists
 
     def _prune(self, newest: _Label, rounds: int) -> None:
-        """Keep only what is needed to continue, to repeat the newest training, and to repeat so many whole rounds."""
+        """Delete the checkpoints that are no longer needed.
+
+        The newest stays, as do the one before it and the last `rounds` from earlier rounds, so that these can be
+        repeated.
+        """
         earlier = sorted(label for label in self._stores if label.training < newest.training)
         before_round = [label for label in earlier if label.round < newest.round]
         for label in self._stores.keys() - {newest, *earlier[-1:], *before_round[-rounds:]}:
@@ -185,8 +194,11 @@ class _Files:
         return self._by_learner(self._context.federation_uid).get(self._learner, {})
 
     def is_trained(self, label: _Label) -> bool:
-        """Return whether a checkpoint comes from a training, and not from a constructor's initial values. A file of an
-        earlier release has the label of those, but another name."""
+        """Return whether a checkpoint comes from a training, and not from a constructor's initial values.
+
+        The single file of an earlier release counts as trained: it has round 0 like initial values, but another file
+        name.
+        """
         return label.round > 0 or not self.create(label).exists
 
     def inherit(self) -> dict[_Label, FileStore]:

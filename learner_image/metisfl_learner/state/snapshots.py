@@ -39,7 +39,7 @@ class SnapshotError(Exception):
 
 @dataclass(frozen=True)
 class Saved:
-    """The state of one object, without its attributes."""
+    """The saved state of one object, apart from its attributes, with the function that restores it."""
 
     parts: Iterable[tuple[str, Any]] = ()
     """The objects that it refers to, each with what is appended to its path, such as "[0]"."""
@@ -54,12 +54,16 @@ class GlobalGenerator(NamedTuple):
 
     seed: Callable[[int], object]
     get_state: Callable[[], Any]
-    """Equal states compare as equal."""
+    """Returns the generator's state, in a form that can be compared with ==."""
     set_state: Callable[[Any], object]
 
 
 class Snapshot:
-    """The present state of the `roots`, with whose names paths begin. Arrays are copied. Raises SnapshotError."""
+    """Saves the state of the objects in `roots` and of all that they refer to, so that `restore` can return to it.
+
+    Arrays are copied. Each object is identified by a path that begins with its root's name. Raises SnapshotError for an
+    object that cannot be restored.
+    """
 
     def __init__(self, /, **roots: object) -> None:
         self.values: dict[str, str] = {}
@@ -115,6 +119,7 @@ def _belongs_to_process(value: Any) -> bool:
 
 
 def _saved(value: Any, path: str) -> list[Saved]:
+    """Save one object's own state and its attributes. Raises SnapshotError if it could not be restored."""
     kind: type = type(value)
     base = next(each for each in kind.__mro__ if each in SAVERS or not _has_only_attributes(each))
     # The attributes of a class are not saved, so a class that a function defines could carry state.
@@ -185,7 +190,7 @@ def _dictionary(kind: Any, value: Any) -> Saved:
             kind.__setitem__(value, key, each)
 
     parts = [*_entries(before), (".default_factory", getattr(value, "default_factory", None))]
-    # Each module of PyTorch has a dozen empty ones.
+    # Empty dictionaries take a shortcut, because each PyTorch module has a dozen of them.
     return Saved(parts, restore if before else partial(kind.clear, value))
 
 

@@ -36,7 +36,10 @@ KeptRows: TypeAlias = dict[Hashable, "Rows"]
 
 @dataclass(eq=False)
 class TableAccess:
-    """The federation's table for one instance of a learner."""
+    """Reads and prepares the tables of one learner instance, as the federation declares them.
+
+    It implements `LearnerContext.table`.
+    """
 
     declaration: str = ""
     """`spec.table` as JSON; empty if it is not set."""
@@ -74,7 +77,10 @@ class TableAccess:
     input_names: InputNames = NO_NAMES
     is_used: bool = False
     used_rows: list[UsedRows] = field(default_factory=list)
-    """With expressions: the used rows of each table so far, which the gate judges."""
+    """The rows that the federation's expressions have selected in each table so far.
+
+    The gate checks them against the policy.
+    """
 
     held_out_persons: NDArray[np.int64] | None = None
     """With `table.person`: a `persons.histogram` of the held-out rows of all tables so far."""
@@ -194,7 +200,9 @@ class TableAccess:
         return rows.partition(index, count)
 
     def _own_rows(self, rows: Rows, spec: TableSpec, log: ContextLogger) -> tuple[Rows, list[int]]:
-        """Return this learner's part of the rows that meet `spec.where`, and `flow.counts` of its other rows."""
+        """Return this learner's share of the rows that meet `spec.where`, and how many of its rows each criterion has
+        excluded (`flow.counts`).
+        """
         from metisfl.analyses import flow
         from metisfl.sites.row_sets import TABLE, UsedRows
         from metisfl.spec.derived import recipe_of

@@ -1,4 +1,4 @@
-"""A site's rows in the federation's analyses."""
+"""Computes a site's answers to the federation's analyses from the rows of its table."""
 
 from __future__ import annotations
 
@@ -99,8 +99,11 @@ class _Selection:
         )
 
     def conditions(self, analysis: Analysis, used: Sequence[RowSet]) -> dict[str, RowSet]:
-        """Return the sets of rows that the analysis's conditions tell apart. `used` are its sets of rows, of which the
-        last is the smallest. Without any, only its criteria have conditions."""
+        """Return the rows that each condition of the analysis selects, by the condition's text.
+
+        `used` are the sets of rows that the analysis sums over, of which the last is the smallest. If `used` is empty,
+        only the conditions of its criteria are returned.
+        """
         trace = self._within[analysis.spec.where].trace
         if not used:
             return self._derivation.conditions((), self.kept, trace)
@@ -132,10 +135,10 @@ class _Selection:
 
 
 class AnalysedRows:
-    """Implements `Contribution`. The constructor imports the code of analyses of type Custom, and raises ValueError
-    and CodeError.
+    """Answers the questions of the federation's analyses from a site's rows. It implements `Contribution`.
 
-    `analyses`: `spec.analyses` as JSON. `digest_file`: where to remember from which rows this study was answered.
+    `analyses` is `spec.analyses` as JSON. `digest_file` records from which rows this study was answered. The
+    constructor imports the code of analyses of type Custom, and raises ValueError and CodeError.
     """
 
     def __init__(

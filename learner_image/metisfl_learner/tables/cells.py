@@ -26,14 +26,17 @@ _BOOLEANS = (bool, np.bool_)
 
 @dataclass(frozen=True)
 class Request:
-    """What the reader of each format is told."""
+    """The arguments for a file format's reader: expected headings, the site's options, and reporting functions."""
 
     headings: Sequence[str]
     """The headings that are expected. A draft has none."""
 
     options: FileOptions
     check: Callable[[Sequence[str]], object]
-    """Raises TableError for the headings that were found. It is called before the rows are read, which takes long."""
+    """A function that checks the headings that were found, and raises TableError if they do not fit.
+
+    It is called before the rows are read, which takes long.
+    """
 
     log: Callable[[str], None]
     warn: Warn
@@ -103,7 +106,10 @@ class Sheet:
     """The decimal mark to assume if no number shows it."""
 
     unreadable: Mapping[str, str] = field(default_factory=dict)
-    """By heading, why a column holds its stored numbers instead of its values. It is refused if it is declared."""
+    """Maps the heading of each column whose values could not be converted to the reason.
+
+    Such a column holds its raw stored numbers, and is refused if it is declared.
+    """
 
     separator: str = ""
     encoding: str = ""

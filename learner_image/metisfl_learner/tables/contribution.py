@@ -31,7 +31,7 @@ class Contribution(Protocol):
 
 
 class StatisticsNeeded(BaseException):
-    """Ends a learner's constructor, which is called again once the statistics are known. Do not catch it.
+    """Raised to end a learner's constructor, which is called again once the statistics are known. Do not catch it.
 
     It is not an Exception, so that `except Exception` in a learner's code does not catch it.
     """

@@ -23,10 +23,10 @@ _YEARS = range(1800, 2200)
 """The accepted years. Others are typing errors, or codes such as 9999-12-31."""
 
 _DAY_ZERO = day_of(datetime.date(1899, 12, 31))
-"""Spreadsheets and databases write this day, the one before or the one after for an empty date."""
+"""The day that spreadsheets and databases write for an empty date. Some write the day before or after it."""
 
 _EPOCHS = (day_of(datetime.date(1960, 1, 1)), 0)
-"""An empty date that became the number 0 is this day in SAS and Stata, or in Unix time."""
+"""The days that SAS and Stata (1960) and Unix time (1970) show for an empty date that was stored as 0."""
 
 _FAR = 5 * 365
 _UTC_HOUR = re.compile(r"[ t](\d\d):(00|30)(?::00(?:\.0+)?)? ?(?:z|\+00(?::?00)?)$")
@@ -82,6 +82,7 @@ def to_days(cells: Cells, notation: Notation) -> NDArray[np.float64]:
 
 
 def _perhaps_empty(days: NDArray[np.float64]) -> NDArray[np.bool_]:
+    """Return which dates are probably placeholders for an empty date: a program's day zero, far from all others."""
     distances = np.abs(days - _DAY_ZERO)
     empty = (distances <= 1) & ~((distances > 1) & (distances < _FAR)).any()
     for epoch in _EPOCHS:
@@ -93,8 +94,10 @@ def _perhaps_empty(days: NDArray[np.float64]) -> NDArray[np.bool_]:
 
 
 def _are_eastern_midnights(texts: Iterable[str]) -> bool:
-    """Return whether all dates have the same time after noon in UTC, apart from summer time, as Spark and JavaScript
-    store them."""
+    """Return whether the dates look like local midnights east of Greenwich that were converted to UTC.
+
+    Spark and JavaScript store dates that way. All then have the same time after noon, apart from summer time.
+    """
     hours = set()
     for text in texts:
         if not (found := _UTC_HOUR.search(text.strip().lower())):

@@ -34,7 +34,10 @@ _BLOCK_BYTES_OF_COLUMN = 10 << 10
 _NARROW = 50
 _LARGEST_BLOCK_BYTES = 4 << 20
 _PIECE_BYTES = 16 << 20
-"""What one thread parses at a time. It is above _HEAD_BYTES, so the first piece has all lines that are skipped."""
+"""The size of the piece of a file that one thread parses.
+
+It is above _HEAD_BYTES, so the first piece has all lines that are skipped.
+"""
 
 _MARKS = (
     (codecs.BOM_UTF32_LE, "utf-32"),

@@ -19,9 +19,10 @@ from metisfl_learner.tables.reading import Rows
 
 
 class Derivation:
-    """The rows of a file that meet `spec.where`, and their columns. Methods raise TableError.
+    """Selects the rows of a file that meet `spec.where`, and computes their derived columns.
 
-    `clips`: a value that is not valid becomes missing, because a refusal would be an answer without noise.
+    The methods raise TableError for a value that is not valid. With `clips`, it becomes missing instead, because in a
+    private study a refusal would be an answer without noise.
     """
 
     def __init__(
@@ -83,8 +84,10 @@ class Derivation:
         return replace(rows, columns=columns, numbers=rows.numbers[kept], digests=digests)
 
     def conditions(self, names: Iterable[str], rows: Mask, *traces: Trace) -> dict[str, RowSet]:
-        """Return the sets of rows that `spec.where`, these columns in `rows`, and `traces` tell apart, by the words of
-        their conditions."""
+        """Return the rows that each condition selects, by the condition's text.
+
+        The conditions are those of `spec.where`, those of `traces`, and those behind the columns `names` within `rows`.
+        """
         found: dict[str, RowSet] = {}
         persons = None if self.evaluation.recipe.table.person is None else self._rows.digests
         for trace in (self.selection.trace, *traces, self.evaluation.extremes(names, rows, persons)):

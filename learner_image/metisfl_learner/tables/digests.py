@@ -88,8 +88,11 @@ def cell_digests(cells: Cells) -> Digests:
 
 
 def _of_converted(cells: Cells, numbers: NDArray[np.float64]) -> Digests:
-    """Return the same as `_of_cells` from parsed numbers. Markers of missing values and 1,234 depend on the site's
-    options, and are read again."""
+    """Return the same digests as `_of_cells`, but faster, from numbers that are already parsed.
+
+    Missing values and whole numbers from 1,000 on are read again from their text, because the site's options decide how
+    markers and spellings such as 1,234 are parsed.
+    """
     digests = _of_numbers(numbers, np.float32)
     again = np.flatnonzero(~((numbers < 1000) & (numbers > -1000)))
     large = numbers[again]
@@ -107,7 +110,7 @@ def _of_cells(cells: Cells, precision: Any) -> Digests:
     digests = _of_texts(cells, precision)
     if cells.numbers is None:
         return digests
-    if cells.labels == BOOLEANS:  # as the words that a CSV file has for them
+    if cells.labels == BOOLEANS:  # Hash booleans as the words that a CSV file has for them.
         stored = _of_words(pa.array(["false", "true"]))[(cells.numbers == 1).astype(np.intp)]
     else:
         stored = _of_numbers(cells.numbers, precision)
@@ -115,9 +118,11 @@ def _of_cells(cells: Cells, precision: Any) -> Digests:
 
 
 def _of_texts(cells: Cells, precision: Any) -> Digests:
+    """Return the digest of each cell's text. A text that spells a number gets the digest of that number."""
     texts = cells.texts
     with suppress(pa.ArrowInvalid):
-        _plain_numbers(texts[:_SAMPLE_ROWS])  # A cast that fails takes as long as one that succeeds.
+        # Try a sample first, because a cast that fails takes as long as one that succeeds.
+        _plain_numbers(texts[:_SAMPLE_ROWS])
         if not np.isinf(numbers := _plain_numbers(texts)).any():
             return _of_numbers(numbers, precision)
     distinct, positions = cells.encoded
@@ -141,6 +146,7 @@ def _plain_numbers(texts: Any) -> NDArray[np.float64]:
 
 
 def _of_numbers(numbers: NDArray[np.float64], precision: Any) -> Digests:
+    """Return the digest of each number after rounding it to the dtype `precision`, and 0 for NaN."""
     digests = np.empty(len(numbers), np.uint64)
     for start in range(0, len(numbers), _BLOCK_NUMBERS):
         with np.errstate(over="ignore"):

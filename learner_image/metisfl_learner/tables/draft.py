@@ -32,10 +32,13 @@ _MAX_CODES = 10
 """A column with words and at most this number of different whole numbers, such as 1, 2 and 3a, is a category."""
 
 _RARE = 11
-"""Values in fewer rows could identify somebody."""
+"""The number of rows below which a value counts as rare, and could identify somebody."""
 
 _MIN_PERSONS = 50
-"""With fewer persons, a learner that gets a part of the file would often have none to hold out."""
+"""The least number of persons for which a column becomes `table.person`.
+
+With fewer, a learner that gets a part of the file would often have none to hold out.
+"""
 
 _PERSON = "patient|pat|subject|participant|person|record|case|study|row|sample|customer|client"
 _IDENTIFIER = re.compile(
@@ -133,6 +136,8 @@ def names_identifier(name: str) -> bool:
 
 @dataclass
 class _Column:
+    """Examines the cells of one column, and drafts its entry in `spec.table`."""
+
     cells: Cells
     notation: Notation
     rows: NDArray[np.intp]
@@ -254,6 +259,7 @@ class _Column:
         return self._category(list(map(as_text, self.distinct)), min(self.counts.values()))
 
     def _words(self) -> dict[str, Any] | None:
+        """Declare the column as a category of its texts. Returns None, with a note, if they do not fit a category."""
         counts = self.counts if len(self.counts) > 10 * MAX_VALUES else self._without_other_cases()
         most = MAX_VALUES if self.is_target else min(MAX_VALUES, max(2, len(self.rows) // 2))
         dates = 0 if self.is_target else sum(DATE.fullmatch(text) is not None for text in counts)

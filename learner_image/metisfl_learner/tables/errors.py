@@ -20,7 +20,7 @@ class TableError(ConfidentialError, ValueError):
 
 
 class CellError(Exception):
-    """The cell at `index` of a column cannot be converted, and `count` cells in all."""
+    """A cell of a column cannot be converted. `index` is the first such cell, and `count` is their number."""
 
     def __init__(self, index: int, problem: str, count: int = 1) -> None:
         super().__init__(problem)

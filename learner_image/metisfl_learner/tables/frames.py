@@ -143,7 +143,10 @@ def _with_floats(table: Any) -> Any:
 
 
 def _legible(table: Any) -> tuple[Any, dict[str, str]]:
-    """Return the table without what pandas or Arrow would fail on, and `Sheet.unreadable`."""
+    """Replace impossible dates and invalid texts, on which pandas or Arrow would fail.
+
+    Returns the table, and the reason for each column that is now unreadable (`Sheet.unreadable`).
+    """
     unreadable = {}
     for index, (name, column) in enumerate(zip(table.column_names, table.columns, strict=True)):
         try:

@@ -28,8 +28,11 @@ class SameRowsError(Exception):
 
 @dataclass
 class GroupRows:
-    """The tables of one instance of a learner. `folder`: shared by the group's learners on this machine, and empty when
-    the group starts. `parts`: the number of learners that divide each table; 1 if each has its own."""
+    """Checks that a learner's rows are not used by the other learners behind the same aggregator.
+
+    `folder` is shared by the group's learners on this machine, and is empty when the group starts. `parts` is the
+    number of learners that divide each table, or 1 if each has its own.
+    """
 
     folder: Path
     ordinal: int

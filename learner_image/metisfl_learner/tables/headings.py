@@ -101,8 +101,11 @@ def _usual_width(head: Head) -> int:
 
 
 def _likely_headings(head: Head) -> int:
-    """Return the row with the most different texts above the first row of numbers. Otherwise, the first row of usual
-    width."""
+    """Guess the index of the row with the headings.
+
+    It is the row with the most different texts above the first row of numbers, or else the first row of the usual
+    width.
+    """
     usual = _usual_width(head)
     full = [at for at, row in enumerate(head) if width(row) + _has_row_names(row) >= usual]
     words = {at: len(set(filter(None, row))) for at, row in enumerate(head) if not any(map(is_number, row))}
@@ -121,6 +124,7 @@ def _has_row_names(row: Sequence[str]) -> bool:
 
 
 def _is_example(row: Sequence[str], below: Head) -> bool:
+    """Return whether a row looks like data and not like headings: it has numbers, or its cells recur below."""
     numbers = [cell.strip() for cell in row if is_number(cell)]
     if len(numbers) > 1 and all(map(str.isdecimal, numbers)):
         steps = {int(later) - int(earlier) for earlier, later in pairwise(numbers)}
@@ -136,6 +140,10 @@ def _occurs_in_column(cell: str, position: int, rows: Head) -> bool:
 
 
 def _rows_before_examples(head: Head, names: Sequence[str]) -> int:
+    """Return the number of rows to skip in a file whose columns the site has named.
+
+    Raises TableError if `names` do not fit.
+    """
     at, matches = best_match(head, names)
     if list(filter(None, map(comparable, head[at]))) == list(filter(None, map(comparable, names))):
         return at + 1

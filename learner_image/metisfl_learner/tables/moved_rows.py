@@ -24,8 +24,11 @@ from metisfl_learner.warnings.pending_warnings import Warn
 def watch_split(
     split: Split, file: Path, uids: Sequence[str], log: ContextLogger, warn: Warn, *, both_ways: bool = False
 ) -> None:
-    """Compare the split with the one in `file`, if that belongs to one of the federations `uids`, and store it.
-    `both_ways`: also notice held-out rows that are now trained on, and so pay into a second privacy account."""
+    """Warn if rows that were trained on are now held out, and store the split in `file`.
+
+    The split is compared only if `file` belongs to one of the federations `uids`. With `both_ways`, also warn of
+    held-out rows that are now trained on, which are then charged to a second privacy account.
+    """
     train = split.names[split.train]
     test = split.names[split.test]
     try:

@@ -22,8 +22,10 @@ _SENTENCE_WORDS = 4
 
 
 def without_notes(sheet: Sheet, values: Sequence[str], log: Callable[[str], None]) -> Sheet:
-    """Return the sheet without the notes below the table. A note is the only cell of its row, has several words, and is
-    none of the declared `values`."""
+    """Return the sheet without the notes below the table.
+
+    A note is the only cell of its row, has several words, and is none of the declared `values`.
+    """
     end = kept = len(sheet.rows)
     declared = set(map(comparable, values))
     while end > max(1, len(sheet.rows) - HEAD_ROWS) and len(sheet.columns) > 2:
@@ -43,14 +45,21 @@ def without_notes(sheet: Sheet, values: Sequence[str], log: Callable[[str], None
 
 
 def refuse_dashes(sheet: Sheet, values: Sequence[str]) -> None:
-    """Raises TableError if the first row has only dashes and empty cells, unless a dash is one of the `values`."""
+    """Refuse a first row that has only dashes and empty cells, by raising TableError.
+
+    It is accepted if a dash is one of the declared `values`.
+    """
     filled = {cell.strip() for cell in sheet.row(0)} - {""}
     if len(sheet.columns) > 2 and filled and filled.isdisjoint(values) and not "".join(filled).strip("-–—=:"):
         raise TableError(f"row {sheet.rows[0]} has only dashes, as a line or a row of units has; remove it")
 
 
 def refuse_words(sheet: Sheet, index: int, numbers: Sequence[int], options: FileOptions) -> None:
-    """Raises TableError if the row repeats the headings, or is the first and has words in the columns of `numbers`."""
+    """Refuse row `index` if it holds headings or units instead of data, by raising TableError.
+
+    That is assumed if it repeats the headings, or if it is the first row and has words in the numeric columns, whose
+    positions are `numbers`.
+    """
     row = sheet.row(index)
     same = sum(bool(a) and comparable(a) == comparable(b) for a, b in zip(row, sheet.headings, strict=True))
     if 2 * same > width(sheet.headings):
@@ -71,8 +80,11 @@ def refuse_words(sheet: Sheet, index: int, numbers: Sequence[int], options: File
 def refuse_summaries(
     sheet: Sheet, searched: Mapping[int, Sequence[str]], numbers: summaries.Numbers, options: FileOptions
 ) -> None:
-    """Raise TableError if a row seems to be a summary of others. `searched` has the columns that could hold a label
-    such as Total, each with its values that are no labels."""
+    """Raise TableError if a row seems to be a total or another summary of other rows.
+
+    `searched` has the positions of the columns that could hold a label such as Total. It maps each to the column's
+    declared values, which do not count as labels.
+    """
     if options.summaries == "none":
         return
     found: dict[int, str] = {}
@@ -99,6 +111,7 @@ def refuse_summaries(
 
 
 def _labels(cells: Cells, values: Sequence[str], *, is_first: bool) -> dict[int, str]:
+    """Return the cells of a column that look like labels of summaries, such as Total, by their row."""
     if not is_first and pc.max(cells.texts).as_py() < "A":  # No cell begins with a letter, and the search is slow.
         return {}
     distinct = pc.unique(cells.texts)
@@ -128,8 +141,10 @@ def _plainly_labelled(sheet: Sheet, position: int, labels: Mapping[int, str]) ->
 
 
 def _is_category(cells: Cells, labelled: Sequence[int]) -> bool:
-    """Return whether the column has words that repeat, in other than the `labelled` rows. It may also have only
-    labels."""
+    """Return whether the column looks like a category: apart from the `labelled` rows, it has words that repeat.
+
+    A column with only labels counts as one if they fill most rows.
+    """
     others = cells.take(np.setdiff1d(np.flatnonzero(~cells.are_empty()), labelled))
     if not len(others.texts):
         return 2 * len(labelled) > len(cells.texts)

@@ -41,10 +41,13 @@ class Rows:
     """The number of each row in the file."""
 
     digests: NDArray[np.uint64] | None = None
-    """What `identify` has returned."""
+    """The digest of each row, as computed by the function `identify` of `read_rows`."""
 
     warnings: Sequence[tuple[str, str, str]] = ()
-    """The reason, message and private text of each. A learner that is created again must report them again."""
+    """The warnings from reading, each as (reason, message, private text).
+
+    A learner that is created again must report them again.
+    """
 
     float32: Collection[str] = ()
     """The names of the numeric columns that the file has stored as float32."""
@@ -188,7 +191,10 @@ def examples_of(source: Any, request: Request, values: Sequence[str]) -> Sheet:
 
 
 def check_options(options: FileOptions, names: Sequence[str]) -> None:
-    """Raises TableError if an option is for none of these columns. Ignoring it would leave its codes in the data."""
+    """Check that each column option names one of these columns, and raise TableError otherwise.
+
+    Ignoring a misspelt option would leave its codes in the data.
+    """
     if options.columns and (unknown := options.columns.keys() - set(map(column_key, names))):
         raise TableError(
             f"there are options for a column '{options.columns[min(unknown)].name}', which it does not have"
@@ -220,6 +226,10 @@ def _position(headings: Sequence[str], options: FileOptions, name: str) -> int:
 def _declared_columns(
     sheet: Sheet, columns: Sequence[ColumnSpec], request: Request, lenient: Collection[str]
 ) -> Columns:
+    """Convert the sheet's declared columns, and return them by name.
+
+    Raises TableError for bad cells and summary rows.
+    """
     options = request.options
     named = [options.of(column.name) for column in columns]
     declared = dict(zip(positions_of(named, sheet.headings), columns, strict=True))
@@ -239,7 +249,8 @@ def _declared_columns(
         try:
             converted[column.name] = next(results)
         except CellError as error:
-            # Advice about one cell would turn a row that is no example into one.
+            # First check whether the whole row is headings, units or a summary. Advice about one cell would lead the
+            # user to turn such a row into an example.
             refuse_words(sheet, error.index, list(numeric), options)
             values = {each: [*(declared[each].values or ()), *notations[each].own.values] for each in declared}
             legible = [legible_numbers(cells, notations[each].decimal) for each, cells in numeric.items()]
@@ -298,7 +309,10 @@ def _parsed(cells: Cells, column: ColumnSpec, notation: Notation, strict: bool) 
 
 
 def _loses_values(cells: Cells, column: ColumnSpec, notation: Notation, numbers: NDArray[np.float64]) -> bool:
-    """Return whether a marker for all columns removes numbers within the bounds that are 0 or lie among the others."""
+    """Return whether a missing-value marker for all columns removes numbers of this column that may be real.
+
+    A number may be real if it is within the bounds, and is 0 or lies among the other values.
+    """
     for marker in notation.shared:
         with suppress(ValueError, CellError):  # The marker is a word, or is beyond the bounds.
             if float(marker) == 0 or np.fmin.reduce(numbers) <= float(marker) <= np.fmax.reduce(numbers):

@@ -21,7 +21,9 @@ _SHOWN_NAMES = 5
 
 
 def check_members(content: bytes) -> None:
-    """Raises TableError if the file has several data sets. pyreadstat would read them as rows of the first."""
+    """Check that the file has only one data set, and raise TableError otherwise. pyreadstat would read the others as
+    rows of the first.
+    """
     starts = _headers(content, b"MEMBER  |MEMBV8  ")
     if len(starts) > 1:
         width = 32 if content.startswith(b"HEADER RECORD*******LIBV8") else 8

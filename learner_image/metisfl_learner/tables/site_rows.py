@@ -1,4 +1,4 @@
-"""A site's training rows in the federation's statistics."""
+"""Computes a site's part of the federation's table statistics from its training rows."""
 
 from __future__ import annotations
 
@@ -20,15 +20,15 @@ from metisfl.wire.sums import Summands
 from metisfl_learner.tables.split import Split
 
 _FAR = 2.0
-"""A mean is far from that of the other sites from this number of their deviations on."""
+"""The distance from the other sites' mean, in their standard deviations, above which a site's mean causes a warning."""
 
 _WIDER = 5.0
-"""A deviation is far from that of the other sites from this ratio on."""
+"""The ratio between a site's standard deviation and that of the other sites above which it causes a warning."""
 
 
 @dataclass(frozen=True)
 class SiteRows:
-    """Implements `Contribution`."""
+    """Answers the questions about table statistics from a site's training rows. It implements `Contribution`."""
 
     table: TableSpec
     split: Split

@@ -33,7 +33,7 @@ class Split:
 
     train: NDArray[np.intp]
     test: NDArray[np.intp]
-    """Rows without a target are in neither."""
+    """The held-out rows. Rows without a target are in neither `train` nor `test`."""
 
     counted: NDArray[np.intp]
     """The rows in the statistics: those that are not held out, with or without a target. Otherwise, two federations
@@ -46,7 +46,8 @@ class Split:
         assert rows.digests is not None
         names = _encrypted(rows.digests, key)
         if table.person is None:
-            # A table with few columns has many identical rows. On one side, they would be missing on the other.
+            # A table with few columns has many identical rows. Give each copy its own place, or all of them would land
+            # on the same side.
             names += _copy_numbers(names) * _GOLDEN
         places = (names >> np.uint64(11)) / (1 << 53)
         held_out = (share.start <= places) & (places < share.end)
@@ -72,7 +73,7 @@ def _encrypted(digests: Digests, key: str) -> Digests:
 def _copy_numbers(digests: Digests) -> Digests:
     """Return for each row the number of identical rows before it."""
     numbers = np.zeros(len(digests), np.uint64)
-    if not np.diff(np.sort(digests)).all():  # much faster than a stable order
+    if not np.diff(np.sort(digests)).all():  # Check for duplicates first, which is much faster than a stable sort.
         order = np.argsort(digests, kind="stable")
         numbers[order] = np.arange(len(digests)) - np.searchsorted(digests[order], digests[order])
     return numbers

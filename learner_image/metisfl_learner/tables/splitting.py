@@ -21,7 +21,10 @@ _USUAL = 0.2
 
 
 class Share(NamedTuple):
-    """The rows whose place is from `start` to below `end`."""
+    """The part of a table that is held out.
+
+    Each row has a pseudorandom place from 0 to 1, and is held out if that is at least `start` and below `end`.
+    """
 
     start: float
     end: float

@@ -104,8 +104,11 @@ def _sheet(frame: Any, stored: Any, request: Request, text_of: Callable[[str], s
 
 
 def _read_leniently(read: _Read, request: Request) -> Sheet:
-    """Decodes each text on its own, and leaves columns with impossible dates as numbers. It keeps every column,
-    because a row of totals can have its label in any."""
+    """Read a file on which the normal reader has failed.
+
+    Each text is decoded on its own, and columns with impossible dates stay numbers. Every column is kept, because a row
+    of totals can have its label in any of them.
+    """
     frame, stored = read(encoding=_BYTES, disable_datetime_conversion=True)
     encoding = request.options.encoding or _own_encoding(read)
     others: list[str] = []
@@ -131,7 +134,8 @@ def _read_leniently(read: _Read, request: Request) -> Sheet:
 
 
 def _own_encoding(read: _Read) -> str:
-    with suppress(Exception):  # A heading or a label is not in it, or Python does not know it.
+    # This fails if a heading or a label is not in that encoding, or if Python does not know it.
+    with suppress(Exception):
         return codecs.lookup(read(metadataonly=True)[1].file_encoding).name
     return "utf-8"
 

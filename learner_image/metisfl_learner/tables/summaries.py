@@ -29,7 +29,7 @@ _STATISTICS: dict[str, Callable[[Any], Any]] = {
     "n|count|anzahl": len,
 }
 LABEL = rf"(^|[^a-z0-9])({'|'.join(_STATISTICS)})($|[^a-z0-9])"
-"""Occurs in each label of a summary, if case is ignored. It is valid in Python and in RE2."""
+"""A regular expression that every label of a summary contains, if case is ignored. It is valid in Python and in RE2."""
 
 _PLAIN = re.compile(
     rf"\W*({_TOTAL}|{_MEAN}|median|standard deviation|std|stdev|minimum|maximum|合计|合計|总计|итого)"
@@ -48,10 +48,11 @@ def is_plain_label(text: str) -> bool:
 
 
 def labelled_summary(labels: Mapping[int, str], numbers: Numbers, *, exact: bool = False) -> int | None:
-    """Return the first row whose numbers are what its label says of the rows around it.
+    """Return the first row whose label names a statistic that its numbers really are, such as a Total that is the sum.
 
-    `labels`: by row, in ascending order, the cells of one column that contain LABEL.
-    `exact`: a total must be the sum, in two columns or more. Small numbers often agree by chance.
+    The result is None if there is no such row. `labels` maps rows, in ascending order, to the cells of one column that
+    contain LABEL. With `exact`, a total must be the exact sum in at least two columns, because small numbers often
+    agree by chance.
     """
     if not numbers or not labels:
         return None

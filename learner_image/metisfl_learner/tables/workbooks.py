@@ -20,7 +20,7 @@ from metisfl_learner.tables.headings import HEAD_ROWS, Head, best_match, find_he
 from metisfl_learner.tables.options import PREFIX
 
 _MAX_ROWS = 1 << 20
-"""Excel's own limit."""
+"""The largest number of rows that Excel allows in a sheet."""
 
 
 def read_workbook(content: bytes, request: Request) -> Sheet:
@@ -28,7 +28,7 @@ def read_workbook(content: bytes, request: Request) -> Sheet:
     import openpyxl
 
     with decoding("an Excel workbook (.xlsx)"), warnings.catch_warnings():
-        warnings.simplefilter("ignore")  # They are about styles and other parts that are not read.
+        warnings.simplefilter("ignore")  # openpyxl warns about styles and other parts that are not read.
         workbook = openpyxl.load_workbook(io.BytesIO(content), read_only=True, data_only=True)
         worksheets = {each.title: each for each in workbook.worksheets}
         chosen = request.options.sheet
@@ -44,7 +44,7 @@ def read_workbook(content: bytes, request: Request) -> Sheet:
 def _head(worksheet: Any) -> Head:
     """Return the first rows as text, up to the last column that has a value. Formatted empty cells can reach much
     further."""
-    worksheet.reset_dimensions()  # Some programs store wrong ones, which would hide rows.
+    worksheet.reset_dimensions()  # Some programs store wrong dimensions, which would hide rows.
     rows = list(islice(worksheet.iter_rows(values_only=True), HEAD_ROWS))
     used = max((at + 1 for row in rows for at, value in enumerate(row) if value is not None), default=0)
     return [_as_texts(row, used) for row in rows]

@@ -86,8 +86,11 @@ class EarlyTraining:
         return replace(steps, task=task).evaluate(version)
 
     def adopt(self, steps: TaskSteps, trained: Trained, version: Buffer) -> Buffer:
-        """Turn what `train` has returned into the result of the task of `steps`, in place. Returns the start of the
-        next training."""
+        """Turn the early training's model into the result of the task that has now arrived, in place.
+
+        The change that it has trained is added to `version`, the model in that task. Returns the model from which the
+        next early training starts.
+        """
         layout = steps.prepared.layout
         for segment in layout.segments:
             if segment.trainable and is_float(segment.dtype):

@@ -80,8 +80,10 @@ class PreparedLearner:
     without_ties: bool = False
     """Whether this federation sends tied tensors only once."""
     untrained: Weights | None = None
-    """With masks, encryption or differential privacy: the initial weights. They are sent in the clear, and after
-    training most learners' `initial_weights` returns the trained ones."""
+    """A copy of the initial weights, kept if the federation uses masks, encryption or differential privacy.
+
+    They are sent in the clear, and after training most learners' `initial_weights` returns the trained ones.
+    """
     examples: LearnerExamples = field(default_factory=LearnerExamples)
     trained_examples: TrainedExamples | None = None
     """Set if the examples are compared across restarts."""
@@ -101,7 +103,7 @@ class PreparedLearner:
 
     @cached_property
     def baseline(self) -> LocalBaseline:
-        """Trained and evaluated in addition to the learner, in tasks with `local_baseline`."""
+        """The model that is trained on this site's data alone, for comparison, in tasks with `local_baseline`."""
         return self.create_baseline(self)
 
     @cached_property
@@ -210,11 +212,11 @@ def prepare(
     first: bool = True,
     kept: Learner | None = None,
 ) -> PreparedLearner:
-    """Create a learner and its description. Raises EntrypointError.
+    """Create a learner, check it, and return it ready for tasks. Raises EntrypointError.
 
-    `first`: False if this thread has already prepared a learner with the same parameters, as in a simulation. Limiting
-    threads, trying a batch and describing the examples then are not repeated, because they can take longer than a task.
-    `kept`: an instance that has loaded the client of this context, to be used instead of a new one.
+    `first` is False if this thread has already prepared a learner with the same parameters, as in a simulation.
+    Limiting threads, trying a batch and describing the examples are then skipped, because they can take longer than a
+    task. `kept` is an instance to use instead of a new one. It must have loaded the client of this context.
     """
     learner = construct(entrypoint, learner_class, context) if kept is None else kept
     try:

@@ -1,4 +1,4 @@
-"""What follows when the learner's code gives a task no result."""
+"""Decides what to report, and whether the learner continues, when its code fails in a task."""
 
 from __future__ import annotations
 

@@ -79,8 +79,10 @@ def without_codec(prepared: PreparedLearner) -> PreparedLearner:
 
 
 def local_steps(task: pb.Task, prepared: PreparedLearner, charged: tuple[Terms, Path] | None = None) -> TaskSteps:
-    """Return the steps at a site without a policy file. `charged`: the terms, and the folder that records what is
-    spent; only `TaskSteps.charge` needs them. Raises FatalError."""
+    """Return the steps of a task for a local learner, which has no site policy. Raises FatalError.
+
+    `charged` has the terms and the folder that records the privacy budget. Only `TaskSteps.charge` needs it.
+    """
     log = prepared.context.logger
     if charged is None:
         return TaskSteps(task, prepared, Gate(), log)

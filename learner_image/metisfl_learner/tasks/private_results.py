@@ -52,7 +52,10 @@ def check(
 
 
 def count_persons(evaluation: pb.Evaluation, persons: int) -> None:
-    """Replace the numbers of rows, so that in all metrics, a learner counts as much as its held-out persons."""
+    """Rescale an evaluation's numbers of examples from rows to persons, in place.
+
+    A learner's weight in all metrics is then its number of held-out persons.
+    """
     factor = persons / evaluation.examples
     evaluation.examples = persons
     for sums in evaluation.sums:
@@ -64,7 +67,7 @@ def count_persons(evaluation: pb.Evaluation, persons: int) -> None:
 
 
 def restrict(report: pb.TrainingReport, task: TrainingTask, result: TrainingResult) -> None:
-    """Leave only figures that do not depend on the values of the examples."""
+    """Remove from a private training's report all figures that depend on the values of the examples."""
     del report.metrics[:], report.undefined_metrics[:]
     if (privacy := task.privacy) is not None:
         report.examples = privacy.examples

@@ -31,8 +31,11 @@ from metisfl_learner.user_code.checks import own_metrics
 
 
 def admit(prepared: PreparedLearner, gate: Gate) -> PreparedLearner:
-    """Return a new learner as it takes part under the site's policy. Raises PolicyError if the policy does not let it
-    take part with its data."""
+    """Check a new learner against the site's policy, and return it ready to take part.
+
+    If it keeps a copy of its initial weights, that is replaced by the copy of this process's first instance, which
+    cannot have been trained. Raises PolicyError if the policy does not let it take part with its data.
+    """
     if not prepared.context.evaluator:
         gate.accept_examples(prepared.description.train_examples)
         if isinstance(prepared.learner, ScriptLearner):
@@ -44,7 +47,7 @@ def admit(prepared: PreparedLearner, gate: Gate) -> PreparedLearner:
 
 @dataclass(frozen=True)
 class PaidTraining:
-    """With differential privacy: the steps that a learner has paid for, and all that it has spent."""
+    """A training whose privacy cost has been charged: its DP-SGD steps, and the total that the learner has spent."""
 
     privacy: PrivateTraining
     spent: pb.PrivacySpent
@@ -54,10 +57,10 @@ class PaidTraining:
 
 @dataclass(frozen=True)
 class TaskSteps:
-    """The steps of one task, in the order of the methods. They block, and raise LearnerError, FatalError and
-    TaskCancelled.
+    """Performs the steps of one task, each checked by the site's gate.
 
-    `initialise`, `evaluate`, `train` and `fit` run the learner's code, so they belong in its thread.
+    The methods are listed in the order in which they are called. They block, and raise LearnerError, FatalError and
+    TaskCancelled. `initialise`, `evaluate`, `train` and `fit` run the learner's code, so they belong in its thread.
     """
 
     task: pb.Task
@@ -107,8 +110,11 @@ class TaskSteps:
         return evaluation
 
     def charge(self) -> PaidTraining | None:
-        """Pay for the training, which begins now. None without differential privacy, and for an aggregator, whose
-        learners pay. Raises OutOfBudgetError."""
+        """Charge the privacy budget for the training that begins now, and return its steps.
+
+        Returns None without differential privacy, and for an aggregator, whose learners are charged instead. Raises
+        OutOfBudgetError.
+        """
         prepared = self.prepared
         budget = self.gate.budget
         if budget is None or prepared.learner.framework == AGGREGATOR:

@@ -34,10 +34,16 @@ from metisfl_learner.user_code.checks import LearnerError
 
 
 class ControlVariate(UploadState):
-    """In addition to the store, it keeps one variate in memory until the upload is accepted or abandoned."""
+    """A learner's control variate for SCAFFOLD.
+
+    A new variate stays in memory until its upload is accepted or abandoned.
+    """
 
     def __init__(self, encoding: Encoding, model: Layout, store: ArrayStore) -> None:
-        """`encoding`: of control sections; `model`: the layout of the model that they belong to."""
+        """Keep the variate in `store`.
+
+        `encoding` is that of control sections, and `model` is the layout of their model.
+        """
         super().__init__(store)
         assert encoding.codec is Codec.FLOAT32
         self._encoding = encoding

@@ -39,7 +39,7 @@ class Content:
     sections: Announced
     buffers: tuple[Buffer, ...]
     checksums: tuple[int, ...]
-    """Empty for an update that a protection has yet to convert."""
+    """The checksum of each section. It is empty for an update that has yet to be masked."""
     scale: float = 1.0
     """The `Update.scale` of an update that a protection has yet to convert."""
 
@@ -61,8 +61,11 @@ class UpdateEncoder:
     """Encodes one learner's results."""
 
     def __init__(self, transport: Transport, layout: Layout, stores: Stores) -> None:
-        """Raises CodecError if the codec does not support this model, and LayoutError if the model cannot have control
-        variates."""
+        """Set up the encoding of a model with this layout.
+
+        Raises CodecError if the codec does not support the model, and LayoutError if the model cannot have control
+        variates.
+        """
         self.transport = transport
         self.downloads = transport.download_sections(layout)
         """The sections of every version but the first: see `download_of`."""

@@ -55,7 +55,10 @@ class Result:
     """Whether the result is the mean of a round's updates."""
     encrypted: bool = False
     share: Share | None = None
-    """With shared noise: what is masked. `content` is then the same as an update, which only simulations use."""
+    """With shared noise, the noisy gradients that are masked and sent.
+
+    `content` then has the same step as an ordinary update, which only simulations use.
+    """
 
     @property
     def initial(self) -> bool:

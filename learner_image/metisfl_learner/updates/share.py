@@ -31,7 +31,10 @@ class Share:
 
     @classmethod
     def of(cls, privacy: PrivateTraining, layout: Layout, ties: Mapping[str, str]) -> Share:
-        """Adds the noise to the submitted sums. Raises LearnerError."""
+        """Add this learner's share of the noise to the gradient sums that `train` has submitted.
+
+        Raises LearnerError if the sums do not fit the model, or are too large to have been clipped.
+        """
         assert privacy.shared is not None
         sums = dict(privacy.submitted or {})
         trained = [each for each in layout.tensors if each.trainable and is_float(numpy_dtype(each.dtype))]
@@ -88,8 +91,9 @@ class Share:
         self.is_masked = True
 
     def copies(self, layout: Layout) -> list[tuple[int, int]]:
-        """Return the position of each tied tensor of the layout, with that of the first one that has the same
-        integers."""
+        """Return a pair of positions in the layout for each tied tensor: its own, and that of the first tensor with the
+        same integers.
+        """
         own = {at: id(self.integers[each.name]) for at, each in enumerate(layout.tensors) if each.name in self.integers}
         first = {key: at for at, key in reversed(own.items())}
         return [(at, first[key]) for at, key in own.items() if first[key] != at]

@@ -56,7 +56,7 @@ _FROM_MACHINE_OR_FILES = {
     "ScriptHangs",
     "ScriptRestarted",
     "SheetIgnored",
-    "SplitChanged",  # tells that the table has changed, without which the reported ε would be too low
+    "SplitChanged",  # This reveals that the table has changed, but without it the reported ε would be too low.
     "TableNotCompared",
     "TableNotCounted",
 }

@@ -19,7 +19,10 @@ _DESCRIPTIONS = {
 """The descriptions of the checkpoints whose names would mean nothing to a user."""
 
 _COUNTERS = {"loader-position", "loss-scale", "trainer-counters", "training-position"}
-"""Adapters keep these few numbers for ordinary models. They alone are no reason to ask for a volume."""
+"""The checkpoints that hold only a few counters.
+
+Adapters keep them for ordinary models, so they alone are no reason to ask for a volume.
+"""
 
 
 @dataclass

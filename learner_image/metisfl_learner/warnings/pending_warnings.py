@@ -30,7 +30,7 @@ class PendingWarning:
 
 
 _MAX_WITH_MEMBERS = MAX_WARNINGS_PER_LEARNER - 8
-"""A group's warnings leave room for those of its aggregator."""
+"""The limit for entries from the learners of a group. It leaves room for the aggregator's own warnings."""
 
 _TOO_MANY = PendingWarning("TooManyWarnings", "there are further warnings; see the logs at this site", 0)
 

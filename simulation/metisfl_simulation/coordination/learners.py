@@ -1,4 +1,6 @@
-"""What answers the tasks of clients: the user's learner class in workers, or a stand-in that trains nothing."""
+"""Answers the tasks of simulated clients, with the user's learner class in workers or with a stand-in that trains
+nothing.
+"""
 
 from __future__ import annotations
 
@@ -41,7 +43,7 @@ class Learners(ABC):
 
     @property
     def together(self) -> int:
-        """A factor for `ahead`, while tasks are so short that a worker gets several at once."""
+        """The number of tasks that a worker currently gets at once, because they are short. It multiplies `ahead`."""
         return 1
 
     @abstractmethod
@@ -200,7 +202,7 @@ class StandIns(Learners):
                 header.kind = pb.UPLOAD_KIND_UPDATE if self._updates else pb.UPLOAD_KIND_MODEL
                 header.report.examples = examples
                 header.report.batches = planned_batches(task, examples)
-            # It differs from round to round, because the controller warns of a model that does not change.
+            # The value differs from round to round, because the controller warns of a model that does not change.
             done.uploads = [jobs.Upload(header, [np.array([task.round], np.float32).view(np.uint8)])]
         return _Answered(done)
 

@@ -1,4 +1,4 @@
-"""The calls of a learner, made directly instead of over gRPC."""
+"""Makes a learner's calls to the controller directly, in the same process, instead of over gRPC."""
 
 from __future__ import annotations
 
@@ -76,9 +76,10 @@ class Link:
         self.calls.report(learner, _HEARTBEATS[activity])
 
     def held_bytes(self, number: int, checksum: bytes) -> tuple[int, bytes] | None:
-        """Return the bytes with which codec Int4 brings a client's held model to a version, and the new checksum.
+        """Return how many bytes a client downloads to update its held model to version `number`, and the new checksum.
 
-        `checksum` is that of the held model. Returns None if the client downloads the version itself.
+        This is for codec Int4, which sends differences. `checksum` is that of the model that the client holds. Returns
+        None if the client downloads the version itself.
         """
         nbytes = 0
         while (download := self.calls.held_step(number, checksum)) is not None:

@@ -34,7 +34,10 @@ _WITHOUT_SIZES = (
     SelectionType.PER_GROUP,
     SelectionType.POISSON,
 )
-"""Selections that do not use the sizes of the clients' data, so that only clients that get a task are measured."""
+"""The selection types that do not use the sizes of the clients' data.
+
+With these, only clients that get a task need to be measured.
+"""
 
 
 class Simulation:
@@ -200,7 +203,7 @@ class Simulation:
                 self._join(Session(client=None, since=0), group.name, ordinal, sizes)
 
     async def _connect_clients(self) -> bool:
-        """Fill the free places. Returns whether anybody has connected."""
+        """Connect available clients up to the simulation's capacity, and return whether any has connected."""
         # Every client that connects during the last evaluation is asked, too, so that would never end.
         if self._machine.phase is Phase.EVALUATING and self._sessions:
             return False

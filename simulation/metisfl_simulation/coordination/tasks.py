@@ -85,9 +85,9 @@ class Work:
         return self.task.kind == pb.TASK_KIND_TRAIN
 
     def can_continue_as(self, task: pb.Task, now: float) -> bool:
-        """Whether the new task continues this one.
+        """Return whether the new task may take over this work instead of starting again.
 
-        As at a site, a share of the noise belongs to one step, and to the sum for which its upload has begun.
+        As at a real site, it may not if the step with shared noise differs, or if the upload has begun.
         """
         is_same_step = self.task.privacy.shared == task.privacy.shared
         return task.continues == self.task.task_id and is_same_step and now < self.trained_at
@@ -104,7 +104,7 @@ class Step:
 
 @dataclass(frozen=True)
 class Traffic:
-    """The bytes of one download and one upload."""
+    """The sizes of a client's transfers, in bytes. `down` is one download, and `up` is one upload."""
 
     down: int
     up: int
@@ -114,7 +114,10 @@ class Traffic:
     """The bytes of one difference of codec Int4. It is only set without training, where no models are held."""
 
     def to_catch_up(self, versions: float) -> int:
-        """What a client downloads whose held model is so many versions old, as `HeldModels` would decide."""
+        """Return the bytes that a client downloads if its held model is this many `versions` old.
+
+        As in `HeldModels`, it gets differences if these are still kept, and otherwise the whole model.
+        """
         assert self.difference is not None
         is_kept = versions <= max(1, self.down // (self.difference + ATTACHED_BYTES))
         return int(versions * self.difference) if is_kept else self.down
@@ -247,6 +250,7 @@ class Tasks:
     def _schedule(
         self, work: Work, time: float, *, evaluate: bool, train: bool, charge: PaidTraining | None = None
     ) -> None:
+        """Schedule a job for a task, whose result reaches the controller at the simulated `time`."""
         job = jobs.Execute(work.session.learner.id, work.task, state={}, evaluate=evaluate, train=train, charge=charge)
         step = work.step = Step(work, job)
         self._clock.at(time, partial(self._complete, step))
@@ -262,6 +266,10 @@ class Tasks:
         return step.submitted
 
     async def _complete(self, step: Step) -> None:
+        """Wait for a job's result and deliver it to the controller.
+
+        If the job only began the task, schedule its training.
+        """
         work = step.work
         job = step.job
         if work.step is not step:
@@ -273,7 +281,8 @@ class Tasks:
         submitted = self._submit(step)
         done = await submitted.result()
         self._forget_step(work)
-        # Before the controller can commit the update, so that an interrupt cannot leave a version without this state.
+        # Keep the state before the controller can commit the update, so that an interrupt cannot leave a version
+        # without it.
         submitted.keep_state(done.state if done.state_if_accepted is None else done.state_if_accepted)
         if work.trains and not job.train and not done.failure:
             self._link.report(work.session.learner, work.task, done)
@@ -324,6 +333,7 @@ class Tasks:
         work.step = None
 
     def _end(self, work: Work) -> None:
+        """End a task at the current simulated time, and count the bytes and seconds that it has used."""
         session = work.session
         now = min(self._clock.now, work.ends_at)
         counts = self._tally.counts

@@ -42,7 +42,10 @@ class Clients:
 
     @classmethod
     def of(cls, population: Population, spec: FederationSpec, folder: Path) -> Self:
-        """Draw the clients. `folder`: where traces are. Raises InputError."""
+        """Draw the values of all clients from the population.
+
+        Trace files are looked up in `folder`. Raises InputError.
+        """
         described = {group.name: group for group in population.groups}
         names = [group.name for group in spec.training_groups]
         unknown = [name for name in described if name not in names]
@@ -91,12 +94,14 @@ class Clients:
 
     @property
     def first_name(self) -> str:
-        """The first client by name, whose initial weights become version 0."""
+        """The name of the client that sorts first. Its initial weights become version 0."""
         return f"{min(name for name, size in self.sizes.items() if size)}-0"
 
     def window(self, client: int, now: float) -> tuple[float, float]:
-        """Start and end of the client's current or next period of availability, in seconds since the simulation
-        began, which was at hour 0."""
+        """Return the start and the end of the client's current or next period of availability.
+
+        Times are seconds since the simulation began, which was at hour 0 of a day.
+        """
         length = self.available_percent.item(client) / 100 * DAY
         if length >= DAY:
             return 0.0, np.inf

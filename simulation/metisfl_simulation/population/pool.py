@@ -19,10 +19,10 @@ class Pool:
         """The first `_size` entries are shuffled, and the last of them is taken next."""
         self._size = len(clients)
         self._asleep: list[tuple[float, int]] = []
-        """A heap of clients that were found to be unavailable, by the time at which that ends."""
+        """A heap of the clients that were found to be unavailable, ordered by when they become available."""
 
     def take(self, now: float) -> int | None:
-        """Remove a client that is available now; None if there is none."""
+        """Remove a client that is available now from the pool, and return it. Returns None if there is none."""
         while self._asleep and self._asleep[0][0] <= now:
             self.put(heapq.heappop(self._asleep)[1])
         while self._size:
@@ -42,6 +42,6 @@ class Pool:
         self._size += 1
 
     def upcoming(self, count: int) -> list[int]:
-        """Clients that will probably be taken next."""
+        """Return up to `count` clients that will probably be taken next."""
         clients: list[int] = self._stack[max(0, self._size - count) : self._size].tolist()
         return clients

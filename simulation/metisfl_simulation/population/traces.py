@@ -44,11 +44,11 @@ _THOUSANDS = re.compile(r"[1-9]\d{0,2}([.,])\d{3}")
 _SUMMARY = "line {} seems to be a total or another summary, and not a client; remove it, and all other summaries"
 _LABEL = re.compile(summaries.LABEL, re.IGNORECASE)
 _IGNORED = ("client", "")
-"""Names of clients, and the index that pandas writes."""
+"""The columns of a trace that are not used: the clients' names, and the index that pandas writes."""
 
 
 def read_trace(file: Path) -> dict[str, NDArray[np.float64]]:
-    """The columns by name, each with shape (rows,). Raises InputError."""
+    """Read a trace, and return its columns by name, each with shape (rows,). Raises InputError."""
     try:
         return _parsed(_text(file))
     except (ValueError, csv.Error) as error:

@@ -26,7 +26,7 @@ State = Mapping[str, bytes]
 
 @dataclass(frozen=True)
 class Setup:
-    """What is the same for all jobs."""
+    """The settings that are the same for all jobs of a simulation."""
 
     federation: Federation
     uid: str
@@ -50,7 +50,7 @@ class Version:
 
 @dataclass(frozen=True)
 class Introduce:
-    """Create the first learner. `trains`: False in a simulation without training."""
+    """A job that creates the first learner and describes it. `trains` is False in a simulation without training."""
 
     learner: str
     trains: bool
@@ -75,7 +75,7 @@ class Introduction:
 
 @dataclass(frozen=True)
 class Measure:
-    """Find the numbers of training and held-out examples of these learners."""
+    """A job that finds the numbers of training and held-out examples of these learners."""
 
     learners: Sequence[str]
     expected: Description
@@ -91,7 +91,10 @@ class Measurements:
 
 @dataclass(frozen=True)
 class Execute:
-    """Do a task of the controller. Without `train`, a training task ends after its evaluation and its charge."""
+    """A job that runs one of the controller's tasks for a client.
+
+    If `train` is False, a training task stops after its evaluation and its privacy charge, and a later job trains.
+    """
 
     learner: str
     task: pb.Task
@@ -116,11 +119,11 @@ class Executed:
 
     state: State = field(default_factory=dict)
     state_if_accepted: State | None = None
-    """Set if the state changes when the controller accepts the update."""
+    """The client's state once the controller has accepted the update. It is None if acceptance changes nothing."""
 
     evaluation: pb.Evaluation | None = None
     uploads: Sequence[Upload] = ()
-    """The result, after the frozen tensors of an initial model."""
+    """The uploads to send, in order: the frozen tensors of an initial model, if there are any, and then the result."""
 
     charge: PaidTraining | None = None
     failure: str = ""
@@ -142,7 +145,7 @@ class Fatal:
 
 @dataclass(frozen=True)
 class Several:
-    """Do the first of these jobs, and begin the next ones until `seconds` have passed."""
+    """A job that runs these jobs in order. The first always runs, and no further one begins after `seconds`."""
 
     jobs: Sequence[Job]
     seconds: float

@@ -1,7 +1,7 @@
-"""Keeps an instance of a `Reusable` learner for all clients of a group.
+"""Reuses one instance of a `Reusable` learner for all clients of a group.
 
-Each client must get what a new instance would be. That holds if the constructor knows nothing of the client, has the
-same result each time, and if that result can be restored. All three are checked.
+Each client must get an instance that behaves like a new one. That holds if the constructor knows nothing of the client,
+has the same result each time, and if that result can be restored. All three are checked.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ _OF_CLIENT = ("learner_id", "partition", "sources", "state_dir", "tables")
 """The fields of a context that differ between the clients of a group, except for the logger."""
 
 _CLIENT_SEEDS = 0xB7E4_92D1
-"""Keeps the seeds of clients apart from the small numbers that users choose as seeds."""
+"""A constant that is mixed into the seeds of clients, so that they differ from the small seeds that users choose."""
 
 
 class NotKeptError(Exception):
@@ -43,7 +43,7 @@ class _GroupContext(LearnerContext):
     def __getattr__(self, name: str) -> Any:
         if name not in _OF_CLIENT:
             raise AttributeError(name)
-        vars(self)["_needed"] = name  # A bare `except` would hide the exception.
+        vars(self)["_needed"] = name  # Record the access, because a bare `except` would hide the exception.
         raise _ClientNeeded(name)
 
     @property
@@ -53,7 +53,10 @@ class _GroupContext(LearnerContext):
 
 
 class KeptLearner:
-    """One instance for all clients of a group. `new_context` makes a context of any of them. Raises NotKeptError."""
+    """Holds one learner instance, and resets it for each client of a group.
+
+    `new_context` makes the context of any of these clients. Raises NotKeptError if the instance cannot be reused.
+    """
 
     def __init__(self, learner_class: type[Learner], new_context: Callable[[], LearnerContext]) -> None:
         # Otherwise, a learner that is not kept would draw the same numbers in all workers.
@@ -72,8 +75,10 @@ class KeptLearner:
                 raise NotKeptError(f"{path} differs between new instances; seed it, or set it in load_client()")
 
     def for_client(self, client: LearnerContext) -> tuple[Learner, LearnerContext]:
-        """The learner as its constructor has left it, and its context, which is now that of the client. The result of
-        an earlier call must not be used any more. Raises NotKeptError."""
+        """Reset the learner to how its constructor left it, and return it with its context, which is now the client's.
+
+        The result of an earlier call must not be used any more. Raises NotKeptError.
+        """
         try:
             self._snapshot.restore()
         except Exception as error:
@@ -96,7 +101,7 @@ def generator_states() -> dict[GlobalGenerator, object]:
 
 @contextmanager
 def borrowed_generators(states: Mapping[GlobalGenerator, object]) -> Iterator[None]:
-    """Set these states. Afterwards, all global generators continue from their present ones."""
+    """Give the global random generators these states during the block, and restore their present states afterwards."""
     with ExitStack() as restore:
         for generator, state in generator_states().items():
             restore.callback(generator.set_state, state)
@@ -105,12 +110,15 @@ def borrowed_generators(states: Mapping[GlobalGenerator, object]) -> Iterator[No
 
 
 def _without_weights(learner_class: type[Learner], context: LearnerContext) -> tuple[dict[str, str], list[object]]:
-    """The values in a new instance, and the states of the global generators. Weights that the federation replaces may
-    be random, but not further copies of them."""
+    """Construct a learner, and return the values that a second instance must share, and the random generators' states.
+
+    Weights are left out, because the federation replaces them and they may therefore be random. Further copies of them
+    are not replaced, so they are included.
+    """
     learner, _, snapshot = _construct(learner_class, context, seed=0)
     states = [each.get_state() for each in GLOBAL_GENERATORS]
     weights = Counter[str]()
-    with suppress(Exception):  # They may be made in load_client().
+    with suppress(Exception):  # The weights may not exist before load_client().
         tensors = (*learner.initial_weights().values(), *documented(learner).frozen_weights().values())
         weights.update(map(digest, tensors))
     unreplaced = Counter(snapshot.values.values()) - weights
@@ -120,6 +128,7 @@ def _without_weights(learner_class: type[Learner], context: LearnerContext) -> t
 def _construct(
     learner_class: type[Learner], client: LearnerContext, seed: int
 ) -> tuple[Learner, LearnerContext, Snapshot]:
+    """Construct a learner with a context that has no client, and return it with that context and a snapshot of both."""
     group = logs.logger("metisfl_learner", group=client.learner_id.rpartition("-")[0])
     context = _GroupContext(**vars(replace(client, logger=group)))
     for name in _OF_CLIENT:

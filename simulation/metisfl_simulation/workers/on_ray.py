@@ -27,7 +27,10 @@ MAX_CODE_BYTES = 64 << 20
 def ray_workers(
     address: str, setup: Setup, import_paths: Iterable[Path], environment: Mapping[str, str]
 ) -> Iterator[list[RayWorker]]:
-    """One worker for each GPU of the cluster, or for each CPU if it has no GPU. Raises SimulationError."""
+    """Connect to Ray, and provide one worker for each GPU of the cluster, or for each CPU if it has no GPU.
+
+    Raises SimulationError.
+    """
     code = _code_in(import_paths)
     try:
         ray.init(address=address)
@@ -96,7 +99,10 @@ async def _result(reference: Any) -> Any:
 
 
 def _code_in(folders: Iterable[Path]) -> dict[str, bytes]:
-    """The modules and packages in these folders, by relative path. Earlier folders take precedence."""
+    """Return the source files of the modules and packages in these folders, by relative path.
+
+    Earlier folders take precedence.
+    """
     files: dict[str, Path] = {}
     for folder in folders:
         found = [*folder.glob("*.py"), *folder.glob("given_learner.pickle")]

@@ -15,7 +15,7 @@ from metisfl_simulation.workers.shared_memory import SEGMENT_BYTES
 A = TypeVar("A")
 
 MAX_ATTEMPTS = 3
-"""The number of workers that a job may end before it counts as the cause."""
+"""The number of workers that may crash on one job before that job counts as the cause."""
 
 # Short jobs are sent together. A switch of processes after each would empty the processor's caches for both.
 _MOST_TOGETHER = 8
@@ -47,7 +47,7 @@ class _Request:
     answer: asyncio.Future[Answer]
     attempts: int = 0
     alone: bool = False
-    """Set when its worker was lost, to find out which job is the cause."""
+    """Whether the job must run alone. This is set when its worker was lost, to find out which job is the cause."""
 
 
 class Workers:
@@ -155,7 +155,9 @@ class Workers:
         return requests
 
     def _distribute(self, done: Answer, requests: Sequence[_Request]) -> None:
-        """Pass on the answers, queue the jobs that were not begun again, and adapt `together` to the jobs' speed."""
+        """Pass on a worker's answers, queue again the jobs that it did not begin, and adapt `together` to the jobs'
+        speed.
+        """
         assert isinstance(done, Answers)
         for request, answer in zip(requests, done.answers, strict=False):
             if not request.answer.done():

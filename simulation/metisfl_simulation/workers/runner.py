@@ -53,7 +53,7 @@ class Runner:
         self._directories = StateDirectories(scratch)
         self._threads: str | None = None
         self._tried: set[tuple[str, bool]] = set()
-        """Groups of which a learner has passed its first try with a few examples, and whether it trained privately."""
+        """The groups whose learner has passed the trial with a few examples, each with whether it trained privately."""
         self._kept: dict[str, KeptLearner | str] = {}
         """The kept instance of each group, or the reason why it has none."""
         self._after_import: dict[GlobalGenerator, object] = {}
@@ -97,13 +97,13 @@ class Runner:
                 return found
             # With differential privacy, these must be the weights from before the learner has seen any example.
             weights = first.untrained or checks.copy_of("initial_weights()", first.learner.initial_weights())
-        del first  # its model may be large
+        del first  # Free its model, which may be large.
         with self._created(job.learner, {}, noise=False) as kept:
             repeatable = self._is_repeatable(kept)
             return replace(found, initial_weights=weights, repeatable=repeatable, uses_gpu=_uses_gpu(kept))
 
     def _is_repeatable(self, kept: PreparedLearner) -> bool:
-        """Whether a second training has the same result in the same instance and in a new one."""
+        """Return whether a second training has the same result in the instance `kept` as in a new one."""
         (model,) = local_steps(pb.Task(), kept).initialise().content.buffers
         control = kept.encoder.downloads.control
         received = ReceivedModel(model, None if control is None else control.layout.allocate())
@@ -230,7 +230,10 @@ class Runner:
     def _reused(
         self, learner_class: type[Learner], terms: Terms, client: LearnerContext
     ) -> tuple[Learner | None, LearnerContext]:
-        """The group's instance after `load_client` with its context, or else None and the client's context."""
+        """Return the group's reused instance with this client loaded, and its context.
+
+        If the instance cannot be reused, warn, and return None with the client's own context.
+        """
         group = client.learner_id.rpartition("-")[0]
         try:
             if group not in self._kept:
@@ -279,7 +282,10 @@ def _copy(buffer: Buffer) -> Buffer:
 
 
 def _model_for(learner: Learner, shared: ReceivedModel) -> ReceivedModel:
-    """A copy if the learner could change the next client's model: `torch.from_numpy` writes to read-only arrays."""
+    """Return the model for a learner to use: `shared` itself, or a copy if the learner might write to it.
+
+    `torch.from_numpy` can write even to read-only arrays, which would change the next client's model.
+    """
     modules = {getattr(method, "__module__", None) for method in (learner.train, learner.evaluate)}
     if "torch" not in sys.modules or modules == {"metisfl_learner.adapters.torch.learner"}:
         return shared

@@ -58,7 +58,7 @@ class SharingConnection:
         self._spare: list[int] = []
         self._theirs: dict[int, mmap.mmap] = {}
         self._returned: deque[int] = deque()
-        """The garbage collector adds to it, in any thread."""
+        """The other side's segments that this side no longer reads. The garbage collector adds to it, in any thread."""
 
     def send(self, message: object) -> None:
         arrays: list[memoryview] = []
@@ -115,7 +115,7 @@ class SharingConnection:
 
 
 def _starts(sizes: list[int]) -> list[int]:
-    """The offset of each array in a segment, followed by the segment's size."""
+    """Return the offset of each array in a segment, followed by the segment's size."""
     *starts, end = accumulate(map(aligned, sizes), initial=0)
     return [*starts, max(end, SEGMENT_BYTES)]
 

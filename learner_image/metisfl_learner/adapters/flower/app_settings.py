@@ -42,7 +42,10 @@ class AppSettings:
                 self._attributes[name] = attribute
 
     def instead_of_placeholders(self, task: TrainingTask) -> TrainingTask:
-        """Return the task with all of the app's values, for evaluations before the first training."""
+        """Return the task with its settings replaced by all that the app defines.
+
+        This is for evaluations before the first training, when the task has only placeholder values.
+        """
         names = self._attributes.keys() & self._values.keys()
         return replace(task, **{self._attributes[name]: self._values[name] for name in sorted(names)})
 
@@ -71,7 +74,7 @@ class AppSettings:
         return replace(task, **changes)
 
     def config(self, task: TrainingTask) -> dict[str, Any]:
-        """Return the app's settings, overridden by the task's."""
+        """Return the app's settings, with the task's values for those that a task also has, such as the batch size."""
         of_task = {name: getattr(task, attribute) for name, attribute in self._attributes.items()}
         return self._values | of_task
 
@@ -88,7 +91,11 @@ class AppSettings:
 
 
 def _project_files(learner_class: type, client: object) -> Iterator[Path]:
-    """Yield the nearest pyproject.toml above the modules of both classes, and above those whose `app` is the client."""
+    """Yield the pyproject.toml files that may belong to the app.
+
+    Each is the nearest one above a module: that of the learner's class, that of the client's class, and any whose
+    variable `app` is the client.
+    """
     for name in (learner_class.__module__, type(client).__module__, *_modules_with_app(client)):
         source = getattr(sys.modules.get(name), "__file__", None)
         for folder in Path(source).parents if source else ():

@@ -1,4 +1,4 @@
-"""What a client keeps in `context.state`, from one task to the next."""
+"""Stores a Flower client's `context.state` from one task to the next."""
 
 from __future__ import annotations
 
@@ -27,8 +27,11 @@ class KeptState:
         return recorddict_from_proto(RecordDictMessage.FromString(self._loaded))
 
     def save(self, state: RecordDict, *, trained: bool) -> None:
-        """Save the state after each training, where it replaces that of an earlier try, and after an evaluation that
-        has changed it."""
+        """Save the client's state after a task.
+
+        After a training it is always saved, so that it replaces the state of an earlier attempt. After an evaluation it
+        is saved only if it has changed.
+        """
         content = recorddict_to_proto(state).SerializeToString(deterministic=True)
         if trained or content != self._loaded:
             self._store.save(np.frombuffer(content, np.uint8))

@@ -29,10 +29,10 @@ from metisfl_learner.state.seeds import seed_generators
 Config: TypeAlias = dict[str, bool | int | float | str]
 
 _NODE = 1
-"""The id of the server, the client and the run. Flower numbers these, and here a client has one of each."""
+"""The id that is given to Flower for the server, the client and the run. Each client here sees only one of each."""
 
 _BATCH_WITHOUT_TASK = 8
-"""The batch size of evaluations until a task of training has named one. It is small, so that it fits."""
+"""The batch size of evaluations before the first training task. It is small, so that a batch fits into memory."""
 
 
 class FlowerLearner(Learner):
@@ -90,7 +90,9 @@ class FlowerLearner(Learner):
         placeholders = TrainingTask(round=0, epochs=1, batch_size=_BATCH_WITHOUT_TASK, learning_rate=0.0, seed=0)
         self._task = self._app_settings.instead_of_placeholders(placeholders)
         self._before_early: dict[int, TrainingTask] = {}
-        """With overlap: the task before the latest early training, by the version that is evaluated after it."""
+        """The task that preceded a training which began early (overlap), by the model version that is still to be
+        evaluated.
+        """
         self._weights = by_name(self._own_weights() if weights is None else weights)
         if not self._weights:
             raise ValueError("there is no model to begin with: give `weights`, such as the state_dict of a new model")
@@ -103,7 +105,7 @@ class FlowerLearner(Learner):
                 "initialModel",
             )
         if context.all_trainable:
-            # The layout of earlier releases, whose learners can then take part.
+            # Earlier releases marked every array as trainable. Doing the same lets their learners take part.
             self.not_trainable = []
         self.test_examples = self._evaluation(self._weights).examples
 
@@ -123,7 +125,8 @@ class FlowerLearner(Learner):
         self._begin(task)
         with stepped_tensors() as stepped:
             reply = self._ask(MessageType.TRAIN, weights, task)
-        # A client returns copies, so only a shape can show that a tensor is not among them.
+        # A client returns copies of its tensors, so a trained tensor is known to be unsent only if no sent array has
+        # its shape.
         shapes = {array.shape for array in weights.values()}
         warn_of_unsent([each for each in stepped.values() if tuple(each.shape) not in shapes], self.context.warn)
         trained = in_dtypes_of(weights, reply.weights)
@@ -169,8 +172,11 @@ class FlowerLearner(Learner):
         }
 
     def _begin(self, task: TrainingTask) -> None:
-        """Make this the task whose settings evaluations get. They must see neither a discarded training, nor one that
-        has only begun early."""
+        """Remember the task, so that later evaluations get its round and settings.
+
+        The previous task is kept too, because an evaluation must not get the settings of a training that was discarded,
+        or that began early and overlaps it.
+        """
         timeline = self.context.timeline
         if timeline.now is not None and timeline.now.overlaps:
             self._before_early = {timeline.now.version: self._task}
@@ -193,8 +199,11 @@ class FlowerLearner(Learner):
         return replace(task, steps=None, epochs=max(epochs, 1))
 
     def _evaluation(self, weights: Weights) -> Reply:
-        """Let the client evaluate. One that drops incomplete batches, and has fewer examples than one batch, gets
-        batches of 1."""
+        """Run the client's evaluation and return its reply.
+
+        A client that drops incomplete batches evaluates nothing if it has less than one batch of examples. It is then
+        asked again with a batch size of 1.
+        """
         task = self._last_task()
         with suppress(ZeroDivisionError):
             reply = self._ask(MessageType.EVALUATE, weights, task)
@@ -247,7 +256,10 @@ def _as_client(client: NumPyClient | Client) -> Client:
 
 
 def _records_of(app: ClientApp) -> Records:
-    """Return how the app names what it gets. An app without an evaluation gets one that has no examples."""
+    """Return the message format that fits this kind of app.
+
+    If the app has no evaluate function, register one that reports zero examples.
+    """
 
     def evaluate(message: Message, context: Context) -> Message:
         del context
@@ -255,9 +267,9 @@ def _records_of(app: ClientApp) -> Records:
 
     try:
         register = app.evaluate()
-    except ValueError:  # it is made of a client_fn
+    except ValueError:  # The app was built from a client_fn.
         return ClientRecords()
-    with suppress(ValueError):  # it has one
+    with suppress(ValueError):  # The app already has an evaluate function.
         register(evaluate)
     return FunctionRecords()
 

@@ -1,4 +1,4 @@
-"""What is in the messages between a ClientApp and the server, whose place the learner takes.
+"""Builds and reads the messages that a ClientApp exchanges with Flower's server, whose role the learner plays.
 
 There are two kinds of apps. Functions under `@app.train()` and `@app.evaluate()` get "arrays" and "config", the names
 that Flower's strategies use by default. Apps that are made of a `client_fn` call its `fit` and `evaluate`, and have
@@ -25,7 +25,7 @@ class Reply(NamedTuple):
 
 
 class Records(Protocol):
-    """How one kind of apps names what it gets and returns. `kind` is a MessageType."""
+    """The message format of one kind of Flower app. In its methods, `kind` is a MessageType."""
 
     def request(self, kind: str, weights: Weights, config: Mapping[str, Any]) -> RecordDict: ...
 

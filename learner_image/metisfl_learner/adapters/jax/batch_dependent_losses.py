@@ -17,7 +17,10 @@ from metisfl_learner.learner import Array
 
 _EXAMPLES = 8
 _TRIALS = 32
-"""The number of batches that are tried. The Cox loss has no gradient for a batch without an event."""
+"""The largest number of batches that are tried.
+
+Several may be needed, because the Cox loss has no gradient for a batch without an event.
+"""
 
 _VALUES = 1 << 12
 """The approximate number of values of each parameter that are compared."""
@@ -26,7 +29,11 @@ _TOLERANCE = 0.05
 
 
 def compares_examples(steps: Steps, start: TrainState, examples: Examples) -> bool:
-    """Return whether the loss compares the examples of a batch; False also if the examples do not show it."""
+    """Return whether the loss compares the examples of a batch with each other.
+
+    It does if a batch's gradient is not a linear combination of its examples' own gradients. The result is False if no
+    batch that was tried has a gradient.
+    """
     random = np.random.default_rng(0)
     total = count("train", examples)
 
@@ -52,9 +59,11 @@ def compares_examples(steps: Steps, start: TrainState, examples: Examples) -> bo
         if not whole.any():
             continue
         singles = [gradient(row[None]) for row in rows]
-        if not np.allclose(gradient(rows, seed=1), whole, rtol=1e-3):  # with dropout, only a missing gradient tells
+        # With dropout, gradients are random, and the only evidence is that single examples have none.
+        if not np.allclose(gradient(rows, seed=1), whole, rtol=1e-3):
             return not np.any(singles)
-        # Copies of one example separate a penalty on the parameters from a sum over examples.
+        # The gradient of a batch of copies of one example lets the fit separate a parameter penalty from a sum over
+        # examples.
         basis = np.stack([*singles, gradient(np.full_like(rows, rows[0]))], axis=1)
         return not np.any(singles) or _differs(basis @ np.linalg.lstsq(basis, whole)[0], whole)
     return False

@@ -1,4 +1,4 @@
-"""Where a JAX model is trained."""
+"""Chooses the device on which a JAX model is trained, and reports it."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ def placed(context: LearnerContext, model: Tree) -> Tree:
 
 
 def record_devices(context: LearnerContext, devices: Collection[Any]) -> None:
-    """Report where a model is, and warn if that is the CPU beside a GPU."""
+    """Record the model's devices, and warn if it is on the CPU although the machine has a GPU."""
     ordered = sorted(devices, key=lambda device: device.id)
     first = ordered[0]
     placement = context.placement

@@ -20,7 +20,7 @@ from metisfl_learner.warnings.pending_warnings import Warn
 
 
 class HeldOut:
-    """Held-out examples with the user's `metrics`, or else the loss."""
+    """Evaluates a model on held-out examples, with the user's `metrics` function or, without one, with the loss."""
 
     def __init__(
         self, examples: Examples, loss: Loss, metrics: Callable[..., Mapping[str, Any]] | None, pooling: Pooling
@@ -34,7 +34,10 @@ class HeldOut:
         self._example_bytes: int | None = None
 
     def check(self, params: Tree, state: Tree) -> None:
-        """Raise if the metrics cannot be computed. Except for pooled metrics, this computes only shapes."""
+        """Try the metrics on two examples, so that faulty ones raise before the first task.
+
+        Only pooled metrics are really computed; for the others, JAX traces the shapes.
+        """
         self._pooling.sums(params, state, [take(self._examples, slice(2))])
         for name, value in jax.eval_shape(self._measure, params, state, take(self._examples, slice(2))).items():
             parts = value if isinstance(value, tuple) and len(value) == 2 else (value,)
@@ -42,7 +45,7 @@ class HeldOut:
                 raise ValueError(f"metric '{name}' must be the mean over a batch, or a pair of a mean and its weight")
 
     def is_in_training_mode(self, params: Tree, state: Tree) -> bool:
-        """Return whether the metric is a loss with dropout or batch statistics."""
+        """Return whether evaluation falls back on the training loss, and that loss uses dropout or batch statistics."""
         return self._metrics is None and self._loss.is_in_training_mode(params, state, take(self._examples, slice(2)))
 
     def evaluate(self, params: Tree, state: Tree, training_size: int | None, warn: Warn) -> Evaluation:

@@ -13,7 +13,7 @@ from metisfl_learner.adapters.jax.weights import Tree
 
 
 class Loss:
-    """The user's function, as one from parameters, state, batch and random key to the loss and the next state."""
+    """Wraps the user's loss in one fixed signature: (params, state, batch, key) returns the loss and the next state."""
 
     def __init__(self, function: Callable[..., Any]) -> None:
         self._function = function

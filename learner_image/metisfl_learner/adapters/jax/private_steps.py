@@ -20,11 +20,16 @@ from metisfl_learner.private_training import COMPARING_LOSS, PrivateTraining
 
 _GRADIENT_BYTES = 256 << 20
 _MAX_PART = 64
-"""The largest number of units in a part. Batches vary in size, so they are padded to whole parts of one size, which is
-compiled once."""
+"""The largest number of privacy units (examples or persons) whose gradients are computed at once.
+
+Batches vary in size, so they are divided into parts that are padded to one size. JAX then compiles only that size.
+"""
 
 _SMALLEST_DIVISOR = 1e-10
-"""Squares that underflow in float32 make no difference to a norm of this size."""
+"""The lower bound of the divisor in clipping.
+
+Squares that underflow in float32 make no difference to a norm of this size.
+"""
 
 _PLATFORMS_FOR_NOISE = ("gpu",)
 
@@ -40,7 +45,10 @@ class PrivateSteps:
         self._update = jax.jit(self._update_with_sum)
 
     def check(self, start: TrainState) -> None:
-        """Raises ValueError if the loss updates running statistics, or compares examples."""
+        """Check that the loss can be trained with DP-SGD.
+
+        Raises ValueError if it updates running statistics, or compares the examples of a batch.
+        """
         if start.state is not None:
             self._require_constant_state(start)
         if compares_examples(self._steps, start, self._examples):
@@ -75,8 +83,11 @@ class PrivateSteps:
     def _add_clipped(
         self, total: Tree, current: TrainState, batch: Examples, counts: Any, seed: Any, clip_norm: float
     ) -> Tree:
-        """Add the clipped gradient of each unit to `total`. `batch` has the shape (units, rows, …), and the first
-        `counts` rows of each unit count."""
+        """Add the clipped gradient of each privacy unit (an example or a person) to `total`, and return the sum.
+
+        The arrays of `batch` have the shape (units, rows, …). `counts` gives each unit's number of real rows; the
+        others are padding.
+        """
 
         def gradient(rows: Examples, row: Any, own_seed: Any) -> Tree:
             alone = current._replace(state=reseeded(current.state, own_seed))
@@ -121,7 +132,10 @@ def _device_for_noise(params: Tree) -> Any:
 
 
 def _noise(privacy: PrivateTraining, total: Tree, device: Any) -> Any:
-    """Return one vector for all leaves of `total`, in multiples of the clipping norm. It is computed in float64."""
+    """Return Gaussian noise for all leaves of `total` as one flat vector, in multiples of the clipping norm.
+
+    It is computed in float64.
+    """
     leaves = jax.tree.leaves(total)
     count = sum(leaf.size for leaf in leaves)
     dtype = np.result_type(*(leaf.dtype for leaf in leaves))
@@ -138,9 +152,12 @@ def _gaussian(words: Any, scale: float, dtype: Any) -> Any:
 
 
 def _parts(rows: Array, sizes: Array, units: int) -> Iterator[tuple[Array, Array]]:
-    """Yield indices of the shape (`units`, a power of two), and how many of them count for each unit. Each shape is
-    compiled once. `sizes` says how many of `rows` each unit has. Units of similar sizes are together, which needs less
-    padding."""
+    """Divide a batch into padded parts of `units` privacy units (examples or persons) each.
+
+    `sizes` says how many of `rows` each unit has. For each part, this yields the row indices, of shape (units, width),
+    and the number of real rows of each unit. The width is a power of two, so that JAX compiles few shapes. Units of
+    similar size share a part, which needs less padding.
+    """
     starts = np.cumsum(sizes) - sizes
     order = np.argsort(sizes)
     for first in range(0, len(order), units):
@@ -156,8 +173,10 @@ def _next_power_of_two(number: int) -> int:
 
 
 def _clipped(gradients: Tree, clip_norm: float, counted: Any) -> Tree:
-    """Return g / max(‖g‖, `clip_norm`), or zero. g is first scaled to about 1, where its squares have no underflow or
-    overflow."""
+    """Return the gradient g clipped to g / max(‖g‖, `clip_norm`), or zeros if it is not `counted` or not finite.
+
+    g is first scaled so that its largest value is about 1, which keeps its squares from underflowing or overflowing.
+    """
     leaves = jax.tree.leaves(gradients)
     usable = counted & jax.numpy.stack([jax.numpy.isfinite(leaf).all() for leaf in leaves]).all()
     peak = jax.numpy.stack([jax.numpy.abs(leaf).max(initial=0) for leaf in leaves]).max()

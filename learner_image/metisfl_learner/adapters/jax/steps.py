@@ -16,16 +16,22 @@ Optimizer: TypeAlias = Any
 
 
 class TrainState(NamedTuple):
-    """What a step changes."""
+    """The values that a training step changes: the parameters, the model's state and the optimiser's state."""
 
     params: Tree
-    """float16 parameters are float32 here: in float16, Adam's epsilon is zero and small updates are lost."""
+    """The parameters, with float16 converted to float32.
+
+    In float16, Adam's epsilon is zero and small updates are lost.
+    """
     state: Tree
     optimizer_state: Tree
 
 
 class Settings(NamedTuple):
-    """What is constant during a task. It is an argument of the step, so that one compilation serves all tasks."""
+    """The settings that stay constant during a task.
+
+    It is an argument of the step, so that one compilation serves all tasks.
+    """
 
     key: Any
     learning_rate: float
@@ -52,7 +58,7 @@ class Steps:
         return TrainState(params, state, self._optimizer(learning_rate).init(params))
 
     def in_model_dtypes(self, params: Tree) -> Tree:
-        """Return the parameters of a TrainState as the model has them."""
+        """Return the parameters converted back to the model's own dtypes."""
         return jax.tree.map(lambda leaf, dtype: leaf.astype(dtype), params, self._dtypes)
 
     def step(self, current: TrainState, batch: Examples, number: int, settings: Settings) -> tuple[TrainState, Any]:

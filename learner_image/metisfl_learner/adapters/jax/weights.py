@@ -82,7 +82,10 @@ def array_like(leaf: Any, values: Array) -> Any:
 
 
 def is_placed(leaf: Any) -> bool:
-    """Return whether the devices of an array were chosen, as with `jax.device_put`. Other arrays follow such arrays."""
+    """Return whether an array was explicitly placed on devices, as with `jax.device_put`.
+
+    JAX moves other arrays to wherever the placed ones are.
+    """
     return isinstance(leaf, jax.Array) and not isinstance(leaf, jax.core.Tracer) and leaf.committed
 
 

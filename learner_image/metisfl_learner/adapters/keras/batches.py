@@ -46,28 +46,29 @@ class TrainingData:
 
     def order(self, task: TrainingTask) -> Iterator[Array]:
         """Yield for each step of the task the rows of arrays, or the number of a data set's batch."""
-        # Progress is reported by a callback, and steps are counted afterwards, as `fit` reads ahead.
+        # `fit` reads batches ahead, so drawing one must not count as progress or usage. A callback reports progress,
+        # and `count` records usage afterwards.
         task = replace(task, progress=Progress(), usage=task.usage and Usage(task.usage.min_batch_size))
         if self.size.batches is None:
             return task.batches(self.size.examples)
         return replace(task, batch_size=1, usage=None).batches(self.size.batches)
 
     def count(self, task: TrainingTask, steps: int) -> None:
-        """Add the first steps of a task to its `usage`."""
+        """Record in `task.usage` which examples the first `steps` steps of the task have used."""
         if task.usage is None:
             return
         if self.size.batches is None:
             deque(islice(task.batches(self.size.examples), steps), maxlen=0)
             return
-        # `fit` does not say which batches it took, so the smallest ones count.
+        # `fit` does not say which batches it took, so assume that it took the smallest ones.
         for size in islice(cycle(sorted(self.size.batch_sizes)), steps):
             task.usage.add_next(size, self.size.examples)
 
     def without_short_batches(self, least: int) -> TrainingData:
-        """Return the data without the batches of fewer than `least` examples that a data set makes itself, unless it
-        has no others.
+        """Return the data without batches of fewer than `least` examples, unless all batches are that short.
 
-        This is for a site's policy, which must not rely on assumed sizes, so all batches are counted.
+        This affects only data sets that form their own batches. It enforces the site's policy, which must not rely on
+        estimated sizes, so every batch is counted.
         """
         if not self.size.is_counted:
             return TrainingData(self._examples, count_all=True).without_short_batches(least)
@@ -102,7 +103,8 @@ class TrainingData:
         elif is_tf_dataset(examples):
             part = examples.skip(span.start.batch).take(span.batches)
         else:
-            # Skipped batches must be loaded, which a DataLoader that shuffles does not need.
+            # Skipping batches means loading them. A DataLoader that shuffles has no order to continue, so it skips
+            # none.
             shuffles = "Random" in type(getattr(examples, "sampler", None)).__name__
             first = 0 if shuffles else span.start.batch
             part = _as_tuples(islice(examples, first, first + span.batches))
@@ -115,7 +117,7 @@ def _as_tuples(batches: Iterable[Any]) -> Iterator[Any]:
 
 
 class _Rows(keras.utils.PyDataset):
-    """Arrays, in the batches of `TrainingTask.batches`."""
+    """Serves arrays to `fit` in the batches that `TrainingTask.batches` draws."""
 
     def __init__(self, arrays: tuple[Any, ...], order: Iterator[Array], span: Span) -> None:
         super().__init__()
@@ -159,7 +161,10 @@ class _Selection(keras.utils.PyDataset):
 
 @dataclass(frozen=True)
 class _LongBatches:
-    """Stands for the batch sampler of a DataLoader: its `length` batches of at least `least` indices."""
+    """A batch sampler for a DataLoader that yields only the batches of `sampler` with at least `least` indices.
+
+    `length` is their number.
+    """
 
     sampler: Iterable[Sized]
     least: int

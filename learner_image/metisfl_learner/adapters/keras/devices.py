@@ -12,7 +12,7 @@ from metisfl_learner.learner import LearnerContext
 
 
 def record_placement(context: LearnerContext, model: keras.Model) -> None:
-    """Report device and precision of a built model, and warn if it is on the CPU beside a GPU."""
+    """Record a built model's device and precision, and warn if it is on the CPU although the machine has a GPU."""
     layers = model._flatten_layers()
     narrow = {str(layer.compute_dtype) for layer in layers if layer.compute_dtype != layer.variable_dtype}
     context.placement.mixed_precision = " and ".join(sorted(narrow))
@@ -35,7 +35,7 @@ def record_placement(context: LearnerContext, model: keras.Model) -> None:
 
 
 def _record_tensorflow_device(context: LearnerContext, device: str) -> None:
-    """Report a device of TensorFlow, such as "GPU:0", and warn if it is the CPU beside a GPU."""
+    """Record a TensorFlow device, such as "GPU:0", and warn if it is the CPU although the machine has a GPU."""
     if device.startswith("GPU"):
         context.placement.device = device.lower()
         context.placement.peak_memory = partial(_tensorflow_peak_memory, device)

@@ -22,8 +22,10 @@ class Span(NamedTuple):
 
 
 def spans(start: Position, epoch_batches: int, epochs: int, steps: int | None) -> list[Span]:
-    """Return the spans of a task with this number of `steps`, or else of `epochs`. A whole epoch has `epoch_batches`
-    batches."""
+    """Divide a task into calls of `fit`, beginning at `start`.
+
+    The task lasts `steps` steps if that is given, and otherwise `epochs` epochs of `epoch_batches` batches.
+    """
     if start.batch and (not steps or start.batch >= epoch_batches):
         start = Position(start.epoch + 1)
     if not steps:

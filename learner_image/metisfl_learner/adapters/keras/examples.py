@@ -1,4 +1,4 @@
-"""What `fit` and `evaluate` take as examples, and how many these are."""
+"""Counts and iterates over the kinds of examples that Keras's `fit` and `evaluate` accept."""
 
 from __future__ import annotations
 

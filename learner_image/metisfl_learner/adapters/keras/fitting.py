@@ -36,7 +36,10 @@ class Fitting:
         self._kept = KeptArrays(context, "training-position")
         self.compiled_rate = _rate(model)
         self.logged_examples: int | None = None
-        """If a policy counts rows and the last logs cover only part of an epoch: the least rows behind them."""
+        """The smallest number of examples that the last logs may be based on.
+
+        It is None unless the site's policy counts rows and those logs cover only part of an epoch.
+        """
 
     def run(self, task: TrainingTask, learning_rate: float | None) -> tuple[int, Mapping[str, Any]]:
         """Train for a task, and return the number of steps and the logs of the last epoch. Raises TaskCancelled.
@@ -109,7 +112,7 @@ class _Counter(keras.callbacks.Callback):
         try:
             self._task.report(self.steps / (self._task.steps or self._task.epochs * self._epoch_batches))
         except TaskCancelled:
-            # Not from within `fit`, which would leave the model without its weights on some backends.
+            # Do not raise inside `fit`: on some backends, that would leave the model without its weights.
             self.model.stop_training = True
 
     def on_epoch_end(self, epoch: int, logs: Any = None) -> None:

@@ -1,4 +1,4 @@
-"""What FedProx adds to the gradients of each step, and SCAFFOLD to the weights, for a compiled model."""
+"""Adds FedProx's proximal term and SCAFFOLD's correction to the steps of a compiled Keras model."""
 
 from __future__ import annotations
 
@@ -36,11 +36,14 @@ class StepTerms:
 
     @property
     def applied(self) -> bool:
-        """Whether a step since `set` has had the terms. A model's own train_step may use other optimisers."""
+        """Whether a step has applied the terms since the last call of `set`.
+
+        A model's own train_step may bypass them by using other optimisers.
+        """
         return bool(array_of(self._applied))
 
     def set(self, weights: Weights, task: TrainingTask, full_rate: float) -> None:
-        """Take the terms of a task, which has these weights to begin with.
+        """Set the FedProx and SCAFFOLD terms for a task that starts from `weights`.
 
         If a callback lowers the optimiser's rate below `full_rate`, the correction is lowered by the same factor.
         """
@@ -62,7 +65,7 @@ class StepTerms:
                 correction.assign(task.learning_rate * task.correction[name])
 
     def _add_variables(self, name: str) -> list[Any]:
-        self._model.train_function = None  # to be compiled with them
+        self._model.train_function = None  # Keras must compile the step again to see the new variables.
         return [
             self._optimizer.add_variable(weight.shape, dtype=_precise(weight), name=name)
             for weight in self._model.trainable_variables

@@ -1,4 +1,4 @@
-"""Keras's metrics as a federation's: numbers by name, without an accuracy that does not fit the problem."""
+"""Converts Keras's metrics to numbers by name, and detects an accuracy that does not fit the problem."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from metisfl_learner.adapters.keras.examples import Examples, as_numpy, targets
 from metisfl_learner.warnings.pending_warnings import Warn
 
 ACCURACY = ("accuracy", "acc")
-"""For these names, Keras chooses a metric by the shapes of targets and outputs alone."""
+"""The names of the accuracy metric for which Keras guesses the formula from the shapes of targets and outputs."""
 
 
 def numbers(logs: Mapping[str, Any], warn: Warn, prefix: str = "") -> dict[str, float]:

@@ -36,8 +36,11 @@ class OptimizerState:
             _assign(scale, self._loss_scale.load(_arrays(scale)))
 
     def keep(self, loss: Any) -> None:
-        """Keep the state after a training with this `loss`. While the loss is not finite, each step halves the loss
-        scale, which would not recover."""
+        """Save the optimiser's state for the next task.
+
+        The loss scale is saved only if `loss` is finite, because otherwise every step has halved it, and it would not
+        recover.
+        """
         if self._kept is not None:
             self._kept.save(self._kind(), _arrays(self._variables()))
         if np.isfinite(as_numpy(loss)).all():

@@ -15,7 +15,7 @@ from metisfl_learner.context.usage import Usage
 
 
 def set_up_once(source: Any, stage: str) -> None:
-    """Run the hooks with which a module or a data module prepares itself, and disable them.
+    """Run the preparation hooks of a module or a data module, and then disable them.
 
     Each task has a new Trainer, which would otherwise load and split the data again, or replace trained layers.
     """
@@ -54,7 +54,10 @@ def examples_of(given: Any, source: Any, hook: str) -> Any:
 
 @dataclass(frozen=True)
 class Epochs:
-    """Stands for a DataLoader: each iteration has the next `length` of a task's batches."""
+    """Takes the place of a DataLoader for the Trainer.
+
+    Each iteration over it yields the next `length` batches of the task.
+    """
 
     batches: Iterator[Any]
     length: int
@@ -78,7 +81,10 @@ def without_last(batches: Iterable[Any], an_epoch: int, usage: Usage | None) -> 
 
 
 def held_out(examples: Batches, batch_size: int) -> Iterable[Any] | None:
-    """Return the user's own DataLoader, or else batches of this size; None without examples."""
+    """Return the validation batches for the Trainer: the user's own DataLoader, or else batches of `batch_size`.
+
+    Returns None if there are no examples.
+    """
     if not examples.examples:
         return None
     if isinstance(examples, LoaderBatches):
@@ -88,7 +94,7 @@ def held_out(examples: Batches, batch_size: int) -> Iterable[Any] | None:
 
 @dataclass(frozen=True)
 class _Passes:
-    """Stands for a DataLoader: each iteration has all held-out examples."""
+    """Takes the place of a DataLoader for the Trainer. Each iteration over it yields all held-out examples."""
 
     examples: Batches
     batch_size: int

@@ -20,9 +20,10 @@ from metisfl_learner.learner import TrainingTask
 
 
 class Fitting:
-    """Continues the last task's progress, adds `terms` to the steps, and stops after the task's epochs.
+    """Provides the Trainer's hooks for one training task.
 
-    A task with steps is one epoch.
+    They restore the last task's progress, add the FedProx and SCAFFOLD terms to each step, and stop after the task's
+    epochs. A task that is given in steps runs as one epoch.
     """
 
     def __init__(
@@ -54,8 +55,9 @@ class Fitting:
         }
 
     def without_terms(self, module: nn.Module) -> set[str]:
-        """Return the names of the parameters that never got the terms, as Lightning has seen no step of their
-        optimisers."""
+        """Return the names of the parameters that got no FedProx or SCAFFOLD term, because Lightning saw no step of
+        their optimisers.
+        """
         stepped = {id(parameter) for optimizer in self._with_terms for parameter in _parameters(optimizer)}
         missed = {id(parameter) for optimizer in self._terms for parameter in _parameters(optimizer)} - stepped
         return {name for name, each in parameters_in_state(module).items() if id(each) in missed or not stepped}
@@ -88,7 +90,8 @@ class Fitting:
             self.steps += 1
         self._last_step = trainer.global_step
         if isinstance(outputs, Mapping) and outputs.get("loss") is not None:
-            loss = outputs["loss"] * trainer.accumulate_grad_batches  # Lightning has divided it
+            # Lightning has divided the loss by the number of accumulated batches.
+            loss = outputs["loss"] * trainer.accumulate_grad_batches
             self.means.add({"train_loss": Mean(loss, batch_size(batch) or 1)})
 
     def _count_epoch(self, trainer: Any, module: Any) -> None:

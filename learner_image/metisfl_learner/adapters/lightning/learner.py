@@ -139,7 +139,8 @@ class LightningLearner(ModuleLearner):
         ):
             trainer.fit(self.model, self._epochs(batches, task), self._held_out())
             self._progress.keep(trainer, fitting.means.result())
-            trainer.optimizers = []  # a Trainer has reference cycles, so their state would be freed late
+            # Free the optimisers' state now. A Trainer has reference cycles, so it is itself freed late.
+            trainer.optimizers = []
         warn_if_given(self.context, task, "learning_rate", "configure_optimizers() sets it", fitting.learning_rates)
         trained = self._weights()
         without_terms = {self._tensor_names.of(name) for name in fitting.without_terms(self.model)}
@@ -169,7 +170,8 @@ class LightningLearner(ModuleLearner):
         size = self._train.size(task)
         length = task.steps or an_epoch
         ends_with_one_example = isinstance(self._train, DatasetBatches) and self.train_examples % size == 1
-        ends_with_one_example &= an_epoch * size > self.train_examples  # unless it is merged with the batch before
+        # The last example is not alone if it was merged into the previous batch.
+        ends_with_one_example &= an_epoch * size > self.train_examples
         if ends_with_one_example and normalises_batches(self.model):
             batches = without_last(batches, an_epoch, task.usage)
             length -= length // an_epoch

@@ -1,6 +1,6 @@
-"""What a Trainer continues with in the next task: counters, optimisers, schedulers and the loss scale.
+"""Stores what a Trainer needs to continue in the next task: counters, optimisers, schedulers and the loss scale.
 
-Lightning's checkpoints have the same, but also the model, and they are loaded with pickle.
+Lightning's own checkpoints are not used, because they also contain the model and are loaded with pickle.
 """
 
 from __future__ import annotations
@@ -32,7 +32,9 @@ class KeptProgress:
         self._warn = context.warn
         self._keep_optimizer = keep_optimizer
         self._settings: list[str] = []
-        """For each optimiser of the task in progress, what configure_optimizers() has made of it and its schedulers."""
+        """For each optimiser of the current task, a description of the settings that configure_optimizers() gave it and
+        its schedulers.
+        """
         self._loss_scale: dict[str, Any] = {}
         """The state of the precision plug-in with which the task in progress began."""
 
@@ -47,7 +49,10 @@ class KeptProgress:
         loop._batches_that_stepped = logged_step
 
     def restore(self, trainer: Any) -> None:
-        """Continue where the last task ended, with today's settings. The Trainer must have created its optimisers."""
+        """Restore the progress of the last task, but keep the settings that configure_optimizers() has just made.
+
+        The Trainer must have created its optimisers.
+        """
         self._settings = [_settings(trainer, optimizer) for optimizer in trainer.optimizers]
         self.restore_counters(trainer)
         self._loss_scale = trainer.precision_plugin.state_dict()
@@ -57,7 +62,8 @@ class KeptProgress:
         saved = torch.load(io.BytesIO(stored.tobytes()), map_location="cpu", weights_only=True)
         kinds = _kinds(trainer)
         if "settings" in saved:
-            kinds[1] = saved["kinds"][1]  # the optimisers' defaults, which are part of the settings
+            # Ignore the optimisers' defaults here. They are compared below, as part of the settings.
+            kinds[1] = saved["kinds"][1]
         if saved["kinds"] != kinds:
             self._warn("OptimizerChanged", "the optimisers, schedulers or precision have changed, and start anew")
             return
@@ -127,7 +133,11 @@ def _settings(trainer: Any, optimizer: Any) -> str:
 
 
 def _kinds(trainer: Any) -> list[Any]:
-    """Return what a stored state depends on."""
+    """Describe the Trainer's setup, which must be unchanged for a stored state to be restored.
+
+    The description has the classes of the stateful parts, the optimisers' defaults, the parameters' shapes and the
+    precision.
+    """
     groups = [group for optimizer in trainer.optimizers for group in optimizer.param_groups]
     return [
         [type(part).__name__ for part in _stateful(trainer)],

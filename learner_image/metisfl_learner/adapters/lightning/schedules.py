@@ -15,8 +15,11 @@ _SETTINGS = ("base_lrs", "T_max", "T_0", "total_steps", "total_iters", "step_siz
 
 
 def contradicts(scheduler: Any, stored: Mapping[str, Any]) -> bool:
-    """Return whether a new scheduler visibly has other settings than the one whose state this is. This is all that can
-    be known about a state of release 0.2, which lacks the settings that it began with."""
+    """Return whether a new scheduler's settings visibly differ from those in a stored state.
+
+    States of release 0.2 do not record their initial settings, so this comparison is the only way to notice a change in
+    them.
+    """
     if isinstance(scheduler, LambdaLR) and "_last_lr" in stored:
         # Its functions are not in the state.
         factors = [function(stored["last_epoch"]) for function in scheduler.lr_lambdas]

@@ -96,7 +96,10 @@ class Trainers:
                 raise
 
     def _set_up(self, trainer: Any, module: Any, stage: str) -> None:
-        """Runs when the Trainer has its data and the callbacks of configure_callbacks()."""
+        """Check the Trainer's callbacks, and attach the data module's hooks.
+
+        This runs once the Trainer has its data and the callbacks of configure_callbacks().
+        """
         _check_callbacks(trainer)
         # A Trainer takes either batches or a data module, but hooks such as on_after_batch_transfer() must still run.
         trainer._data_connector._datahook_selector.datamodule = self._datamodule

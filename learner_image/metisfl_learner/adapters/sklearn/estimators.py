@@ -1,8 +1,8 @@
-"""What scikit-learn's estimators have learnt, as named arrays: made without training, read, and replaced.
+"""Creates, reads and replaces the fitted arrays of scikit-learn's estimators.
 
-Two kinds of estimators can be averaged. Most have weights, such as `coef_`. Naive Bayes and MiniBatchKMeans *count*:
-they consist of statistics of the examples that they have seen. Those travel as sums over examples instead of means, so
-that their average weighs every example alike, whichever learner has it.
+Two kinds of estimators can be averaged. Most have weights, such as `coef_`. Naive Bayes and MiniBatchKMeans are
+*counting* estimators: they consist of statistics of the examples that they have seen. These statistics are sent as sums
+instead of means, so that averaging gives every example the same weight, whichever learner has it.
 """
 
 from __future__ import annotations
@@ -24,13 +24,15 @@ _WEIGHTS = ("coef_", "coefs_", "class_count_", "_counts")
 """The attributes that hold weights. Every estimator that can be averaged has one of them."""
 
 _MEANS = {"theta_": "class_count_", "var_": "class_count_", "cluster_centers_": "_counts"}
-"""Arrays of estimators that count, whose rows are means over examples, and the attribute with their numbers."""
+"""Maps each attribute of a counting estimator whose rows are means to the attribute with the numbers of examples behind
+them.
+"""
 
 _DERIVED = frozenset({"class_prior_", "class_log_prior_", "feature_log_prob_", "feature_all_"})
 """The attributes that are computed from counts."""
 
 _SCALARS = frozenset({"intercept_", "t_"})
-"""Numbers that training continues from. Others, such as the last loss, are only for people."""
+"""The scalar attributes that training continues from. Other scalars, such as the last loss, are only informative."""
 
 _TINY = float(np.finfo(np.float64).tiny)
 
@@ -47,8 +49,10 @@ def steps_per_example(estimator: Any) -> bool:
 
 
 def step_on_batch(estimator: Any, x: Any, y: Any) -> None:
-    """Take one step with an estimator that steps for each example: the mean of those steps, all from the same
-    weights."""
+    """Take one step on a whole batch with an estimator that normally steps for each example.
+
+    The step is the mean of the examples' steps, each taken from the same weights.
+    """
     before = read(estimator)
     total = {name: np.zeros(values.shape) for name, values in before.items()}
     for row in range(len(y)):
@@ -158,6 +162,9 @@ def as_rows(x: Any) -> Any:
 
 
 def _untrained(estimator: Any, x: Any, y: Any, classes: Array | None) -> Any:
+    """Return a copy of the estimator with all of its fitted attributes, set to their initial values. scikit-learn
+    creates these attributes only in fitting, so the copy is fitted briefly and then reset.
+    """
     model = clone(estimator)
     name = type(model).__name__
     parameters = model.get_params()
@@ -166,7 +173,8 @@ def _untrained(estimator: Any, x: Any, y: Any, classes: Array | None) -> Any:
     labels = {} if classes is None else {"classes": classes}
     with warnings.catch_warnings():
         warnings.simplefilter("ignore", ConvergenceWarning)
-        warnings.filterwarnings("ignore", "Got `batch_size`")  # It is about these few rows, not about the training.
+        # That warning is about these few rows, not about the real training.
+        warnings.filterwarnings("ignore", "Got `batch_size`")
         if counts(model):
             rows = np.arange(max(x.shape[0], parameters.get("n_clusters", 1))) % x.shape[0]
             model.partial_fit(x[rows], y[rows], **labels)
@@ -174,7 +182,7 @@ def _untrained(estimator: Any, x: Any, y: Any, classes: Array | None) -> Any:
             rows = np.arange(2)
             _allocate(model, x[rows % x.shape[0]], y[rows % len(y)], labels)
         else:
-            # Every class once.
+            # Use one example of each class.
             targets = classes if y.ndim == 1 else np.eye(len(classes), dtype=np.int64)
             _allocate(model, x[np.arange(len(classes)) % x.shape[0]], targets, labels)
     if not any(hasattr(model, name) for name in _WEIGHTS):
@@ -193,7 +201,7 @@ def _allocate(model: Any, x: Any, y: Any, labels: dict[str, Array]) -> None:
     """Give an estimator its weights: a neural network random ones, as it draws them itself, and others zeros."""
     parameters = model.get_params()
     if hasattr(model, "partial_fit") and "learning_rate_init" in parameters:
-        # It draws them in its first step, and this one is too small to change them.
+        # A neural network draws its weights in its first step. With this learning rate, the step does not change them.
         model.set_params(learning_rate_init=_TINY).partial_fit(x, y, **labels)
         model.set_params(learning_rate_init=parameters["learning_rate_init"])
         del model._optimizer
@@ -231,7 +239,9 @@ def _fitted(name: str, transformer: Any, x: Any) -> Any:
 
 
 def _steps(model: Any) -> list[tuple[str, Any]]:
-    """Return the steps whose arrays travel, each with the beginning of their names."""
+    """Return the steps whose arrays are sent (the scalers and the final estimator), each with the prefix of its arrays'
+    names.
+    """
     if not isinstance(model, Pipeline):
         return [("", model)]
     travelling = [(f"{name}.", step) for name, step in model.steps[:-1] if isinstance(step, scalers.SCALERS)]
@@ -239,7 +249,7 @@ def _steps(model: Any) -> list[tuple[str, Any]]:
 
 
 def _places(step: Any) -> Iterator[tuple[str, Any, Any]]:
-    """Yield the name of each fitted array, and where it is: a dictionary or a list, and the key."""
+    """Yield (name, container, key) for each fitted array of a step, where `container[key]` is the array."""
     values = vars(step)
     for name in sorted(values):
         public = name.endswith("_") and not name.startswith("_")

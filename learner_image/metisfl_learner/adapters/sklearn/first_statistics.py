@@ -1,4 +1,7 @@
-"""Version 0 of estimators that count. Every site gets it, and it is never masked, so it must not contain a row."""
+"""Makes the initial model (version 0) of estimators that consist of statistics, such as naive Bayes and k-means.
+
+Every site receives version 0, and secure aggregation does not mask it, so it must not reveal a single row.
+"""
 
 from __future__ import annotations
 
@@ -9,7 +12,7 @@ from sklearn.preprocessing import StandardScaler
 from sklearn.utils import check_random_state
 
 MIN_ROWS = 5
-"""Statistics in version 0 are those of at least this many rows."""
+"""The smallest number of rows that a statistic in version 0 may be computed from."""
 
 FAINT = 1e-6
 """The weight of a cluster in version 0, which training outweighs at once."""

@@ -39,17 +39,23 @@ Examples: TypeAlias = tuple[Any, Any]
 """Inputs (an array, a sparse matrix or a table) and targets; None as targets for clustering."""
 
 _MASS = "examples"
-"""A number that travels with estimators that count: as how many examples the data of each learner count."""
+"""The name of a scalar that is sent with counting estimators, such as naive Bayes.
+
+Each learner weights its rows so that together they count as this many examples.
+"""
 
 _MULTI_LABEL = "multi_label"
-"""Marks a classifier of independent labels, whose other arrays look like those of a classifier of exclusive classes."""
+"""The name of a flag in the weights that marks a multi-label classifier.
+
+Its other arrays look like those of an ordinary classifier.
+"""
 
 _CALL = 10_000
 """The approximate number of examples in a call of `partial_fit`."""
 
 
 class _Transformed(NamedTuple):
-    """The inputs of a pipeline's last step."""
+    """The cached inputs of a pipeline's last step, with the scalers' arrays that produced them."""
 
     scaled_by: list[bytes]
     x: Any
@@ -402,7 +408,7 @@ def _add_regression(pooled: PooledMetrics, y: Array, predicted: Array) -> None:
 def _add_scores(pooled: PooledMetrics, estimator: Any, x: Any, targets: Array, classes: int) -> None:
     has_probabilities = hasattr(estimator, "predict_proba")
     if classes == 2 and hasattr(estimator, "decision_function"):
-        # It ranks better than probabilities, which round to 1. But only for some losses is it a logit.
+        # The decision function ranks better than probabilities, which round to 1. It is a logit only for some losses.
         pooled.add_scores(targets, estimator.decision_function(x))
         if has_probabilities and CALIBRATION in pooled.names:
             pooled.add_risks(targets, estimator.predict_proba(x)[:, 1])

@@ -55,7 +55,7 @@ _UNDERFLOW = 1e-150
 
 
 def require_private(model: Any, *, shared_noise: bool = False) -> None:
-    """Raises ValueError unless this estimator or pipeline can be trained with differential privacy."""
+    """Check that an estimator or pipeline can be trained with differential privacy. Raises ValueError if it cannot."""
     estimator = estimators.split(model)[1]
     name = type(estimator).__name__
     if type(estimator) not in _LOSSES:
@@ -120,7 +120,8 @@ def submit(model: Any, x: Any, y: Array, task: TrainingTask, privacy: PrivateTra
     weights = _weights(estimator, columns)
     (batch,) = task.batches(len(y))
     total = _batch_sum(estimator, weights, x[batch], y[batch], privacy)
-    # As much as the proximal step of `descend` shrinks the coefficients, which is stable for every learning rate.
+    # This gradient shrinks the coefficients as much as the proximal step of `descend`, which is stable for every
+    # learning rate.
     penalty = privacy.expected_batch_size / privacy.clip_norm * l2 / (1 + task.learning_rate * l2) * weights
     penalty[:, columns:] = 0
 
@@ -182,6 +183,7 @@ def _errors(estimator: Any, scores: Array, y: Array) -> Array:
 
 
 def _clipped_sum(errors: Array, rows: Any, privacy: PrivateTraining) -> Array:
+    """Return the sum of the clipped gradients of all rows or persons, in multiples of the clipping norm."""
     shape = errors.shape[1], rows.shape[1]
     if privacy.persons is not None:
         # The closed form of the norm of a sum would be imprecise if a person's rows cancel each other.
@@ -199,7 +201,9 @@ def _norms(rows: Any) -> Array:
 
 
 def _penalties(estimator: Any, units: int) -> tuple[float, float]:
-    """Return the factors of ‖w‖₁ and of ‖w‖² / 2 beside the mean loss."""
+    """Return the strengths of the L1 and L2 penalties: the factors of ‖w‖₁ and ‖w‖² / 2 that are added to the mean
+    loss.
+    """
     strength = 1 / (estimator.C * units) if type(estimator) is linear.LogisticRegression else estimator.alpha
     penalty = getattr(estimator, "penalty", "elasticnet")
     if penalty is None:

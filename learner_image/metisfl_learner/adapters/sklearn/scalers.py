@@ -1,4 +1,4 @@
-"""The steps of a pipeline that travel with the model: fitted at one site, and used by all."""
+"""Handles a pipeline's scalers, which are fitted at one site and sent with the model so that all sites use them."""
 
 from __future__ import annotations
 
@@ -19,7 +19,9 @@ TOO_LARGE = 10
 """A scaler does not fit a column if its results are this many times larger than those of one fitted to the column."""
 
 _GRID = 8
-"""Bounds are rounded to between this many and twice as many steps for a column's range."""
+"""The coarseness of a scaler's rounded bounds: a column's range is divided into between this many and twice as many
+steps.
+"""
 
 
 def copied(scaler: Any) -> Any:
@@ -28,8 +30,10 @@ def copied(scaler: Any) -> Any:
 
 
 def fitted(scaler: Any, x: Any) -> Any:
-    """Return a copy that is fitted to `x`. Minima and maxima are rounded outwards, as they are values of single
-    rows."""
+    """Return a copy of the scaler that is fitted to `x`.
+
+    Minima and maxima are rounded outwards, because they would reveal the values of single rows.
+    """
     scaler = copied(scaler).fit(x)
     if isinstance(scaler, MinMaxScaler):
         bounds = _rounded(scaler.data_min_, scaler.data_max_)
@@ -65,8 +69,10 @@ def _magnitudes(x: Any) -> Array:
 
 
 def _rounded(low: Array, high: Array) -> Array:
-    """Return two rows that enclose `low` and `high`. Steps are powers of two, so that bounds such as 0 and 1 stay
-    exact."""
+    """Round `low` down and `high` up, and return them as two rows.
+
+    The rounding steps are powers of two, so that bounds such as 0 and 1 stay exact.
+    """
     varies = high > low
     step = 2 ** np.floor(np.log2(np.where(varies, high - low, 1) / _GRID))
     return np.where(varies, [np.floor(low / step) * step, np.ceil(high / step) * step], low).astype(low.dtype)

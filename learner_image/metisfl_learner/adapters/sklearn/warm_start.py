@@ -78,6 +78,7 @@ def _dense_row(row: Any) -> Array:
 
 
 def _warn_of_offset(context: LearnerContext, estimator: Any, x: Any, y: Array) -> None:
+    """Warn if the global model's mean residual at this site is both large and statistically significant."""
     residuals = y.reshape(len(y), -1) - estimator.predict(x).reshape(len(y), -1)
     offset = residuals.mean(axis=0)
     variance = residuals.var(axis=0)

@@ -18,11 +18,12 @@ _SHOWN_LAYERS = 8
 
 
 def frozen_norms(model: nn.Module, warn: Callable[[str, str], None]) -> list[nn.Module]:
-    """Return the layers with running statistics that were put into evaluation mode in order to freeze them.
+    """Return the normalisation layers that the user has frozen by putting them into evaluation mode.
 
-    The mode alone does not show that, because pretrained models are often loaded in it. Either the layer needs no
-    gradients, or it was singled out: its parent is in training mode, and has no other layer that looks just loaded.
-    `warn` gets the names of the frozen layers, and of those for which the intention is unclear.
+    The mode alone does not show this intention, because pretrained models are often loaded in evaluation mode. A layer
+    counts as frozen if it needs no gradients, or if it was singled out: its parent is in training mode, and none of its
+    siblings seems to be in evaluation mode merely from loading. `warn` gets the names of the frozen layers, and of
+    those for which the intention is unclear.
     """
     frozen: dict[str, nn.Module] = {}
     unclear = []
@@ -53,7 +54,10 @@ def frozen_norms(model: nn.Module, warn: Callable[[str, str], None]) -> list[nn.
 
 
 def _looks_loaded(module: nn.Module) -> bool:
-    """Return whether a module is in evaluation mode, although that has no effect on it and it was not frozen."""
+    """Return whether a module seems to be in evaluation mode only because it was loaded that way.
+
+    That is assumed if the mode has no effect on the module, and its parameters are not frozen.
+    """
     if module.training or isinstance(module, _NormBase | _DropoutNd):
         return False
     return next(module.parameters(), None) is None or not _needs_no_gradients(module)

@@ -57,8 +57,11 @@ class Batches(Protocol):
         ...
 
     def for_training(self, task: TrainingTask, done: int) -> Iterator[Any]:
-        """Yield as many batches as the task asks for. If it asks for steps, batches in a fixed order continue after the
-        `done` ones of earlier tasks. Reports progress, and so may raise TaskCancelled."""
+        """Yield the batches of a training task.
+
+        `done` is the number of batches that earlier tasks took. If the task is given in steps and the data have a fixed
+        order, the batches continue from there. This reports progress, and so may raise TaskCancelled.
+        """
         ...
 
     def for_evaluation(self, size: Callable[[], int]) -> Iterable[Any]:
@@ -121,7 +124,7 @@ class Columns(Dataset[Any]):
 
     @property
     def targets(self) -> Tensor | None:
-        """The last column of a tuple; of a dictionary, the one with the name of targets."""
+        """The column of targets: the last one of a tuple, or the one of a dictionary whose name is in TARGETS."""
         if self._names is None:
             return self.tensors[-1]
         return next((column for name, column in zip(self._names, self.tensors, strict=True) if name in TARGETS), None)
@@ -188,7 +191,7 @@ def _together_or_alone(collate: Collate, examples: list[Any]) -> list[Any]:
 
 
 class LoaderBatches:
-    """A DataLoader as it is, with its own batch size, sampler, collate_fn and workers."""
+    """Takes batches from the user's DataLoader, with its own batch size, sampler, collate_fn and workers."""
 
     def __init__(self, name: str, loader: DataLoader[Any]) -> None:
         self.source = self._loader = loader
@@ -253,8 +256,10 @@ def _least_rows(usage: Usage | None) -> int:
 
 
 def _from_batch(start: int, loader: DataLoader[Any]) -> Iterable[Any]:
-    """Return the rest of a pass over a loader; a whole pass if the loader shuffles, as it then has no order to
-    continue."""
+    """Return the loader's batches from number `start` to the end of the pass.
+
+    A loader that shuffles has no order to continue, so it gives a whole pass.
+    """
     if not start or isinstance(_sampler_of(loader), RandomSampler | SubsetRandomSampler | WeightedRandomSampler):
         return loader
     if (indices := _indices_of(loader)) is None:
@@ -278,8 +283,11 @@ def _counted(batches: Iterable[Any], examples: int, usage: Usage, least: int) ->
 
 
 def _with_rows(loader: Any) -> Iterator[tuple[Any, Array | None, int]]:
-    """Yield each batch with its different rows, if the loader shows them, and the length of their data set. A sampler
-    may draw a row twice."""
+    """Yield each batch with the indices of its distinct rows and the length of the data set.
+
+    The indices are None if the loader does not reveal them. Duplicates are removed because a sampler may draw a row
+    twice.
+    """
     indices = _indices_of(loader)
     if indices is None or not isinstance(loader.dataset, Sized) or not getattr(loader, "in_order", True):
         yield from ((batch, None, 0) for batch in loader)
@@ -338,8 +346,10 @@ def _examples_of(name: str, loader: DataLoader[Any]) -> int:
 
 
 def batch_size(batch: Any) -> int:
-    """Return how many examples a batch has: the length of its first tensor, and of the targets in a tuple. 0 if it has
-    another form."""
+    """Return the number of examples in a batch, or 0 if its form is unknown.
+
+    This is the length of a dictionary's first tensor, or of a tuple's last one, which holds the targets.
+    """
     if isinstance(batch, Tensor):
         return batch.size(0) if batch.ndim else 0
     if isinstance(batch, Mapping):
@@ -398,8 +408,11 @@ def mapped(function: Callable[[Any], Any], batch: Any) -> Any:
 
 
 def labels_of(dataset: Dataset[Any]) -> Array | None:
-    """Return the class of each example, if a data set tells it without reading all examples: those of tensors, of
-    dictionaries in a list, of Hugging Face, and with `targets`, as torchvision has them."""
+    """Return the class of each example, or None if that would require loading all examples.
+
+    This works for tensors, lists of dictionaries, Hugging Face data sets, and data sets with `targets`, such as
+    torchvision's.
+    """
     if isinstance(dataset, Subset):
         labels = labels_of(dataset.dataset)
         return None if labels is None else labels[np.asarray(dataset.indices)]

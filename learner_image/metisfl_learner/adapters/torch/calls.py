@@ -60,6 +60,7 @@ def _joined_crops(crops: Any) -> dict[str, Tensor]:
 
 
 def _with_names(model: nn.Module, batch: Mapping[str, Any]) -> tuple[Any, Any]:
+    """Call the model with a dictionary's tensors as keyword arguments, and return its outputs and the targets."""
     label = next((name for name in TARGETS if name in batch), None)
     targets = None if label is None else batch[label]
     inputs = {name: value for name, value in batch.items() if name != label and isinstance(value, Tensor)}

@@ -30,7 +30,7 @@ def move_to_device(context: LearnerContext, model: nn.Module, loss: object = Non
 
 
 def record_device(context: LearnerContext, device: torch.device) -> None:
-    """Report where a model is, and warn if that is the CPU beside a GPU."""
+    """Record the model's device in `context.placement`, and warn if it is the CPU although the machine has a GPU."""
     placement = context.placement
     if device.type == "cpu":
         warn_of_unused_gpu(

@@ -80,8 +80,11 @@ def _export_whole(model: Any, folder: Path, context: LearnerContext, batch: Any,
 
 
 def _export_adapter(model: Any, folder: Path, context: LearnerContext, batch: Any) -> None:
-    """Write only the adapter, and check it. The adapter gives another model if the federation's base is not the
-    pretrained one, for example because of a new layer, or of trained layers that PEFT does not save."""
+    """Write only the adapter, and check that it gives the trained model when it is loaded onto the pretrained base.
+
+    It does not if the federation's base differs from the pretrained one, for example by a new layer, or by trained
+    layers that PEFT does not save.
+    """
     base = model.get_base_model() if merging.is_wrapped(model) else model
     name = getattr(base, "name_or_path", "")
     if not name:
@@ -116,7 +119,7 @@ def _base_loader(base: Any) -> Callable[[str], Any]:
     options = {}
     quantizer = getattr(base, "hf_quantizer", None)
     if quantizer is not None and not quantizer.pre_quantized:
-        # In a configuration, it would say that the checkpoint is quantised already.
+        # If the configuration kept this setting, it would mean that the checkpoint is already quantised.
         del config.quantization_config
         options["quantization_config"] = quantizer.quantization_config
     elif quantizer is not None:

@@ -29,7 +29,7 @@ def accelerators_of(tensors: Iterable[Tensor]) -> list[torch.device]:
 
 @contextmanager
 def seeded(seed: int, tensors: Iterable[Tensor] = ()) -> Iterator[None]:
-    """Draw the numbers of this seed on the CPU and where `tensors` are. The earlier numbers continue afterwards."""
+    """Seed the generators of the CPU and of the devices of `tensors` during the block, and restore them afterwards."""
     with ExitStack() as restore:
         restore.callback(torch.set_rng_state, torch.get_rng_state())
         torch.default_generator.manual_seed(seed)

@@ -1,4 +1,4 @@
-"""What FedProx adds to the gradients of each step, and SCAFFOLD to the weights."""
+"""Adds FedProx's proximal term to the gradients of each step, and SCAFFOLD's correction to the weights."""
 
 from __future__ import annotations
 
@@ -69,7 +69,8 @@ class Correction:
         """Add the correction to the gradients instead of the weights. Call this after each backward pass, and only with
         plain SGD. With momentum or Adam, it makes training diverge, so use `add_to_weights` instead."""
         for parameter, correction in self._corrections:
-            # Without a gradient of its own it is moved as well: its mean over all learners is not zero.
+            # Correct a parameter even if it has no gradient here, because its mean gradient over all learners is not
+            # zero.
             if parameter.grad is None:
                 parameter.grad = scale * correction
             else:
@@ -78,7 +79,10 @@ class Correction:
 
 @dataclass
 class StepTerms:
-    """What a task adds to each step of some parameters. `learning_rate` is the task's."""
+    """Applies a task's FedProx term and SCAFFOLD correction around each optimiser step.
+
+    `learning_rate` is the task's.
+    """
 
     learning_rate: float
     proximal: ProximalTerm | None = None
@@ -95,8 +99,10 @@ class StepTerms:
 
 
 def _schedule_factors(optimizers: Iterable[Any]) -> dict[int, float]:
-    """Return the fraction of the full learning rate that a scheduler has left, by the id of each parameter that it
-    slows."""
+    """Return the current learning rate as a fraction of the full one, by parameter id.
+
+    Parameters at their full rate are left out.
+    """
     factors: dict[int, float] = {}
     for optimizer in optimizers:
         for group in getattr(optimizer, "param_groups", ()):

@@ -47,8 +47,11 @@ class KeptState:
 
 
 def _encode(description: list[Any], state: dict[Any, dict[str, Any]]) -> Iterator[Flat]:
-    """Yield the aligned parts of a stored state: the size of a document of `torch.save`, the document, and the bytes of
-    each tensor that it has a placeholder for. Inside the document, tensors would be copied twice in each direction."""
+    """Yield the bytes of an optimiser's state for storage, each part padded to the alignment.
+
+    The parts are the size of a `torch.save` document, that document with placeholders for tensors, and the bytes of
+    each tensor. Tensors stay outside the document, because saving and loading would each copy them twice.
+    """
     outline = {index: _with_placeholders(values) for index, values in state.items()}
     file = io.BytesIO()
     torch.save({"optimizer": description, "state": outline}, file)
@@ -73,7 +76,7 @@ def _padding(size: int) -> int:
 
 
 def _decode(stored: Flat) -> Any:
-    """Return the document, with tensors that share the memory of `stored`."""
+    """Decode what `_encode` has produced. The tensors in the result share the memory of `stored`."""
     if stored[: len(_ZIP)].tobytes() == _ZIP:
         return _load(stored)  # Earlier releases stored only a document, with the tensors in it.
     end = _ALIGNMENT + int.from_bytes(stored[:8].tobytes(), "big")

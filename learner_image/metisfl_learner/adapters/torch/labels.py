@@ -15,8 +15,10 @@ IGNORED = -100
 
 
 def predicted_tokens(model: nn.Module, batch: Any) -> int | None:
-    """Return how many labels count in the loss that a model computes for a dictionary; None unless they belong to
-    tokens."""
+    """Return the number of tokens that count in the loss which the model computes for a batch.
+
+    Returns None unless the batch is a dictionary with a label for each token.
+    """
     if not isinstance(batch, Mapping):
         return None
     labels = next((batch[name] for name in TARGETS if name in batch), None)

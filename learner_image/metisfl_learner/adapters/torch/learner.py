@@ -238,6 +238,7 @@ class TorchLearner(ModuleLearner):
             self.model.zero_grad(set_to_none=True)  # frees memory for the caller's copy
 
     def _train_module(self, weights: Weights, task: TrainingTask, trained: Callable[[], Weights]) -> TrainingResult:
+        """Train the module for a task. `trained` is called afterwards to get the weights, as copies or as views."""
         if task.privacy is not None and task.privacy.is_shared:
             return self._submit_gradients(weights, task, task.privacy)
         with self._during_training(weights, task) as batches:
@@ -384,7 +385,7 @@ class TorchLearner(ModuleLearner):
         if self._lr_schedule is not None:
             self._lr_schedule.scheduler_after(1, optimizer)
         if self.context.private_training:
-            _ = self._private_gradients  # raises now what it refuses
+            _ = self._private_gradients  # Creating it raises now if the model cannot be trained privately.
         if self.context.shared_noise:
             self._shared_parameters()
         # Private training never gives the collate function several examples.
@@ -436,6 +437,7 @@ class TorchLearner(ModuleLearner):
                 steps.take_with(self._private_gradients.noisy_mean(indices.tolist(), privacy))
 
     def _submit_gradients(self, weights: Weights, task: TrainingTask, privacy: PrivateTraining) -> TrainingResult:
+        """Submit the clipped gradient sums of one batch, for a step with shared noise. The weights stay unchanged."""
         with self._during_training(weights, task):
             self._set_mode(training=True)
             parameters = self._shared_parameters()
@@ -452,8 +454,10 @@ class TorchLearner(ModuleLearner):
         return TrainingResult(weights, self.train_examples)
 
     def _shared_parameters(self) -> dict[str, nn.Parameter]:
-        """Return the trainable parameters by their first names in the federation. Raises ValueError if one is not
-        sent."""
+        """Return the trainable parameters by their names in the federation, with the first name for tied ones.
+
+        Raises ValueError if one is not sent.
+        """
         parameters = self._trainable_parameters()
         in_state = parameters_in_state(self.model)
         names = first_names(in_state, self._roles.sent)
@@ -493,7 +497,9 @@ class TorchLearner(ModuleLearner):
         return loss.mean().or_weight(self._loss_weight(batch, 1))
 
     def _needs_whole(self, batch: Any, parts: list[Any]) -> bool:
-        """Return whether the loss of a batch is not the mean of its parts' losses."""
+        """Return whether the loss must be computed on the whole batch, because it is not the mean of the micro-batches'
+        losses.
+        """
         if self._coupling is None:
             self._coupling = self._coupling_in(parts)
             few_examples = min(max(2, batch_size(parts[0])), 4)
@@ -507,6 +513,7 @@ class TorchLearner(ModuleLearner):
         return self._coupling is not Coupling.NONE
 
     def _coupling_in(self, batches: Iterable[Any]) -> Coupling | None:
+        """Test on these batches how a custom loss makes examples depend on each other. The model stays unchanged."""
         if (loss := self._loss.custom) is None:
             return Coupling.NONE
         loss_unchanged = _unchanged(loss) if isinstance(loss, nn.Module) else nullcontext()
@@ -558,6 +565,6 @@ def _is_plain_group(group: Mapping[str, Any]) -> bool:
 
 @contextmanager
 def _unchanged(model: nn.Module) -> Iterator[None]:
-    """Restore a model's buffers, such as running statistics, and PyTorch's random numbers."""
+    """Run the block with a fixed seed, and then restore the model's buffers and PyTorch's random state."""
     with restored_buffers(model), seeded(0, model.parameters()):
         yield

@@ -21,7 +21,9 @@ LossFunction: TypeAlias = Callable[[Any, Any], Tensor]
 
 
 def scores_of(outputs: Any) -> Any:
-    """Return the tensor of a model's outputs: `logits` of those that return several things, as Hugging Face's do."""
+    """Return the scores in a model's outputs: their `logits` if they have these, as Hugging Face's do, and otherwise
+    the outputs themselves.
+    """
     scores = _output(outputs, "logits")
     return outputs if scores is None else scores
 
@@ -55,12 +57,15 @@ class Loss:
 
     @property
     def whole_call(self) -> ClassificationCall | None:
-        """The classification call, unless the loss has further terms."""
+        """The call of a classification loss if its result is the whole loss, and None if the loss has further terms."""
         return self.call if self.call is not None and self.call.result is self.value else None
 
     def has_own_labels(self, scores: Any, targets: Any) -> bool:
-        """Return whether these are a classifier's scores and labels. They take precedence over the arguments of the
-        call, as margins and smoothing change them for the loss only."""
+        """Return whether the accuracy can be computed directly from these scores and class labels.
+
+        They are preferred to the arguments of the classification loss, which margins or label smoothing may have
+        changed.
+        """
         if not (isinstance(scores, Tensor) and isinstance(targets, Tensor)) or targets.is_floating_point():
             return False
         has_labels = scores.ndim == 2 and scores.shape[1] > 1 and targets.shape == scores.shape[:1]
@@ -85,7 +90,10 @@ class BatchLoss:
 
     @property
     def custom(self) -> LossFunction | None:
-        """The given function, unless it is one of PyTorch's, which are means over examples."""
+        """The user's own loss function.
+
+        It is None if there is none, or if it is one of PyTorch's, which never compare examples.
+        """
         module = getattr(self._function, "__module__", None)
         return None if module in ("torch.nn.modules.loss", "torch.nn.functional") else self._function
 
@@ -121,10 +129,10 @@ def _is_sum(function: LossFunction, loss: Loss) -> bool:
 
 
 def refuse_broadcasting(loss: LossFunction, outputs: Any, targets: Any) -> None:
-    """Raise ValueError if outputs of shape (n, 1) and targets of shape (n,), or the like, give a wrong loss.
+    """Raise ValueError if the loss wrongly broadcasts outputs and targets of different shapes, such as (n, 1) and (n,).
 
-    Most losses broadcast them to (n, n) and so compare each output with the targets of all examples. Some bring them
-    into one shape and are right. Two examples with values that tell the difference show which it is.
+    Most losses broadcast these to (n, n), and so compare each output with the targets of all examples. Others reshape
+    them and are correct. A trial with two artificial examples shows which kind this loss is.
     """
     if not (isinstance(outputs, Tensor) and isinstance(targets, Tensor)) or outputs.shape == targets.shape:
         return

@@ -38,7 +38,7 @@ def in_float32(model: Any) -> Any:
     if not is_wrapped(model):
         adapter, config = _only_adapter(model.active_adapters(), model.peft_config)
         state = {f"base_model.model.{name}": tensor for name, tensor in _plain_parameters(model).items()}
-        model._hf_peft_config_loaded = False  # otherwise save_pretrained writes only the adapter
+        model._hf_peft_config_loaded = False  # Otherwise, save_pretrained would write only the adapter.
         del model.peft_config
         model = _wrapped(model, adapter, config, state)
     if quantized.is_quantized(model):
@@ -69,7 +69,7 @@ def _wrapped(base: nn.Module, adapter: str, config: Any, state: Mapping[str, Ten
     config = copy.deepcopy(config)
     if hasattr(config, "init_lora_weights"):
         config.init_lora_weights = True  # others, such as PiSSA, would change the base a second time
-    with warnings.catch_warnings(action="ignore"):  # that the base has had an adapter before
+    with warnings.catch_warnings(action="ignore"):  # PEFT would warn that the base has had an adapter before.
         model = PeftModel(base, config, adapter)
     for name, parameter in model.named_parameters():
         if name in state:

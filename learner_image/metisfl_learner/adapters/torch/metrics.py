@@ -48,7 +48,7 @@ class Collected:
         try:
             value = metric(outputs, targets)
         except ValueError as error:
-            # How scikit-learn says that a metric is not defined, for example an AUC for examples of one class.
+            # scikit-learn raises this if a metric is not defined, for example an AUC for examples of one class.
             self._log.warning("metric '%s' is left out: %s", name, error)
             return float("nan")
         if hasattr(metric, "reset"):

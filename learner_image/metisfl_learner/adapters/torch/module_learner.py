@@ -134,7 +134,11 @@ class ModuleLearner(Learner):
 
     @contextmanager
     def _during_training(self, weights: Weights, task: TrainingTask) -> Iterator[Iterator[Any]]:
-        """Load the weights and provide the task's batches. The learner's own state is kept if the task completes."""
+        """Load the weights and provide the task's batches for the block.
+
+        If the block completes, save the loader's position and the personal tensors, and warn of changes that will not
+        be sent.
+        """
         seed_torch(seed_generators(self.context, task.seed))
         self._load(weights)
         if self._constants is None:
@@ -170,13 +174,18 @@ class ModuleLearner(Learner):
             yield
 
     def _declare_names(self, kind: str, names: list[str]) -> None:
-        """Add to `input_names`, unless they have this kind. Sites with personal layers may differ on purpose."""
+        """Declare names of this `kind` in `input_names`, unless some are declared already.
+
+        Nothing is declared for a model with personal layers, whose sites may differ on purpose.
+        """
         if names and not self._roles.personal:
             declare(self, "input_names", {kind: names})
 
     def _terms(self, parameters: Iterable[nn.Parameter], task: TrainingTask) -> StepTerms:
-        """Return what the task adds to the steps of these parameters. Personal ones have no global value to stay
-        near."""
+        """Return the task's FedProx and SCAFFOLD terms for these parameters.
+
+        Personal parameters get none, because they have no global value.
+        """
         terms = StepTerms(task.learning_rate)
         if not task.proximal_mu and task.correction is None:
             return terms
@@ -208,8 +217,11 @@ class ModuleLearner(Learner):
             self._personal.restore()
 
     def _sent_names(self) -> SentNames:
-        """Return the tensors' names in the federation. They lack the prefixes of wrappers, unless the federation's
-        model has those, or a subclass may read weights by the module's names."""
+        """Return the mapping from the module's tensor names to those in the federation.
+
+        Prefixes that wrappers such as torch.compile add are removed. They are kept if the federation's model has them,
+        or if a subclass may look up weights by the module's own names.
+        """
         plain = plain_names(self.model)
         example = self.context.wrapped_name
         modules = (getattr(getattr(type(self), method), "__module__", "") for method in _WITH_WEIGHTS)

@@ -22,7 +22,10 @@ OptimizerFactory: TypeAlias = Callable[[Iterable[nn.Parameter], float], Optimize
 
 
 def require_factory(name: str, value: object, example: str) -> None:
-    """Raise TypeError for an optimiser or a scheduler that exists already: each task needs a new one."""
+    """Raise TypeError unless `value` is a function that makes an optimiser or a scheduler.
+
+    Each task needs a new one.
+    """
     if not callable(value):
         raise TypeError(
             f"{name} is a {type(value).__name__}; it must be a function that makes one, as each task needs a new one: "
@@ -50,7 +53,10 @@ def learning_rates(optimizer: Any) -> list[float]:
 
 
 def ignores_rate(factory: OptimizerFactory, made: Optimizer, parameters: list[nn.Parameter], rate: float) -> bool:
-    """Return whether the optimiser that `factory` has `made` for this rate would have been the same for another one."""
+    """Return whether `factory` ignores its learning rate argument.
+
+    `made` is the optimiser that it returned for `rate`.
+    """
     rates = learning_rates(made)
     if not rates or rate in rates:
         return False

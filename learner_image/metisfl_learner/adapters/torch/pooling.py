@@ -14,7 +14,10 @@ from metisfl_learner.pooling import PooledMetrics
 
 
 def add_predicted_classes(pooled: PooledMetrics, loss: Loss, scores: Any, targets: Any) -> None:
-    """Add the decisions that the accuracy is computed from. Adds nothing if it is not known how the scores predict."""
+    """Add a batch's predicted classes to the pooled metrics, decided in the same way as for the accuracy.
+
+    Nothing is added if the loss does not show how scores become classes.
+    """
     call = loss.whole_call
     if loss.has_own_labels(scores, targets):
         add_labels(pooled, scores, targets, loss.ignored_label)

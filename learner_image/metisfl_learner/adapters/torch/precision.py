@@ -72,8 +72,11 @@ class KeptScale:
 
 
 def has_collapsed(scale: float, metrics: Mapping[str, float]) -> bool:
-    """Return whether NaN has halved a loss scale in each step, from which later tasks would not recover. A scale below
-    1 is right for large gradients of a finite loss. `metrics` are those of the training."""
+    """Return whether non-finite values have shrunk the loss scale so far that later tasks would not recover.
+
+    Each such step halves the scale. If the training loss in `metrics` is finite, a scale below 1 is legitimate, because
+    the gradients may be large.
+    """
     loss_is_finite = math.isfinite(metrics.get("train_loss", 0))
     return scale < (_SMALLEST_SCALE if loss_is_finite else 1)
 

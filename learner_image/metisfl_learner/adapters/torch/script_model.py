@@ -39,7 +39,10 @@ from metisfl_learner.learner import Array, Weights
 
 
 class ScriptModule:
-    """Implements `metisfl_learner.script.models.Model`. Names are those without wrappers."""
+    """Adapts a script's PyTorch module to `metisfl_learner.script.models.Model`.
+
+    Tensor names lack the prefixes of wrappers.
+    """
 
     def __init__(self, model: nn.Module, send: Send, *, evaluator: bool = False, earlier_layout: bool = False) -> None:
         require_shapes(model)
@@ -217,7 +220,10 @@ class ScriptModule:
         return {name: parameter for name, parameter in self._module.named_parameters() if parameter.requires_grad}
 
     def _require_same_roles(self, parameters: Mapping[str, nn.Parameter]) -> None:
-        """Raises ValueError if training has changed anything that is not sent, other than personal tensors."""
+        """Check that training has neither added a parameter nor changed a frozen tensor, as these would not be sent.
+
+        Raises ValueError otherwise.
+        """
         if added := parameters.keys() - self._known.keys():
             raise ValueError(f"parameter '{min(added)}' was added during training; build the model before the loop")
         outside = parameters_outside_state(self._module)

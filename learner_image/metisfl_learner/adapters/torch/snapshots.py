@@ -14,8 +14,10 @@ _HOOKS = ("_backward_hooks", "_post_accumulate_grad_hooks")
 
 
 def _tensor(tensor: Tensor) -> Saved | None:
-    """Save a plain tensor; None for others. Subclasses, such as quantised weights, and results of computations have
-    more state than their values."""
+    """Save a plain tensor so that it can be restored, or return None for any other kind.
+
+    Subclasses, such as quantised weights, and results of computations have more state than their values.
+    """
     if type(tensor) not in (Tensor, nn.Parameter) or not tensor.is_leaf or tensor.grad is not None:
         return None
     if tensor.layout is not torch.strided or tensor.is_quantized or tensor.is_meta or tensor.is_inference():
@@ -27,7 +29,7 @@ def _tensor(tensor: Tensor) -> Saved | None:
     hooks = {name: getattr(tensor, name) for name in _HOOKS}
 
     def restore() -> None:
-        if not tensor.is_leaf:  # as after `buffer += output`
+        if not tensor.is_leaf:  # This happens after `buffer += output`, for example.
             tensor.detach_()
         tensor.grad = None
         tensor.requires_grad = False

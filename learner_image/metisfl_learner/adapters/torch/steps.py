@@ -13,10 +13,10 @@ from metisfl_learner.adapters.torch.means import Mean, Means
 
 
 class Steps:
-    """Takes a step for the loss of each batch.
+    """Takes the optimiser steps of one task, and counts them.
 
-    The norm of the gradients of `parameters` is clipped to `max_grad_norm`, after `terms` have changed them.
-    `scaler`: for losses in float16, whose gradients would otherwise be rounded to zero.
+    Before each step, `terms` change the gradients of `parameters`, and their norm is then clipped to `max_grad_norm`.
+    `scaler` scales a float16 loss, whose gradients would otherwise be rounded to zero.
     """
 
     def __init__(
@@ -58,8 +58,10 @@ class Steps:
         self._finish_step()
 
     def _finish_step(self) -> None:
-        """Correct and count a step. One that the scaler has skipped is corrected too, because the next control variate
-        counts it."""
+        """Apply SCAFFOLD's correction and count the step.
+
+        A step that the scaler has skipped is corrected too, because the next control variate counts it.
+        """
         self._terms.after_step(self._optimizer)
         self.taken += 1
 
@@ -73,7 +75,8 @@ class Steps:
                 weight = loss.weight
             else:
                 weight = weight + loss.weight
-                share = loss.weight / (weight + (weight == 0))  # 0 while all labels were ignored
+                # The share is 0 as long as all labels so far were ignored.
+                share = loss.weight / (weight + (weight == 0))
                 self._scale_gradients(1 - share)
                 value = value * share
             if self._scaler is not None:

@@ -114,8 +114,11 @@ class TransformersLearner(TorchLearner):
                 super()._pool_classes(pooled, loss, scores, targets)
 
     def _predicts(self, loss: Loss, scores: Any, targets: Any) -> Literal["tokens", "labels"] | None:
-        """Return whether the model predicts a class for each token, or several labels for each example. The loss that a
-        model computes itself is not observed, but the model's type tells."""
+        """Return "tokens" if the model predicts a class for each token, "labels" if it is multi-label, and otherwise
+        None.
+
+        The learner cannot observe a loss that the model computes itself, so the model's type and configuration decide.
+        """
         if loss.call is None and isinstance(scores, Tensor) and isinstance(targets, Tensor):
             model = self._base_model
             if model.loss_type in ("ForTokenClassification", "ForMaskedLM") and scores.shape[:-1] == targets.shape:

@@ -71,7 +71,9 @@ def padded_alone(examples: Sequence[Mapping[str, Any]], pad_token: int, limit: i
 
 
 def _missing_tokens(length: int, limit: int | None) -> int:
-    """Return how many tokens bring a text to the next of the lengths 8, 16, 24, 32, 48, 64, 96, …, or to `limit`."""
+    """Return how many padding tokens a text needs to reach the next of the lengths 8, 16, 24, 32, 48, 64, 96, …, or
+    `limit`.
+    """
     step = max(8, 1 << max(0, length.bit_length() - 2))
     missing = -length % step
     return min(missing, max(0, limit - length)) if limit else missing

@@ -105,8 +105,10 @@ def _duplicated_share(fingerprints: Fingerprints) -> float:
 
 
 def _suspects(examples: LearnerExamples, earlier: LearnerExamples) -> int:
-    """Return the most examples that can have moved: evaluation must have gained them, and training must have lost
-    them."""
+    """Return an upper bound on the number of examples that have moved from the training set to the held-out set.
+
+    A moved example is both new in the held-out set and missing from the training set.
+    """
     gained = _count_only_in(examples.test, earlier.test)
     lost = _count_only_in(earlier.train, examples.train)
     if examples.train.count and not examples.train.fingerprints.size and examples.test.fingerprints.size:
@@ -115,8 +117,10 @@ def _suspects(examples: LearnerExamples, earlier: LearnerExamples) -> int:
 
 
 def _is_another_split(examples: LearnerExamples, earlier: LearnerExamples) -> bool:
-    """Return whether examples have changed sides. The best available evidence decides: fingerprints, numbers, or
-    trends."""
+    """Return whether the data seem to have been split differently into training and held-out examples.
+
+    The best available evidence decides: first fingerprints, then the numbers of examples, then trends (see `trends`).
+    """
     gained = _only_in(examples.test.fingerprints, earlier.test.fingerprints)
     lost = _only_in(earlier.train.fingerprints, examples.train.fingerprints)
     moved = len(gained) - len(_only_in(gained, lost))

@@ -28,7 +28,10 @@ class ExampleSet:
     fingerprints: Fingerprints = field(default_factory=lambda: np.empty(0, np.uint64))
     """One fingerprint for each example; empty if the data allows none."""
     trends: Fingerprints = field(default_factory=lambda: np.empty(0, np.uint64))
-    """See the module `trends`. Empty if there are no fingerprints, or if release 0.5.0 has stored them."""
+    """Hashes of how values rise and fall between neighbouring examples (see the module `trends`).
+
+    It is empty if there are no fingerprints, or if release 0.5.0 has stored the description.
+    """
 
     @classmethod
     def of(cls, data: Any, count: int) -> Self:

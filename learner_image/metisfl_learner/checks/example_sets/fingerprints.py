@@ -32,12 +32,15 @@ _MAX_HASHED_VALUES = 200_000_000
 _MAX_HASHED_OBJECTS = 5_000_000
 _SAMPLED_EXAMPLES = 8
 _MAX_SAMPLED_PARTS = 8
-"""A concatenation with more data sets that must be read is identified as a whole."""
+"""The largest number of data sets in a concatenation that are sampled one by one.
+
+With more, the concatenation is sampled as a whole.
+"""
 _WORKER_SECONDS = 300
 
 
 class NoFingerprintsError(Exception):
-    """The examples cannot be recognised again."""
+    """No fingerprints can be computed that would identify these examples again."""
 
 
 def is_torch(data: Any, kind: str) -> bool:
@@ -136,6 +139,7 @@ def _shape(column: Any) -> tuple[int, ...]:
 
 
 def _of_columns(columns: list[Any]) -> Fingerprints:
+    """Return a hash of each row of these columns. If they are too large or not dense, identify rows by position."""
     rows = _shape(columns[0])[0]
     values = sum(math.prod(_shape(column)) for column in columns)
     are_dense = all(hasattr(column, "__array__") for column in columns)

@@ -83,6 +83,7 @@ def _of_data_set(positions: Sequence[int], dataset: Any) -> Fingerprints:
 
 
 def _trends(read: Callable[[int], Any], positions: Sequence[int], at_each_end: int) -> Fingerprints:
+    """Return the trends at both ends of `positions`: one hash for each window of consecutive examples."""
     if len(positions) > 2 * at_each_end:
         positions = [*positions[:at_each_end], *positions[-at_each_end:]]
     examples = [_numbers(read(position)) for position in positions]

@@ -38,13 +38,17 @@ class Coupling(enum.IntEnum):
 
     NONE = 0
     FACTOR = 1
-    """It depends on them by a factor that is the same for all, as for the root of a mean."""
+    """The gradient depends on the other examples only by a factor that is the same for all, as for the root of a mean.
+    """
     COMPARES = 2
 
 
 def coupling_of(loss: Loss, pairs: Iterable[Pair]) -> Coupling | None:
-    """Find out how a loss couples its examples. `pairs` are read until they show it. Returns None if the loss had no
-    gradient, as the Cox loss without an event, and NONE if it cannot be computed for random outputs."""
+    """Return how the loss makes the examples of a batch depend on each other.
+
+    `pairs` are read only until they give an answer. The result is None if the loss never had a gradient, like the Cox
+    loss without an event. It is `Coupling.NONE` if the loss cannot be computed for random outputs.
+    """
     result: Coupling | None = Coupling.NONE
     for outputs, targets in _trials(pairs):
         found: list[Coupling] = []
@@ -87,10 +91,11 @@ def differs_in_parts(model: nn.Module, batch: Any, loss: Callable[[Any], Mean]) 
 def whole_batch_losses(
     model: nn.Module, parts: Sequence[Any], forward: Callable[[Any], Pair], loss: Loss
 ) -> Iterator[Mean]:
-    """Yield for each part a value that equals the loss of the whole batch. The mean of their gradients is its gradient.
+    """Yield a loss for each micro-batch, such that accumulating them trains as the whole batch would.
 
-    The model runs twice, and only one part's activations are in memory at a time (Gao et al. 2021, arXiv 2101.06983).
-    Raises ValueError if the outputs cannot be joined.
+    Each has the value of the whole batch's loss, and the mean of their gradients is its gradient. The model runs twice,
+    so that only one part's activations are in memory at a time (Gao et al. 2021, arXiv 2101.06983). Raises ValueError
+    if the outputs cannot be joined.
     """
     seeds = torch.randint(1 << 31, (len(parts),)).tolist()
 
@@ -111,7 +116,10 @@ def whole_batch_losses(
 
 
 def _trials(pairs: Iterable[Pair]) -> Iterator[Pair]:
-    """Yield batches of at least two rows. Outputs that fit no others are repeated."""
+    """Join pairs of equal shapes into trial batches, and yield these.
+
+    A single row that matches no other is repeated, so that its batch has two rows.
+    """
     waiting: dict[Any, list[Pair]] = {}
     for pair in pairs:
         if not batch_size(pair[0]):
@@ -168,6 +176,7 @@ def _couplings(loss: Loss, outputs: Any, targets: Any, draw: Callable[[Tensor], 
 
 
 def _coupling(old: Tensor, new: Tensor) -> Coupling:
+    """Classify the change of some rows' gradients after the other rows changed: none, a common factor, or more."""
     if (new - old).norm() <= _TOLERANCE * old.norm():
         return Coupling.NONE
     factor = (new @ old) / (old @ old)

@@ -13,7 +13,10 @@ from torch import Tensor
 from torch.linalg import vector_norm
 
 _SMALLEST_DIVISOR = 1e-10
-"""Squares that underflow in float32 make no difference to a norm of this size."""
+"""The lower bound of the divisor in clipping.
+
+Squares that underflow in float32 make no difference to a norm of this size.
+"""
 
 _BLOCK = 1 << 10
 """PyTorch's norm of millions of float32 values can be too small by several percent. That of a block is accurate."""

@@ -131,7 +131,10 @@ class ExampleGradients:
                 observer.enable_hooks()
 
     def needs_several(self, batch: Any, singles: Sequence[Any]) -> bool:
-        """Return whether the examples have a gradient together, and none alone. Arguments as for `batched_losses`."""
+        """Return whether `batch` has a gradient although none of its examples has one alone.
+
+        `singles` has each of these examples as a batch of one.
+        """
 
         def has_gradient(examples: Any) -> bool:
             gradients = self.of_one(examples)
@@ -141,8 +144,11 @@ class ExampleGradients:
             return not any(map(has_gradient, singles)) and has_gradient(batch)
 
     def batched_losses(self, batch: Any, singles: Sequence[Any]) -> Losses | None:
-        """Return the argument of `of_batch` with which it is right; None if there is none. `singles`: the examples of
-        `batch`, each as a batch. The model must be in the mode for training, and stays as it is."""
+        """Find a way to compute per-example losses with which `of_batch` gives the correct gradients.
+
+        Returns the `losses` argument for `of_batch`, or None if no way works. `singles` has each example of `batch` as
+        a batch of one. The model must be in training mode, and is left unchanged.
+        """
         with _perturbed(self.parameters):
             with _without_dropout(self.model):
                 expected = [torch.cat(parts) for parts in zip(*map(self.of_one, singles), strict=True)]

@@ -37,7 +37,10 @@ class PrivateGradients:
     def __init__(
         self, gradients: ExampleGradients, examples: SingleExamples, part_size: int | None, warn: Warn
     ) -> None:
-        """`part_size`: the most examples that the model gets at once."""
+        """Check the model, and choose how to compute its gradients.
+
+        `part_size` limits the examples that it gets at once.
+        """
         if missing := lacking("privacy", "opacus"):
             raise ValueError(f"differential privacy {missing}")
         _require_private_layers(gradients.model)
@@ -48,7 +51,7 @@ class PrivateGradients:
         with seeded(0, gradients.parameters), _constant_buffers(gradients.model):
             alike = groups(examples.spread(_SEARCHED_EXAMPLES), _TRIED_EXAMPLES)
             singles = next((group for _, group in alike if len(group) > 1), None) or [examples.alone(0)]
-            gradients.of_one(singles[0])  # in the mode for training, in which buffers may change
+            gradients.of_one(singles[0])  # Run one example in training mode, to see whether a buffer changes.
             if len(singles) > 1 and gradients.needs_several(joined(singles), singles):
                 raise ValueError(COMPARING_LOSS)
             # A single example cannot show whether the model keeps examples apart.
@@ -66,7 +69,10 @@ class PrivateGradients:
 
     @contextmanager
     def training(self) -> Iterator[None]:
-        """Provide the context for `noisy_mean`. Raises ValueError at its end if a buffer has changed."""
+        """Prepare the model for calls of `noisy_mean` and `clipped_sums` in the block.
+
+        Raises ValueError afterwards if a buffer has changed.
+        """
         hooks = self._gradients.hooks() if self.is_batched else nullcontext()
         with _constant_buffers(self._gradients.model), hooks:
             yield
@@ -105,7 +111,7 @@ class PrivateGradients:
             owners = torch.arange(len(counts)).repeat_interleave(counts)
             totals = self._zeros(len(counts))
             for positions, gradients in self._parts(indices[start:end]):
-                # Not a product with a matrix of weights, in which one person's NaN would reach the others.
+                # Add by index. In a product with a matrix of weights, one person's NaN would reach the other persons.
                 for total, each in zip(totals, gradients, strict=True):
                     rows = each.reshape(len(each), -1).to(total.dtype)
                     total.index_add_(0, owners[list(positions)].to(total.device), rows)

@@ -33,7 +33,10 @@ class SingleExamples:
     """Examples by their indices. Of a DataLoader, only the data set and `collate_fn` are used."""
 
     def __init__(self, given: Examples | None, dataset: Any, collate: Collate | None) -> None:
-        """`dataset`: that of `given`, as `batches_of` makes it. Raises ValueError."""
+        """Use `dataset`, which `batches_of` has made from the `given` examples.
+
+        Raises ValueError if these are a DataLoader with its own sampler.
+        """
         if isinstance(given, DataLoader):
             _require_plain(given)
             collate = given.collate_fn
@@ -67,8 +70,11 @@ class SingleExamples:
 
 
 def groups(singles: Iterable[Any], size: int) -> Iterator[tuple[list[int], list[Any]]]:
-    """Yield batches of one example in groups of at most `size` that can be joined, each with their positions in
-    `singles`. Smaller groups come last."""
+    """Group single-example batches that have the same form, so that each group can be joined into one batch.
+
+    Yields (positions in `singles`, batches) for groups of at most `size`. Incomplete groups come last, the largest
+    first.
+    """
     waiting: dict[Hashable, tuple[list[int], list[Any]]] = {}
     for position, single in enumerate(singles):
         if (form := _form(single)) is None:

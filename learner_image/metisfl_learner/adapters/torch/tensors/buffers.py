@@ -1,4 +1,4 @@
-"""Writes to a module's buffers. One that `expand()` has made cannot be written as a whole."""
+"""Helps to write to a module's buffers, including those made by `expand()`, which cannot be written as a whole."""
 
 from __future__ import annotations
 
@@ -17,8 +17,10 @@ def is_expanded(tensor: Tensor) -> bool:
 
 
 def unexpanded(tensor: Tensor, like: Tensor | None = None) -> Tensor:
-    """Return a view of the first element along each axis that is expanded in `like`, by default in the tensor
-    itself."""
+    """Return a view of the tensor that keeps only the first element along each expanded axis.
+
+    If `like` is given, its expanded axes are used instead of the tensor's own.
+    """
     like = tensor if like is None else like
     if not is_expanded(like):
         return tensor

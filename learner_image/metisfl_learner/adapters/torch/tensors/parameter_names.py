@@ -1,6 +1,7 @@
-"""Which of a module's parameters are behind the names in its state.
+"""Maps the names in a module's `state_dict()` to its parameters.
 
-Names do not tell: wrappers and scripts change those of `state_dict()`, but not those of `named_parameters()`.
+Comparing names is not enough: wrappers and scripts change those of `state_dict()`, but not those of
+`named_parameters()`.
 """
 
 from __future__ import annotations
@@ -28,7 +29,10 @@ def parameters_in_state(module: nn.Module) -> dict[str, nn.Parameter]:
 
 
 def first_names(in_state: Mapping[str, nn.Parameter], names: Sequence[str]) -> dict[int, str]:
-    """Map the id of each parameter in `in_state` that has one of these names to the first of them."""
+    """Map the id of each parameter to the first of `names` under which it appears in `in_state`.
+
+    A tied parameter has several names.
+    """
     return {id(in_state[name]): name for name in reversed(names) if name in in_state}
 
 
@@ -48,7 +52,10 @@ def tensors_outside(module: nn.Module, tensors: Iterable[Tensor]) -> list[Tensor
 
 
 def memory_of(value: object) -> Hashable:
-    """Return a value that is equal for a tensor and its detached form, and different for a copy."""
+    """Return a key that identifies a tensor's memory.
+
+    A tensor and its detached form have the same key, and a copy has another.
+    """
     if is_sharded(value) and local(value).numel():
         value = local(value)
     if not isinstance(value, Tensor) or nn.parameter.is_lazy(value) or value.layout is not torch.strided:

@@ -1,7 +1,7 @@
-"""Weights that bitsandbytes has quantised to 4 or 8 bits, as in QLoRA.
+"""Handles weights that bitsandbytes has quantised to 4 or 8 bits, as in QLoRA.
 
-Their *scales* are in a module's state dict, but are neither parameters nor buffers. `load_state_dict` ignores those of
-4-bit weights, and fails for those of 8-bit weights after the first forward pass.
+Their quantisation *scales* are in a module's state dict, but are neither parameters nor buffers. `load_state_dict`
+ignores those of 4-bit weights, and fails for those of 8-bit weights after the first forward pass.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ def keep_format(model: nn.Module) -> None:
 
 def scale_names(model: nn.Module, names: Iterable[str]) -> list[str]:
     """Return those of `names` that are scales, or other descriptions of a quantised weight."""
-    if "bitsandbytes" not in sys.modules:  # saves other models a pass over their parameters in each task
+    if "bitsandbytes" not in sys.modules:  # This saves unquantised models a pass over their parameters in each task.
         return []
     parameters = parameters_in_state(model)
     packed = {name for name, parameter in parameters.items() if is_packed(parameter)}

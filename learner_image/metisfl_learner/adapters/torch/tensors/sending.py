@@ -17,13 +17,16 @@ from metisfl_learner.adapters.torch.tensors.wrappers import fits_pattern
 from metisfl_learner.checks.training_checks import has_large_integers
 
 Send: TypeAlias = Literal["all", "trainable"] | Collection[str]
-"""`"trainable"`: parameters that need a gradient, and buffers, such as the statistics of BatchNorm. Or the names of the
-tensors to send, or patterns of them like `"encoder.*"`."""
+"""The choice of the tensors to send in each round.
+
+It is `"all"`, `"trainable"`, or a collection of tensor names or patterns such as `"encoder.*"`. `"trainable"` selects
+the parameters that need a gradient, and buffers such as the statistics of BatchNorm.
+"""
 
 
 @dataclass(frozen=True)
 class TensorRoles:
-    """The names in a module's state, by what is done with them."""
+    """The names in a module's state, grouped by whether their tensors are sent, frozen or personal."""
 
     sent: tuple[str, ...]
     """The tensors that are sent in each round."""
@@ -109,7 +112,7 @@ def warn_of_missing_parameters(module: nn.Module, warn: Callable[[str, str], obj
 
 
 def warn_of_other_values(name: str, warn: Callable[[str, str], object]) -> None:
-    """Warn of a tensor that the module has not loaded, whose name `weights.load` has returned."""
+    """Warn that the module's own loading code has left the tensor `name` with other values than the global model's."""
     warn(
         "GlobalModelIgnored",
         f"after load_state_dict(), '{name}' does not have the values of the global model, so training and metrics are "

@@ -1,4 +1,4 @@
-"""Tensors that are divided among the ranks of a script, as FSDP2 divides them. Only one is whole at a time."""
+"""Handles tensors that are sharded among the ranks of a script, as by FSDP2. Only one tensor is gathered at a time."""
 
 from __future__ import annotations
 
@@ -43,9 +43,11 @@ def reshard(model: nn.Module) -> None:
 
 
 def has_stale_shard(model: nn.Module) -> bool:
-    """Return whether FSDP2 computes with other memory than that of a parameter's shard in this rank. It does so after
-    it has padded the uneven shard of a tied parameter twice, and then sees neither optimiser steps nor the global
-    model."""
+    """Return whether FSDP2 computes with an outdated copy of one of this rank's shards.
+
+    That happens after it has padded the uneven shard of a tied parameter twice. The copy then gets neither the
+    optimiser's steps nor the global model.
+    """
     states = [module._get_fsdp_state() for module in _sharded_modules(model)]
     groups = [group for each in states for group in getattr(each, "_fsdp_param_groups", None) or _only_group(each)]
     pairs = [(local(p.sharded_param), p._sharded_param_data) for group in groups for p in group.fsdp_params]
@@ -64,7 +66,10 @@ def _sharded_modules(model: nn.Module) -> list[Any]:
 
 
 def require_loadable(model: nn.Module) -> None:
-    """Raises ValueError if the model is sharded in another way, or over only some of the ranks."""
+    """Check that the global model can be loaded into this model.
+
+    Raises ValueError if it is sharded by FSDP1 or DeepSpeed, or over only some of the ranks.
+    """
     part: Any
     for part in (*model.modules(), *model.parameters()):
         if hasattr(part, "ds_id") or _OTHER_KINDS.intersection(kind.__name__ for kind in type(part).__mro__):

@@ -31,10 +31,11 @@ def views_of(module: nn.Module, names: Iterable[str]) -> Weights:
 
 
 def load(module: nn.Module, weights: Weights) -> list[str]:
-    """Copy arrays into the module, wherever that is. Tensors without an array stay as they are.
+    """Copy the arrays into the module's tensors, on whichever device these are.
 
-    Returns the names of the tensors that the module's own code for loading has given other values. Raises ValueError if
-    the module does not accept a name of its own state, and the tensor cannot be found either.
+    Tensors without an array stay as they are. Returns the names of the tensors that have other values afterwards,
+    because of the module's own loading code. Raises ValueError if `load_state_dict()` refuses one of the module's own
+    names, and the tensor cannot be written directly either.
     """
     state = plain_state(module)
     if state is None or not _has_place_for(state, weights):
@@ -52,7 +53,11 @@ def _has_place_for(state: Mapping[str, Tensor], weights: Weights) -> bool:
 
 
 def _copy_into(tensor: Tensor, array: Array) -> None:
-    """NumPy handles the usual case, because making a tensor of a read-only array takes longer than a small copy."""
+    """Copy an array into a tensor.
+
+    For float32 on the CPU, NumPy does the copy, because making a tensor of a read-only array takes longer than copying
+    a small one.
+    """
     if tensor.is_cpu and tensor.dtype is torch.float32 and array.dtype == np.float32:
         tensor.numpy()[...] = array
     else:
@@ -183,7 +188,7 @@ def array_of(name: str, value: object) -> Any:
             "rest out of the state"
         )
     if value.dtype == torch.bfloat16:
-        # torch hands no bfloat16 to NumPy, but its bits.
+        # torch cannot convert bfloat16 to NumPy, so the bits are passed as int16.
         return value.detach().cpu().view(torch.int16).numpy().view(ml_dtypes.bfloat16)
     try:
         return value.detach().cpu().numpy()

@@ -1,4 +1,4 @@
-"""torch.compile and DataParallel, which put their own attribute into the names of a model's tensors."""
+"""Handles wrappers such as torch.compile and DataParallel, which add a prefix to the names of a model's tensors."""
 
 from __future__ import annotations
 
