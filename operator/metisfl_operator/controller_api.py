@@ -30,7 +30,10 @@ class ControllerApi(Protocol):
 
 @dataclass(frozen=True)
 class HttpControllerApi:
-    """Connects to IP addresses instead of names, so that it also works without cluster DNS."""
+    """An HTTP client of controllers.
+
+    It connects to IP addresses instead of names, so that it also works without cluster DNS.
+    """
 
     client: httpx.Client
     port: int = HTTP_PORT

@@ -54,6 +54,7 @@ class _EndlessBackoffs:
 
 @kopf.on.startup(errors=kopf.ErrorsMode.PERMANENT)
 async def start(settings: kopf.OperatorSettings, memo: kopf.Memo, **_: Any) -> None:
+    """Configure kopf's logs, time limits and watches, and start the operator's runtime."""
     for name in CHATTY_LOGGERS:
         logging.getLogger(name).setLevel(logging.WARNING)
     logging.getLogger("kopf._core.reactor.observation").addFilter(_is_needed)
@@ -87,7 +88,11 @@ async def stop(memo: kopf.Memo, **_: Any) -> None:
 
 @kopf.on.probe(id="watchLagSeconds")
 def watch_lag(memo: kopf.Memo, **_: Any) -> float:
-    """Fails the liveness probe if the operator no longer receives events, which is otherwise not noticeable."""
+    """Return how many seconds the watch is behind the API server.
+
+    Fails the liveness probe if that exceeds STALE_SECONDS, because nothing else shows that the operator no longer
+    receives events.
+    """
     lag: float = memo.runtime.resync.lag_seconds()
     if lag > STALE_SECONDS:
         raise kopf.PermanentError(f"the watch has been behind the API server for {lag:.0f} seconds")
@@ -96,7 +101,10 @@ def watch_lag(memo: kopf.Memo, **_: Any) -> float:
 
 @kopf.on.probe(id="leader")
 def leader(memo: kopf.Memo, **_: Any) -> bool:
-    """Fails the probes if this replica can never become the leader, or has lost a task that must not end."""
+    """Return whether this replica is the leader.
+
+    Fails the probes if it can never become the leader, or if one of its background tasks has ended.
+    """
     runtime: Runtime = memo.runtime
     if ended := runtime.ended_tasks():
         raise kopf.PermanentError(f"these tasks of the operator have ended: {', '.join(ended)}")

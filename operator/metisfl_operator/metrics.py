@@ -104,7 +104,10 @@ class OperatorMetrics:
 
 @dataclass(frozen=True)
 class _EachFederation(Collector):
-    """Reads what the watch has reported, so the series need no reconciliation, and end when a federation is deleted."""
+    """Collects the gauges for each federation's conditions and queue state.
+
+    It reads what the watch has reported, so the series need no reconciliation, and end when a federation is deleted.
+    """
 
     index: Callable[[], Mapping[Key, WatchedFederation]]
 

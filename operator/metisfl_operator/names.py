@@ -31,38 +31,40 @@ PLAN_FILE = "partition-plan.json"
 
 
 def exposure_name(federation: str) -> str:
-    """The Service, Ingress or TLSRoute through which sites reach the controller."""
+    """Return the name of the Service, Ingress or TLSRoute through which sites reach the controller."""
     return f"{federation}--sites"
 
 
 def all_learners_name(federation: str) -> str:
-    """Name of objects for the learners of all groups. It differs from all names of groups, because none begins with a
-    hyphen."""
+    """Return the name of objects that apply to the learners of all groups.
+
+    It cannot collide with the objects of a group, because no group's name begins with a hyphen.
+    """
     return f"{federation}--learners"
 
 
 def learners_name(federation: str, group: str) -> str:
-    """The StatefulSet of a learner group. Its pods have an ordinal in addition."""
+    """Return the name of a learner group's StatefulSet. Its pods have this name followed by their ordinal."""
     return f"{federation}-{group}"
 
 
 def root_secret(federation: str) -> str:
-    """The Secret with the federation's root certificate and its key."""
+    """Return the name of the Secret with the federation's root certificate and its key."""
     return f"{federation}-ca"
 
 
 def pull_secret(federation: str) -> str:
-    """The Secret with the operator's credentials for the default images."""
+    """Return the name of the Secret with the operator's credentials for the default images."""
     return f"{federation}--pull"
 
 
 def issuer_secret(federation: str, tls: TlsSpec) -> str:
-    """The Secret with the authority that signs learners' certificates."""
+    """Return the name of the Secret with the authority that signs learners' certificates."""
     return tls.secret.client_issuer if tls.secret else f"{federation}-client-issuer"
 
 
 def server_secret(federation: str, tls: TlsSpec) -> str:
-    """The Secret with the controller's certificate and key."""
+    """Return the name of the Secret with the controller's certificate and key."""
     return tls.secret.server if tls.secret else f"{federation}-controller-tls"
 
 

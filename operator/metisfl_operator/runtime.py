@@ -51,6 +51,10 @@ class Runtime:
 
     @classmethod
     def create(cls, settings: Settings) -> Runtime:
+        """Connect to the API server, and build the cache, reconciler, queue, metrics and election.
+
+        Nothing runs until `start`.
+        """
         client = KubeClient.connect()
         loop = asyncio.get_running_loop()
         lease = _lease(client, settings)

@@ -50,7 +50,7 @@ def plurals(answer: Mapping[str, Any]) -> set[str]:
 
 
 def without_newer_fields(manifest: dict[str, Any], minor_version: int) -> dict[str, Any]:
-    """An object or a patch without the fields that this version of Kubernetes does not have."""
+    """Return a copy of an object or patch without the spec fields that this version of Kubernetes does not have."""
     if "spec" not in manifest:
         return manifest
     since = NEWER_FIELDS.get(manifest["kind"], {})

@@ -23,7 +23,10 @@ class Kind:
     version: str
     plural: str
     selector: str | None = None
-    """The label of the objects that the cache holds. It is empty if the cache holds all, and None if it holds none."""
+    """The label selector for the objects that the cache holds.
+
+    It is empty if it holds all, and None if it holds none.
+    """
     watched: bool = False
     """Whether a watch reports its changes. Kinds whose API version depends on the cluster are only listed."""
     owned: bool = False

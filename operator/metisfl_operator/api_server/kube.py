@@ -219,7 +219,10 @@ class KubeClient:
         return plural not in MOVED or self._versions.of(plural) is not None
 
     def _version(self, kind: str) -> str:
-        """The group/version of a kind that moved. Raises KubeError if the server does not have it."""
+        """Return the group/version under which this server has a kind in `MOVED`.
+
+        Raises KubeError if the server does not have the kind.
+        """
         row = KINDS[kind]
         version = self._versions.of(row.plural)
         if version is None:
@@ -227,7 +230,7 @@ class KubeClient:
         return version
 
     def _served(self, manifest: Manifest) -> Manifest:
-        """The manifest in a form that this server accepts."""
+        """Return the manifest with the API version that this server has, and without fields that are too new for it."""
         kind = manifest["kind"]
         if kind in NEWER_FIELDS:
             manifest = without_newer_fields(manifest, self._minor_version)
@@ -263,8 +266,11 @@ def _translated_errors() -> Iterator[None]:
 
 
 def yaml_text(manifest: Manifest) -> bytes:
-    """JSON that is also valid YAML, which API servers expect in a server-side apply. YAML escapes characters beyond
-    U+FFFF, such as emoji, in another way, and requires escapes for some other characters."""
+    """Encode a manifest as JSON that is also valid YAML, which API servers expect in a server-side apply.
+
+    YAML escapes characters beyond U+FFFF, such as emoji, in another way, and requires escapes for some other
+    characters.
+    """
     text = json.dumps(manifest, ensure_ascii=False)
     return re.sub("[\x7f-\uffff]", lambda found: f"\\u{ord(found[0]):04x}", text).encode()
 

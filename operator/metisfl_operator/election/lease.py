@@ -18,7 +18,10 @@ RENEW_SECONDS = 5.0
 HELD_SECONDS = 15.0
 """How long after its last renewal the leader may begin to write."""
 DURATION_SECONDS = 25
-"""How long the others wait. The difference to HELD_SECONDS lets the leader's last requests end."""
+"""How long other replicas wait before they take over a Lease that is not renewed.
+
+It is longer than HELD_SECONDS, so that the old leader's last requests can end first.
+"""
 
 
 @dataclass

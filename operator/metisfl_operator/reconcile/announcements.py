@@ -16,8 +16,11 @@ from metisfl_operator.resources.metadata import Manifest, Owner
 
 
 def instances(owner: Owner, observed: Observed) -> dict[str, str]:
-    """UID by learner, for pods that belong to a StatefulSet of this federation. An aggregator has the instance of
-    its group's Federation."""
+    """Return the instance ID with which each learner may enrol, by learner ID.
+
+    For a learner, this is the UID of its pod, which must belong to a StatefulSet of this federation. For an aggregator,
+    it is the instance ID of its group's Federation.
+    """
     groups = {
         name.removeprefix(f"{owner.name}-"): instance_of(child)
         for (kind, name), child in observed.children.items()
@@ -40,7 +43,10 @@ class Announcements:
     _told: dict[str, tuple[int, dict[str, str]]] = field(default_factory=dict)
 
     def announce(self, owner: Owner, observed: Observed) -> str:
-        """Send changes to a controller that responds. Returns the error message; empty if there was no error."""
+        """Tell the controller which learner pods exist, if it responds and does not know yet.
+
+        Returns the error message, or an empty string if there was no error.
+        """
         if observed.address is None or observed.document is None:
             self._told.pop(owner.uid, None)
             return ""

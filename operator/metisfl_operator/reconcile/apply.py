@@ -98,7 +98,10 @@ def stop_pods(kube: Kube, observed: Observed) -> None:
 
 
 def holds(wanted: Any, current: Any) -> bool:
-    """Whether `current` contains everything in `wanted`. The server adds defaults."""
+    """Return whether `current` contains everything in `wanted`.
+
+    It may have more keys, because the API server adds default values.
+    """
     if isinstance(wanted, dict) and isinstance(current, dict):
         for key, value in wanted.items():
             if key in current:

@@ -100,7 +100,10 @@ def wanted_secrets(
 
 
 def _generated(federation: Federation, owner: Owner, children: Children, now: datetime) -> list[Manifest]:
-    """All certificates, with an authority that the operator creates."""
+    """Return the Secrets with all certificates in mode Auto, in which the operator creates the authority.
+
+    Missing certificates are created, and expiring ones renewed. Raises CertificatesError if the root is damaged.
+    """
     tls = federation.spec.security.tls
     groups = _groups(federation)
     lifetimes = Lifetimes(timedelta(seconds=tls.certificate_seconds), timedelta(seconds=tls.bootstrap_seconds))
@@ -118,7 +121,10 @@ def _generated(federation: Federation, owner: Owner, children: Children, now: da
 def _provided_issuer_bootstraps(
     federation: Federation, owner: Owner, children: Children, given: ProvidedSecrets, now: datetime
 ) -> list[Manifest]:
-    """Bootstrap certificates that an authority provided by the user or cert-manager signs."""
+    """Return the Secrets with the groups' bootstrap certificates, signed by the authority of the user or cert-manager.
+
+    Raises CertificatesError if a provided certificate is missing or unusable.
+    """
     tls = federation.spec.security.tls
     groups = _groups(federation)
     secret_name = names.server_secret(owner.name, tls)

@@ -19,8 +19,11 @@ _TELLING_CHARACTERS = 40
 
 
 def component_problems(situation: Situation, component: str, *, evaluators: bool = False) -> list[Problem]:
-    """Problems of the pods and workloads of a component, either of evaluators or of all others. Connected learners have
-    none, unless they are evicted again and again. If there are only evaluators, they count as both."""
+    """Return the problems of a component's pods and StatefulSets.
+
+    With `evaluators`, only evaluator groups are checked, and otherwise only the other groups. If the federation has
+    only evaluators, they are checked in both cases. A connected learner is only reported if it is evicted repeatedly.
+    """
     evaluators = evaluators or (component == names.LEARNER and situation.federation.spec.evaluates_only)
     observed = situation.observed
     owner = situation.owner
@@ -70,15 +73,18 @@ def _workload_problems(
     for (kind, name), child in observed.children.items():
         of_component = child["metadata"].get("labels", {}).get(names.LABEL_COMPONENT) == component
         if kind == "StatefulSet" and of_component and (_group_of(child) in evaluating) == evaluators:
-            # By name, because such a pod often does not exist at the moment.
+            # Removals are looked up by the pod's name, because a removed pod often does not exist at the moment.
             for ordinal in range(child["spec"].get("replicas", 0)):
                 yield removed.get(f"{name}-{ordinal}")
             yield pods.workload_rejection(child, observed.events_of(child))
 
 
 def causes_of_failure(situation: Situation, known: str) -> list[Problem]:
-    """What has stopped pods, also those that have been replaced or have connected again. Causes that the text `known`
-    already names are left out."""
+    """Return the pod problems that may explain a failed run.
+
+    They include those of pods that have since been replaced or have connected again. Problems that the message `known`
+    already mentions are left out.
+    """
     observed = situation.observed
     evaluating = {group.name for group in situation.federation.spec.evaluator_groups}
     training = [pod for pod in observed.pods_of(names.LEARNER) if _group_of(pod) not in evaluating]
@@ -105,5 +111,8 @@ def _group_of(manifest: Manifest) -> str:
 
 
 def first(problems: list[Problem]) -> Problem | None:
-    """The problem to report. Usually, all pods of a group have the same one. The order is stable."""
+    """Return the problem to report, which is the first one, or None if there is none.
+
+    One is enough, because all pods of a group usually have the same problem.
+    """
     return problems[0] if problems else None

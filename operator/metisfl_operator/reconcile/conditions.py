@@ -55,7 +55,11 @@ def conditions(situation: Situation) -> list[Condition]:
 def blocked(
     generation: int, progressing: Judgement, queued: Judgement | None, previous: FederationStatus, now: datetime
 ) -> list[Condition]:
-    """The previous conditions, except for Queued, and for Progressing, which explains why the spec is not applied."""
+    """Return the conditions of a federation whose spec cannot be applied.
+
+    Progressing is replaced by `progressing`, which says why, and Queued by `queued` if that is given. All other
+    conditions stay as they were.
+    """
     judged = {}
     if queued:
         judged[ConditionType.QUEUED] = queued
@@ -92,6 +96,7 @@ def find(among: Iterable[Condition], kind: ConditionType) -> Condition | None:
 
 
 def _controller_available(situation: Situation) -> Judgement:
+    """Decide the condition ControllerAvailable: whether the controller responds and, if it does not, why."""
     observed = situation.observed
     owner = situation.owner
     if situation.loss is not None:
@@ -124,6 +129,7 @@ def _in_queue(situation: Situation) -> str:
 
 
 def _learners_ready(situation: Situation) -> Judgement:
+    """Decide the condition LearnersReady: whether all learners are connected and, if they are not, why."""
     if not situation.stage.learners_run:
         why = _WHY_SCALED_DOWN.get(situation.stage, "after the end")
         return Judgement(False, Reason.SCALED_DOWN, f"Learners are scaled to zero {why}")
@@ -147,7 +153,10 @@ def _learners_ready(situation: Situation) -> Judgement:
 
 
 def _absent_sites(situation: Situation, count: str) -> Judgement:
-    """Tell sites that are away from those that have never joined. Only the controller knows which have joined."""
+    """Decide LearnersReady when an external group has no connected learner.
+
+    The message distinguishes sites that are away from those that have never joined, which only the controller knows.
+    """
     if situation.document is None and situation.previous.start_time is not None:
         return Judgement(False, Reason.STARTING, count)
     away = situation.away
@@ -163,6 +172,7 @@ def _absent_sites(situation: Situation, count: str) -> Judgement:
 
 
 def _progressing(situation: Situation, controller: Judgement, learners: Judgement) -> Judgement:
+    """Decide the condition Progressing: whether the run advances and, if it does not, what stops it."""
     document = situation.document
     if situation.loss is not None:
         return situation.loss
@@ -192,7 +202,10 @@ def _progressing(situation: Situation, controller: Judgement, learners: Judgemen
 
 
 def _completed(situation: Situation) -> str:
-    """Says why more rounds in the spec have no effect, if there are any."""
+    """Return the message for a complete federation.
+
+    If the run ended before `maxRounds`, the message also says which edit would continue it.
+    """
     spec = situation.federation.spec
     ending = Ending.of(situation.document, situation.previous)
     if ending is None or spec.parent or not spec.kind.facts.has_model or ending.rounds >= spec.termination.max_rounds:
@@ -217,7 +230,10 @@ def _suspended(situation: Situation) -> Judgement:
 
 
 def _delivered(situation: Situation) -> list[Condition]:
-    """ModelDelivered, if the spec has an output. If the controller does not respond, its last report is used."""
+    """Return the condition ModelDelivered in a list, which is empty if the spec has no output.
+
+    If the controller does not respond, its last report is used.
+    """
     if situation.federation.spec.output is None:
         return []
     output = situation.document.output if situation.document else None
@@ -238,7 +254,10 @@ def _delivered(situation: Situation) -> list[Condition]:
 
 
 def _warnings(situation: Situation) -> list[Condition]:
-    """Warnings, if there are any. If the controller does not respond, its last report is used."""
+    """Return the condition Warnings in a list, which is empty if there are no warnings.
+
+    If the controller does not respond, its last report is used.
+    """
     if situation.document is None:
         previous = find(situation.previous.conditions, ConditionType.WARNINGS)
         reported_before = previous.message.splitlines() if previous else []
@@ -270,8 +289,10 @@ def _secured(situation: Situation) -> Judgement:
 
 
 def _outcome(situation: Situation) -> list[Condition]:
-    """Complete and Failed. If the controller does not respond, its last report is used, with the generation it referred
-    to."""
+    """Return the conditions Complete and Failed.
+
+    If the controller does not respond, its last report is used, with the generation it referred to.
+    """
     document = situation.document
     kinds = (ConditionType.COMPLETE, ConditionType.FAILED)
     if document is None:
@@ -292,8 +313,10 @@ def _outcome(situation: Situation) -> list[Condition]:
 
 
 def _with_causes(situation: Situation, message: str) -> str:
-    """The controller's message about a failure, and what only the pods show. They are deleted at the end, so the first
-    such message is kept."""
+    """Return the controller's message about a failure, followed by the causes that only the pods show.
+
+    The pods are deleted when the run ends, so a message that is already in the status is kept.
+    """
     before = find(situation.previous.conditions, ConditionType.FAILED)
     if before and before.status == ConditionStatus.TRUE and before.message.startswith(message):
         return before.message
@@ -301,7 +324,10 @@ def _with_causes(situation: Situation, message: str) -> str:
 
 
 def evaluators_message(situation: Situation) -> str:
-    """Problems of evaluators. No condition depends on them, because training does not wait for them."""
+    """Return a message that describes the evaluators' problems, or an empty string.
+
+    No condition depends on them, because training does not wait for them.
+    """
     problems = component_problems(situation, names.LEARNER, evaluators=True) if situation.stage.learners_run else []
     evaluators = situation.document.evaluators if situation.document else []
     missed = [f"{each.id} did not evaluate {plural(each.missed, 'version')}" for each in evaluators if each.missed]

@@ -54,7 +54,10 @@ def plan_for(federation: Federation, observed: Observed, owner: Owner) -> Partit
 
 
 def earlier_plan(federation: Federation, observed: Observed, owner: Owner) -> PartitionPlan:
-    """The plan for a federation whose claim has none: the copy that its controller was given, or else a new one."""
+    """Return a partition plan for a federation whose claim has none.
+
+    It is rebuilt from the copy in the controller's ConfigMap if possible. Otherwise, it is a new plan.
+    """
     name = names.controller_name(owner.name)
     configuration = observed.child("ConfigMap", name)
     if configuration is None or observed.child("StatefulSet", name) is None:
@@ -181,13 +184,18 @@ def _short_of_partitions(federation: Federation, plan: PartitionPlan) -> dict[st
 
 
 def _adopted_without_plan(claim: Manifest, federation: Federation, owner: Owner) -> bool:
-    """Whether the existing claim never had a plan. If it already belongs to this federation, its plan was lost."""
+    """Return whether the claim in `existingClaim` has never had a partition plan.
+
+    If this federation already holds the claim, a missing plan was lost, and the result is False.
+    """
     existing = federation.spec.controller.storage.existing_claim is not None
     return existing and PLAN_ANNOTATION not in claim["metadata"].get("annotations", {}) and not held_by(claim, owner)
 
 
 def _has_read(observed: Observed, configuration: Manifest) -> bool:
-    """Whether the running controller has read this configuration. It refuses learners that it does not know.
+    """Return whether the running controller has read this configuration.
+
+    New learners must wait for that. It refuses learners that it does not know.
 
     A controller that has not started yet will read it then, and one of an older release does not report it.
     """

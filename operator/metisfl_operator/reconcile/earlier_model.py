@@ -26,7 +26,11 @@ def needs_earlier_model(federation: Federation, status: FederationStatus) -> boo
 def earlier_model_problem(
     kube: Kube, owner: Owner, federation: Federation, observed: Observed, previous: FederationStatus, now: datetime
 ) -> Problem | None:
-    """Why no pod should start yet; None if the model can be fetched, or is not needed. Raises KubeError."""
+    """Return the problem that keeps pods from starting while the initial model cannot be fetched, or None.
+
+    The model comes from an earlier federation. If that one has ended, this also asks for its controller to be started.
+    Raises KubeError.
+    """
     name = federation.spec.initial_model.federation
     if name is None or not needs_earlier_model(federation, previous):
         return None

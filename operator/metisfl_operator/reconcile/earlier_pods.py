@@ -35,7 +35,8 @@ def settings_in_use(kube: Kube, owner: Owner, spec: FederationSpec, current: Pod
         for key in _IDS:
             if key not in options.get("securityContext", ()):
                 found["run_as_user"] = pod["securityContext"].get(key)
-        # Those operators added none of these. Pods have them if the record was deleted with its ConfigMap.
+        # Operators before 0.5.0 added no common labels, annotations or pull secret. Newer pods can have them, and get
+        # here if the recorded settings were deleted with their ConfigMap.
         for part in ("labels", "annotations"):
             present = template["metadata"].get(part, {})
             candidates = found.get(part, getattr(current, part))

@@ -32,13 +32,15 @@ from metisfl_operator.resources.source import Source, origin_of
 _PINNED = f"{API_GROUP}/source"
 _RETRY = f"{API_GROUP}/retry-requested-at"
 _EDITED = f"{API_GROUP}/termination-edited"
-"""Marks an edit of the termination. It stays set, because a controller may reach its old limit before the kubelet has
-given it the new one."""
+"""The annotation that records that `spec.termination` has been edited.
+
+It stays set, because a controller may reach its old limit before the kubelet has given it the new one.
+"""
 
 
 @dataclass(frozen=True)
 class Rollout:
-    """The edition that pods should have, and how far it is from that."""
+    """The decision about the edition (the code, and the time of the last continuation) that the pods should have."""
 
     edition: Edition = FIRST_EDITION
     annotations: dict[str, str] = field(default_factory=dict)
@@ -48,7 +50,7 @@ class Rollout:
     """Whether no pod may run now."""
 
     continuing: bool = False
-    """Whether the end that the status or an old controller reports no longer holds."""
+    """Whether the run continues, so that an end reported by the status or by an old controller must be ignored."""
 
     def current(self, observed: Observed, previous: FederationStatus) -> tuple[Observed, FederationStatus]:
         """Return the observations and the last status without what refers to an earlier edition."""
@@ -118,9 +120,10 @@ def is_retried(spec: FederationSpec, configuration: Manifest | None) -> bool:
 def _source(
     kube: Kube, owner: Owner, federation: Federation, stored: dict[str, str], *, frozen: bool, fresh: bool = False
 ) -> Source | None:
-    """Return the learners' code, if it is in a ConfigMap.
+    """Return the ConfigMap with the learners' code, or None if there is none.
 
-    With `frozen`, a run that has ended keeps its code. With `fresh`, the user's ConfigMap is not read from the cache.
+    With `frozen`, the code that is already in use is returned, because a run that has ended keeps its code. With
+    `fresh`, the user's ConfigMap is read from the API server instead of the cache.
     """
     reference = federation.spec.learner.source_ref
     pinned = kube.peek("ConfigMap", owner.namespace, stored[_PINNED]) if _PINNED in stored else None

@@ -31,7 +31,7 @@ _CAUSES = {
 
 
 def eviction_warnings(situation: Situation) -> list[str]:
-    """One line for each pod, as long as the cluster keeps the events."""
+    """Return a warning line for each evicted pod, for as long as the cluster keeps the events of the eviction."""
     lines = [f"({each.subject}): {each.words}" for each in _removals(situation, Reason.EVICTED, None, 1)]
     return [f"{Reason.EVICTED} {line}" for line in shortened(lines, _SHOWN, " pods")]
 

@@ -15,8 +15,10 @@ from metisfl_operator.settings import Settings
 
 
 def settings_at_start(settings: Settings, owner: Owner, observed: Observed | None) -> Settings:
-    """The settings with which a controller was started that only serves results. New log settings are no reason to
-    restart it."""
+    """Return `settings` with the log format and pull policy of the existing controller.
+
+    This is for a controller that only serves results, which should not restart because these settings have changed.
+    """
     found = observed.child("StatefulSet", names.controller_name(owner.name)) if observed else None
     if not found:
         return settings
@@ -44,8 +46,11 @@ def fit_to_existing(manifest: Manifest, observed: Observed | None) -> Manifest:
 
 
 def class_conflict(manifest: Manifest, observed: Observed | None) -> Problem | None:
-    """The problem if a claim has another storage class than the spec. The class cannot be changed, and the operator
-    must not delete claims. If a claim has no volume yet, the user can delete it, and it is created again."""
+    """Return a problem if an existing claim has another storage class than the spec asks for, or else None.
+
+    The class cannot be changed, and the operator must not delete claims. If a claim has no volume yet, the user can
+    delete it, and it is created again.
+    """
     name = manifest["metadata"]["name"]
     namespace = manifest["metadata"]["namespace"]
     current = observed.child("PersistentVolumeClaim", name) if observed else None

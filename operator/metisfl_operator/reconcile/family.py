@@ -22,15 +22,18 @@ _TELLING = (ConditionType.PROGRESSING, ConditionType.CONTROLLER_AVAILABLE, Condi
 def following_parent(
     federation: Federation, observed: Observed, previous: FederationStatus, continue_before: int | None
 ) -> tuple[Observed, FederationStatus]:
-    """What is known of a group, with its parent's round and its parent's end.
+    """Return the observations and last status of a group, updated with the round and the end of its parent.
 
-    The aggregator passes the end on, too, but only if it is running and its group is ready.
+    A group is a Federation behind an aggregator. For any other federation, the arguments are returned unchanged.
+
+    The aggregator also passes the parent's end on, but only if it is running and its group is ready.
     """
     parent = observed.parent
     document = observed.document
     if parent is None or federation.spec.parent is None:
         return observed, previous
-    # The group's controller counts versions, of which each of the parent's rounds makes two.
+    # Show the parent's round. The group's controller counts model versions, and makes two in each of the parent's
+    # rounds.
     document = document and document.model_copy(update={"current_round": parent.current_round or 0})
     ending = Ending.of(None, parent)
     if ending is None or ending.is_before(continue_before):
@@ -44,7 +47,7 @@ def following_parent(
     outcomes = _outcomes(previous)
     if own is None:
         outcomes = [_inherited(condition, message) for condition in _outcomes(parent)]
-    # No edit of a group continues it, so its end also holds for its current generation.
+    # Editing a group's spec never continues its run, so its end also applies to its current generation.
     current = [
         each.model_copy(update={"observed_generation": federation.metadata.generation or 0}) for each in outcomes
     ]

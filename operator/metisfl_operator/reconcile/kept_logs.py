@@ -79,7 +79,11 @@ def _running_learners(observed: Observed) -> list[Manifest]:
 
 
 def _sources(owner: Owner, pod: Manifest) -> Iterator[tuple[str, str, dict[str, str]]]:
-    """Entry in the Secret, pod and query for the learner's container, or for the init container that it waits for."""
+    """Yield the logs to keep of a pod, each as its key in the Secret, the pod's name and the query for the API server.
+
+    These are the logs of the learner's container, or of the init container that it waits for. After a restart, the
+    previous log is included.
+    """
     status = pod.get("status", {})
     waiting = [each for each in status.get("initContainerStatuses", []) if not each.get("ready")]
     own = [each for each in status.get("containerStatuses", []) if each["name"] == names.LEARNER]

@@ -31,7 +31,10 @@ _CLAIM = "PersistentVolumeClaim"
 def state_loss(
     kube: Kube, owner: Owner, federation: Federation, observed: Observed, previous: FederationStatus
 ) -> Judgement | None:
-    """The condition that reports the loss; None if the state exists, or there was none to lose. Raises KubeError."""
+    """Return the condition that reports that the controller's state is lost, or None if it is not.
+
+    A federation that has no results yet has no state to lose. Raises KubeError.
+    """
     if recorded := _recorded_loss(previous):
         return recorded
     if not _has_results(federation, previous):

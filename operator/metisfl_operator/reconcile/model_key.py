@@ -11,7 +11,10 @@ from metisfl_operator.resources.metadata import Owner
 
 
 def model_key_problem(kube: Kube, owner: Owner, federation: Federation) -> Problem | None:
-    """Why the pods of learners cannot start; None if they have their key, or need none. Raises KubeError."""
+    """Return a problem if learners need the model key and its Secret is missing or incomplete, or else None.
+
+    Raises KubeError.
+    """
     name = mounted_key_secret(federation)
     if name is None:
         return None

@@ -47,7 +47,7 @@ class Observed:
         return self.children.get((kind, name))
 
     def without_controller(self) -> Observed:
-        """The same without what the controller has reported, because that no longer applies."""
+        """Return a copy without the controller's address and report, for use when the report no longer applies."""
         return replace(self, document=None, address=None, no_answer="")
 
     def pods_of(self, component: str) -> list[Manifest]:

@@ -29,11 +29,11 @@ _LOST_BY_DELETING = {
 
 
 def take_over(kube: Kube, owner: Owner, federation: Federation) -> Problem | None:
-    """Become the owner of what a backup tool has restored, or `kubectl delete --cascade=orphan` has left.
+    """Make the federation the owner of its objects after a restore from a backup, or `kubectl delete --cascade=orphan`.
 
-    The proof is the controller's ConfigMap: the operator wrote it for a Federation of this name with the same fixed
-    fields, and it has no owner. Returns a problem if there are such objects without that proof. Nothing must be created
-    then, because a backup tool does not replace objects that exist. Raises KubeError.
+    The controller's ConfigMap is the proof that they are this federation's: the operator wrote it for a Federation of
+    this name with the same fixed fields, and it has no owner. Returns a problem if there are such objects without that
+    proof. Nothing must be created then, because a backup tool does not replace objects that exist. Raises KubeError.
     """
     name = names.controller_name(owner.name)
     configuration = kube.peek("ConfigMap", owner.namespace, name)
@@ -52,7 +52,8 @@ def take_over(kube: Kube, owner: Owner, federation: Federation) -> Problem | Non
     selector = f"{names.LABEL_FEDERATION}={owner.name}"
     listed = [{**each, "kind": kind} for kind in OWNED_KINDS for each in kube.search(kind, owner.namespace, selector)]
     left = [each for each in listed if _is_left(each, owner)]
-    # The proof comes last, so that the next pass completes an interrupted one.
+    # The controller's ConfigMap is taken over last. If this pass is interrupted, the next one then still finds it
+    # without an owner, and completes the work.
     left.sort(key=lambda each: (each["kind"], each["metadata"]["name"]) == ("ConfigMap", name))
     for each in left:
         _own(kube, owner, each, before.metadata.uid)
@@ -118,7 +119,11 @@ def _is_left(found: Manifest, owner: Owner) -> bool:
 
 
 def _incomplete_restore(kube: Kube, owner: Owner, federation: Federation) -> Problem | None:
-    """The problem if the root certificate or the controller's claim is back, but the proof is not."""
+    """Return a problem if the root certificate or the controller's claim was restored without the controller's
+    ConfigMap.
+
+    That ConfigMap is needed to prove that they belong to this federation.
+    """
     controller = names.controller_name(owner.name)
     needed = []
     if federation.spec.controller.storage.existing_claim is None:

@@ -59,10 +59,10 @@ def name_of(pod: Manifest) -> str:
 
 
 def pod_problem(pod: Manifest, events: Iterable[Manifest] = ()) -> Problem | None:
-    """The problem of a pod; None if it works or is starting.
+    """Return why a pod does not work, or None if it works or is starting.
 
-    If a container has crashed, this also counts while it runs again, until its work shows that the problem is solved.
-    `events`: those about this pod.
+    A container that has crashed is still reported after it has restarted, so callers leave out pods that they know to
+    work. `events` are the events about this pod.
     """
     if "deletionTimestamp" in pod["metadata"]:
         return None
@@ -86,7 +86,10 @@ def pod_problem(pod: Manifest, events: Iterable[Manifest] = ()) -> Problem | Non
 
 
 def not_scheduled(pod: Manifest, now: datetime) -> Problem | None:
-    """The problem of a pod that has waited for a scheduler to look at it. Kubernetes reports no error for that."""
+    """Return a problem if a pod has waited too long for a scheduling gate, or for a scheduler to consider it.
+
+    Kubernetes reports no error for that.
+    """
     spec = pod.get("spec", {})
     meta = pod["metadata"]
     if spec.get("nodeName") or "deletionTimestamp" in meta or "creationTimestamp" not in meta:
@@ -105,7 +108,10 @@ def not_scheduled(pod: Manifest, now: datetime) -> Problem | None:
 
 
 def not_terminated(pod: Manifest, now: datetime) -> Problem | None:
-    """The problem of a deleted pod that stays. Its StatefulSet waits for it, and reports no error."""
+    """Return a problem if a deleted pod still exists a minute after its grace period.
+
+    Its StatefulSet waits for it, and reports no error.
+    """
     meta = pod["metadata"]
     if "deletionTimestamp" not in meta or now <= datetime.fromisoformat(meta["deletionTimestamp"]) + _LOST_AFTER:
         return None
@@ -126,7 +132,10 @@ def learner_id(pod: Manifest, federation: str) -> str:
 
 
 def _of_node(pod: Manifest) -> Problem | None:
-    """Return a problem of the whole pod. The states of its containers are missing or out of date then."""
+    """Return a problem that the node causes, such as an eviction, or None.
+
+    It takes precedence, because the states of the pod's containers are then missing or out of date.
+    """
     reason = pod.get("status", {}).get("reason", "")
     message = pod.get("status", {}).get("message", "")
     if reason == "Evicted":
@@ -141,7 +150,11 @@ def _of_node(pod: Manifest) -> Problem | None:
 
 
 def _of_container(pod: Manifest, status: Manifest, exit_reason: Reason | None = None) -> Problem | None:
-    """Return a container's problem. `exit_reason` is for containers whose exit statuses are not the product's."""
+    """Return a container's problem, or None.
+
+    `exit_reason` is the reason to report if the container has failed. It is given for containers that do not use
+    MetisFL's exit codes.
+    """
     waiting = status.get("state", {}).get("waiting", {})
     if waiting.get("reason") not in _USUAL_WAITS:
         words = waiting.get("message") or waiting["reason"]
@@ -169,8 +182,11 @@ def _last_output(log: str) -> str:
 
 
 def _of_setup(pod: Manifest, failures: list[Manifest]) -> Problem | None:
-    """A setup that has failed for at least `_SETUP_PATIENCE`, with the latest message. Measured between the first
-    and the last failure, because after the last one the pod may be pulling its image, which can take long."""
+    """Return a problem with the latest message if setting up the pod has failed for at least `_SETUP_PATIENCE`.
+
+    Measured between the first and the last failure, because after the last one the pod may be pulling its image, which
+    can take long.
+    """
     if not failures:
         return None
     latest = max(failures, key=last_seen)
@@ -180,7 +196,10 @@ def _of_setup(pod: Manifest, failures: list[Manifest]) -> Problem | None:
 
 
 def _first_seen(event: Manifest) -> datetime:
-    """Events of the older API have the first of these fields, and those of the newer API the second."""
+    """Return when an event first occurred.
+
+    The older Events API sets `firstTimestamp`, and the newer one `eventTime`.
+    """
     stamp = event.get("firstTimestamp") or event.get("eventTime") or event["metadata"]["creationTimestamp"]
     return datetime.fromisoformat(stamp)
 

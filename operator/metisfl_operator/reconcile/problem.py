@@ -22,7 +22,7 @@ class Problem:
 
 @dataclass(frozen=True)
 class Judgement:
-    """A condition without generation and time."""
+    """The status, reason and message of a condition, before its generation and transition time are added."""
 
     holds: bool
     reason: str

@@ -236,7 +236,7 @@ class Reconciler:
 
     def _report_and_schedule(self, situation: Situation, previous: FederationStatus) -> float:
         """Write the status, and return the seconds until the next pass."""
-        # A controller that is only busy has told nothing new, so the last status is kept.
+        # A controller that is briefly too busy to respond has reported nothing new, so the last status is kept.
         is_kept = self._is_controller_busy(situation.owner, situation.observed, situation.previous)
         status = situation.previous if is_kept else status_of(situation)
         self._report(situation.owner, previous, status)
@@ -303,7 +303,8 @@ class Reconciler:
             problems += self._apply(owner, subject.federation, observed, wanted.manifests)
             problems += wanted.class_conflicts
         if problems and admission.placement and not stage.learners_run:
-            # The StatefulSets may not have been applied, and others wait for the quota.
+            # Stop the pods directly. The StatefulSets with zero replicas may not have been applied, and other workloads
+            # wait for the quota.
             stopping.stop(self.kube, owner, only_learners=stage is Lifecycle.FINISHED)
         return problems
 

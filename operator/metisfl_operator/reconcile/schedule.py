@@ -21,6 +21,7 @@ _HOLDS_QUOTA = (Reason.ADMITTED, Reason.RELEASING_QUOTA, Reason.REQUEUING)
 
 
 def next_pass_seconds(situation: Situation) -> float:
+    """Return the seconds until the next pass, which are few while anything runs or stops, and many when it is idle."""
     observed = situation.observed
     queued = situation.queued.reason if situation.queued else None
     if situation.stage.learners_run or queued in _HOLDS_QUOTA or not situation.workload_is_settled:
@@ -37,5 +38,6 @@ def next_pass_seconds(situation: Situation) -> float:
     # A certificate is renewed in the last third of its lifetime, in which there are then at least two passes.
     tls = situation.federation.spec.security.tls
     longest = min(IDLE_SECONDS, tls.certificate_seconds / 6, tls.bootstrap_seconds / 6)
-    # Otherwise, the passes of all federations would follow the operator's start at the same time.
+    # Spread the passes over time. Otherwise, all idle federations would be reconciled together, as at the operator's
+    # start.
     return longest * random.Random(situation.owner.uid).uniform(0.5, 1)

@@ -64,7 +64,7 @@ class Situation:
 
     @property
     def away(self) -> list[LearnerDocument]:
-        """The learners of these groups that have joined before."""
+        """The learners that have joined before, of the external groups that now have no connected learner."""
         absent = self.absent
         return [each for each in self._members if each.group in absent and (each.last_seen or each.contributions)]
 

@@ -24,7 +24,7 @@ from metisfl_operator.resources.metadata import Manifest, Owner
 
 @dataclass(frozen=True)
 class Subject:
-    """The Federation that a pass is about, as the owner of objects, as the API server has it, and parsed."""
+    """The Federation that a pass reconciles, in three forms: as an owner of objects, as a raw manifest, and parsed."""
 
     owner: Owner
     manifest: Manifest
@@ -42,7 +42,9 @@ class Facts(NamedTuple):
 class Decision:
     stage: Lifecycle
     facts: Facts
-    """The facts without what no longer holds, such as the end of a run that continues."""
+    """The observations and last status, without the parts that no longer apply, such as the end of a run that
+    continues.
+    """
     rollout: Rollout
     obstacles: tuple[Problem, ...] = ()
     """What the learners need in order to start, and do not have."""

@@ -25,7 +25,7 @@ def has_passed(status: FederationStatus) -> bool:
 def checked(
     federation: Federation, document: FederationDocument | None, status: FederationStatus, now: datetime
 ) -> FederationStatus:
-    """The last status, with the failure if the deadline has just passed."""
+    """Return `status`, marked as failed if the start deadline has just passed, and unchanged otherwise."""
     seconds = federation.spec.start_deadline_seconds
     by_type = {each.type: each for each in status.conditions}
     stops = [by_type[kind] for kind in _STOPS if kind in by_type]

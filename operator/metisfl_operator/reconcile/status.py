@@ -80,8 +80,11 @@ def status_manifest(owner: Owner, status: FederationStatus) -> Manifest:
 
 
 def decimal_text(value: float) -> str:
-    """Six significant digits as text, because Kubernetes objects should have no floats. Scientific notation is only
-    used if the number would be too long for the schema, such as the loss of a model that has diverged."""
+    """Format a number with six significant digits, because Kubernetes objects should not contain floats.
+
+    Scientific notation is only used if the number would be too long for the schema, such as the loss of a model that
+    has diverged.
+    """
     number = Decimal(f"{value:.{_SIGNIFICANT_DIGITS}g}")
     plain = format(number, "f") if number.is_finite() else str(number)
     return plain if len(plain) <= MAX_DECIMAL_LENGTH else str(number)
@@ -97,6 +100,7 @@ def _comparable(among: Iterable[Condition]) -> set[tuple[str, str, str, int]]:
 
 
 def _figures(document: FederationDocument, target: str | None) -> dict[str, Any]:
+    """Return the status fields that come from the controller's report: round, metrics, model, privacy and times."""
     model = None
     if document.global_model is not None:
         reported = document.global_model
@@ -131,6 +135,10 @@ def _metric_status(metric: MetricValue) -> MetricStatus:
 
 
 def _evaluators(situation: Situation) -> EvaluatorsStatus | None:
+    """Return the status of the evaluators, or None if the spec has none.
+
+    Without new metrics, the last ones are kept.
+    """
     spec = situation.federation.spec
     document = situation.document
     previous = situation.previous.evaluators

@@ -142,7 +142,10 @@ def _environment(owner: Owner, federation: Federation, settings: Settings, editi
 
 
 def _learner_code(federation: Federation, settings: Settings, edition: Edition) -> Code:
-    """Return the learners' code, with which the controller compares that of external sites. It never runs it."""
+    """Return the volume and mount that give the controller a copy of the learners' code, if it needs one.
+
+    The controller compares the code of external sites with this copy, and never runs it.
+    """
     has_sites = any(group.external for group in federation.spec.learner_groups)
     if edition.source is None or not has_sites or settings.template_version < 2:
         return Code()
@@ -154,7 +157,9 @@ def _learner_code(federation: Federation, settings: Settings, edition: Edition) 
 
 
 def _access(owner: Owner, federation: Federation) -> Manifest:
-    """The token and certificates in one folder, which the kubelet updates."""
+    """Return the volume that puts the API token and the certificates into one folder, which the kubelet keeps up to
+    date.
+    """
     sources = [_keys(names.token_secret(owner.name), {TOKEN_FILE: TOKEN_FILE})]
     if earlier := federation.spec.initial_model.federation:
         # Optional, because the controller reports it if there is no such federation.

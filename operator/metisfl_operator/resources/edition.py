@@ -1,4 +1,8 @@
-"""What all pods of a federation must have in common. When it changes, no new pod starts until the old ones are gone."""
+"""An edition: the values that all pods of a federation must share, namely the code and the time of the last
+continuation.
+
+When the edition changes, no new pod starts until the old ones are gone.
+"""
 
 from __future__ import annotations
 

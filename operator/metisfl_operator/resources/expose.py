@@ -21,7 +21,7 @@ _NGINX = {
 
 
 def exposure(owner: Owner, federation: Federation) -> list[Manifest]:
-    """The objects for the spec; empty for ClusterIP."""
+    """Return the Service, Ingress or TLSRoute that `controller.expose` asks for. The list is empty for ClusterIP."""
     expose = federation.spec.controller.expose
     match expose.type:
         case ExposeType.NODE_PORT | ExposeType.LOAD_BALANCER:
@@ -56,7 +56,11 @@ def exposed(federation: Federation, service: Manifest | None) -> str | None:
 
 
 def _service(owner: Owner, expose: ExposeSpec, *, tls: bool) -> Manifest:
-    """Return the Service for sites, which does not expose the REST API. The one for the cluster keeps its address."""
+    """Return the Service through which sites reach the gRPC port.
+
+    It does not expose the REST API. It is separate from the Service for the cluster, so that the address of that one
+    never changes.
+    """
     node_port = {} if expose.node_port is None else {"nodePort": expose.node_port}
     ranges = expose.load_balancer_source_ranges
     return {

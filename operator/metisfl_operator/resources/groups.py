@@ -69,7 +69,8 @@ def aggregator(owner: Owner, federation: Federation, parent: ParentSpec, setting
                 LearnerVariable.ENTRYPOINT: ENTRYPOINT,
                 LearnerVariable.GROUP: parent.group,
                 LearnerVariable.ORDINAL: str(parent.ordinal),
-                # Its key is on the group's volume, and so outlasts the pod.
+                # The aggregator's key is on the group's volume and outlasts the pod, so the instance is not the pod's
+                # UID.
                 LearnerVariable.INSTANCE: owner.instance or owner.uid,
                 LearnerVariable.STATE_DIR: f"{pod.STATE_DIRECTORY}/aggregator",
                 LearnerVariable.TLS_DIR: PARENT_DIRECTORY if tls else None,

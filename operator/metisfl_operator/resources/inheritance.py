@@ -11,7 +11,8 @@ from metisfl_operator import names
 from metisfl_operator.resources.metadata import Manifest, Owner
 from metisfl_operator.settings import MetadataSettings
 
-# With these, the operator, Kueue, kubectl, Helm or Argo CD would treat an object as one that they manage.
+# These keys are never passed on, because the operator, Kueue, kubectl, Helm or Argo CD would treat an object with them
+# as one that they manage.
 _RESERVED = (
     f"{API_GROUP}/*",
     "kueue.x-k8s.io/*",

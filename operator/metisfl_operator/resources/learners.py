@@ -105,7 +105,7 @@ def _claim_spec(storage: LearnerStorage) -> Manifest:
 def _code(federation: Federation, group: LearnerGroup, settings: Settings, source: Source | None) -> Code:
     reference = federation.spec.learner.source_ref
     if source is None:
-        # Pods of a ConfigMap that does not exist cannot start, and Kubernetes reports that.
+        # Mount the ConfigMap although it does not exist. The pods then cannot start, and Kubernetes reports why.
         return Code() if reference is None else mounted_code(reference.name)
     if ARCHIVE in source.keys:
         return project_code(source, group, group.image or settings.learner_image, settings.image_pull_policy)

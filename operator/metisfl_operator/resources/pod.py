@@ -29,7 +29,10 @@ SECRET_MODE = 0o440
 
 DEFAULT_RESOURCES: Manifest = {"requests": {"cpu": "50m", "memory": "128Mi"}}
 LEARNER_RESOURCES: Manifest = {"requests": {"cpu": "50m", "memory": "512Mi"}}
-"""Enough for PyTorch with a small model. A node that runs out of memory first evicts pods that exceed their request."""
+"""The default resources of a learner, which are enough for PyTorch with a small model.
+
+The request matters, because a node that runs out of memory first evicts pods that exceed theirs.
+"""
 
 RESTRICTED: Manifest = {
     "allowPrivilegeEscalation": False,
@@ -76,7 +79,7 @@ def template(
     notes = {**options.pod_annotations, **annotations}
     combined = {**spec, **_placement(options, selector)}
     combined["securityContext"] = {**spec["securityContext"], **(options.security_context or {})}
-    # The user's init containers come first, because they may prepare what the product's need.
+    # The user's init containers come first, because they may prepare something that MetisFL's init containers need.
     init_containers = [*map(_init_container, options.init_containers), *spec.get("initContainers", ())]
     if init_containers:
         combined["initContainers"] = init_containers
@@ -99,8 +102,10 @@ def _init_container(given: Manifest) -> Manifest:
 
 
 def merged_env(own: list[Manifest], options: PodOptions) -> list[Manifest]:
-    """The product's variables and the user's, which may replace all but METISFL_* variables (a constraint of the
-    spec)."""
+    """Merge MetisFL's environment variables with the user's, which take precedence.
+
+    The spec does not let users set METISFL_* variables.
+    """
     theirs = {var.name: var.model_dump(by_alias=True, exclude_none=True) for var in options.env}
     return [*(entry for entry in own if entry["name"] not in theirs), *theirs.values()]
 
@@ -141,8 +146,11 @@ def _placement(options: PodOptions, selector: Mapping[str, str]) -> Manifest:
 def pod_spec(
     container: Manifest, volumes: list[Manifest], grace_seconds: int, user: int | None, *sidecars: Manifest
 ) -> Manifest:
-    """One container and its `sidecars`, without a service-account token and variables of other Services. `user`: also
-    the group. If it is None, the platform sets both, and the group of the volumes."""
+    """Return a pod spec with a container and its `sidecars`, without a service account token or Service variables.
+
+    `user` is the ID of both the user and the group. If it is None, the platform chooses them, and the group of the
+    volumes.
+    """
     ids = {} if user is None else {"runAsUser": user, "runAsGroup": user, "fsGroup": user}
     return {
         "automountServiceAccountToken": False,

@@ -53,7 +53,9 @@ class PodSettings(BaseModel):
         return replace(settings, **{name: getattr(self, name) for name in _FROM_SETTINGS})
 
     def completed(self, manifest: Manifest, owner: Owner) -> Manifest:
-        """A StatefulSet whose pods have the labels, annotations and pull secret. Other objects are not changed."""
+        """Return a StatefulSet with the labels, annotations and pull secret added to its pods, or any other object
+        as it is.
+        """
         if manifest["kind"] != "StatefulSet":
             return manifest
         template = decorated(manifest["spec"]["template"], self.labels, self.annotations)

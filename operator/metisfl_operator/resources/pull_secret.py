@@ -12,7 +12,10 @@ from metisfl_operator.resources.secrets import secret
 
 
 def pull_secrets(owner: Owner, manifests: Iterable[Manifest], credentials: Mapping[str, Any]) -> list[Manifest]:
-    """The Secret, if a StatefulSet among `manifests` uses it. `credentials`: by registry."""
+    """Return the pull secret in a list, which is empty if no StatefulSet among `manifests` uses it.
+
+    `credentials` maps each registry to its credentials.
+    """
     name = names.pull_secret(owner.name)
     pods = (each["spec"]["template"]["spec"] for each in manifests if each["kind"] == "StatefulSet")
     if not any({"name": name} in pod.get("imagePullSecrets", ()) for pod in pods):

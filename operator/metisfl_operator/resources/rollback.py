@@ -43,7 +43,8 @@ def unknown_fields(configuration: Manifest | None) -> list[str]:
 
 
 def guarded_plan(plan: PartitionPlan, spec: FederationSpec) -> str:
-    """The plan as it is stored on the claim.
+    """Serialise the partition plan for the claim's annotation, so that old operators refuse a federation with privacy
+    settings.
 
     Operators up to 0.2.0 ignore FIELDS_ANNOTATION, but change nothing if the plan has a key that they do not know. So
     the plan of a protected federation has one. The claim exists from the first pass on, even without a volume.

@@ -80,7 +80,9 @@ def pair_of(manifest: Manifest) -> KeyPair:
 
 
 def content_of(manifest: Manifest, key: str) -> bytes:
-    """Empty if the key does not exist or its value is not base64."""
+    """Return the decoded value of a key in a Secret, or empty bytes if the key is missing or its value is not
+    base64.
+    """
     try:
         return base64.b64decode(manifest.get("data", {}).get(key, ""), validate=True)
     except (binascii.Error, TypeError):

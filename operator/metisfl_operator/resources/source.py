@@ -32,7 +32,11 @@ class Source:
 
     @classmethod
     def of(cls, owner: Owner, found: Manifest) -> Source:
-        """The ConfigMap itself if it cannot change, or else a copy, which is deleted with the federation."""
+        """Return the immutable source for the ConfigMap `found`.
+
+        If `found` cannot change, it is used directly. Otherwise, the source is a copy, which is deleted with the
+        federation.
+        """
         meta = found["metadata"]
         sha256 = source_sha256(found)
         content = {name: found[name] for name in CONTENT_FIELDS if found.get(name)}
@@ -81,7 +85,7 @@ def mounted_code(config_map: str) -> Code:
 
 
 def code_in_workspace(source: Source, group: LearnerGroup) -> Code:
-    """The keys of the ConfigMap are files in a writable working directory, as those of a submitted project are.
+    """Return the volumes and mounts that put each key of the ConfigMap into a writable working directory, as a file.
 
     Each file has its own mount, because an init container that copies them would delay the start.
     """
@@ -103,8 +107,11 @@ def code_in_workspace(source: Source, group: LearnerGroup) -> Code:
 
 
 def project_code(source: Source, group: LearnerGroup, image: str, pull_policy: str) -> Code:
-    """A project of `metisfl submit`. The init container has the group's variables and volumes, which may configure pip,
-    and its resources, which a quota may require."""
+    """Return the volumes and the init container that unpack and install a project of `metisfl submit`.
+
+    The init container gets the group's variables and volumes, which may configure pip, and its resources, which a quota
+    may require.
+    """
     mounted = mounted_code(source.name)
     prepare = pod.container(
         names.PROJECT,

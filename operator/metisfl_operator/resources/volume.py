@@ -55,8 +55,10 @@ def has_volume(claim: Manifest) -> bool:
 
 
 def with_templates_of(workload: Manifest, current: Manifest) -> Manifest:
-    """A StatefulSet with the claim templates of the existing one, because these cannot be changed. The claims are
-    created beforehand, by name."""
+    """Return the StatefulSet with the claim templates of the existing one, because Kubernetes does not let them change.
+
+    The old templates do no harm, because the operator creates the claims itself before the StatefulSet would.
+    """
     found = {each["metadata"]["name"]: each["spec"] for each in current["spec"].get("volumeClaimTemplates", ())}
     wanted = workload["spec"].get("volumeClaimTemplates", ())
     if not found or not wanted:

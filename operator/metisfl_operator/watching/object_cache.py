@@ -81,7 +81,10 @@ class ObjectCache:
                 self._list_again(kind, scope)
 
     def invalidate(self, scope: str = "") -> None:
-        """List each kind again before `list` next answers for it, by default in all scopes."""
+        """Mark the cache as incomplete, so that `list` asks the server again for each kind.
+
+        By default, this applies to all scopes.
+        """
         self._complete = {each for each in self._complete.copy() if scope not in ("", each[1])}
 
     def receive(self, event: Mapping[str, Any]) -> None:
@@ -195,7 +198,8 @@ class ObjectCache:
     def _list_again(self, kind: str, scope: str) -> None:
         """Replace the objects of a scope with those of a list, except for what has changed since the list began."""
         store = self._stores[kind]
-        # A list that began before `invalidate` must not count afterwards.
+        # `invalidate` replaces this set. Holding the current one keeps a list that began earlier from counting as
+        # complete.
         complete = self._complete
         began = self.monotonic()
         with self._lock:

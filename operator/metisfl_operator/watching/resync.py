@@ -118,14 +118,17 @@ class Resync:
             namespaces = self.refused
 
     def audit(self, listed: Iterable[Manifest]) -> None:
-        """Determine since when the watch has been missing changes that the API server has."""
+        """Compare the listed federations with what the watch has reported, and record since when the watch has been
+        behind.
+        """
         index = self.index()
         behind = [name_of(each) for each in listed if self.serves(name_of(each)) and _is_missed(each, index)]
         if not behind and not self.cache.has_gone_back:
             self._behind_since = None
         elif self._behind_since is None:
             self._behind_since = self.monotonic()
-            # The watches then wait for versions that no longer exist, and only a restart replaces them.
+            # After etcd was restored, the watches wait for versions that no longer exist, and only a restart replaces
+            # them.
             what = "all objects" if self.cache.has_gone_back else text.listed(map("/".join, behind), 5)
             log.warning("the watch is behind the API server for %s", what)
 

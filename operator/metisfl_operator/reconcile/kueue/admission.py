@@ -54,12 +54,15 @@ class Admission:
 
 
 class _UnusableError(Exception):
-    """Somebody has to change the federation or the queue."""
+    """The queue cannot be used until somebody changes the federation or the queue."""
 
 
 @dataclass(frozen=True)
 class Gate:
-    """Asks the queue during one pass. `manifest` is the Federation, and `pod_sets` builds those that it needs now."""
+    """Manages a federation's Workload during one pass, and decides whether its pods may run.
+
+    `manifest` is the Federation, and `pod_sets` returns the pod sets for which it needs quota.
+    """
 
     kube: Kube
     owner: Owner
@@ -142,6 +145,10 @@ class Gate:
         return Admission(Judgement(True, Reason.QUEUE_UNUSABLE, message), stored)
 
     def _admit(self, placement: Placement) -> Admission:
+        """Request quota for a federation that should run, and return whether Kueue has admitted it.
+
+        A Workload that no longer matches the pods is replaced, but only after the pods have stopped.
+        """
         pod_sets = self.pod_sets()
         workload = self._workload
         if workload is not None and workload.serves(self._queue, pod_sets):
@@ -282,7 +289,10 @@ class Gate:
 
     @property
     def _is_new(self) -> bool:
-        """Whether the federation has nothing to stop. To confirm that, the server would read the whole namespace."""
+        """Whether the federation has never had any objects or status, and so has no pods to stop.
+
+        This avoids `has_stopped`, for which the API server reads the whole namespace.
+        """
         return not (self._workload or self.observed.children or self.observed.pods or self.manifest.get("status"))
 
     @property
@@ -300,6 +310,10 @@ class Gate:
 
     @cached_property
     def _workload(self) -> Workload | None:
-        """The Workload, never from a cache, because pods must not start on an admission that has been taken back."""
+        """The federation's Workload, or None if it has none.
+
+        It is read from the API server instead of the cache, because pods must not start on an admission that has been
+        taken back.
+        """
         found = self.kube.get(WORKLOAD, self.owner.namespace, workloads.name_of(self.owner))
         return None if found is None else Workload(found)

@@ -23,7 +23,9 @@ from metisfl_operator.resources.metadata import Manifest, Owner
 def while_blocked(
     kube: Kube, owner: Owner, manifest: Manifest, reason: Reason, problem: str, now: datetime
 ) -> Judgement | None:
-    """Returns the condition Queued, or None without a queue. Raises KubeError.
+    """Update the Workload of a federation whose spec cannot be applied, and return the condition Queued.
+
+    Returns None if the federation has no queue. Raises KubeError.
 
     A mistake in an edit does not stop pods that are admitted. Otherwise, the federation leaves the queue, because it
     could not use any quota.
@@ -46,6 +48,6 @@ def while_blocked(
     if workload and workload.is_active:
         kube.delete(workload.manifest)
     elif workload and workload.has_quota and workload.holds("Evicted"):
-        # A new Workload would undo the deactivation.
+        # A deactivated Workload is kept and only gives up its quota, because a new one would be active again.
         kube.merge_status(workload.released(now))
     return Judgement(True, reason, f"No quota is requested until this is corrected: {problem}")

@@ -15,7 +15,7 @@ ANNOTATION = f"{API_GROUP}/placement"
 """Holds the placement, on the controller's ConfigMap of a federation in a queue and on its groups' Federations."""
 
 LABEL_QUOTA = f"{API_GROUP}/quota-of"
-"""On the pods that were admitted, and on what creates them: the name of the federation that has the Workload."""
+"""The label of admitted pods and of the objects that create them. Its value names the federation with the Workload."""
 
 _MAPS = ("labels", "annotations", "nodeSelector")
 
@@ -26,7 +26,11 @@ class ConflictError(Exception):
 
 @dataclass(frozen=True)
 class Placement:
-    """What Kueue has assigned. It is stored, so that pods outlast an edit of a flavour and the Workload's end."""
+    """The node selectors, tolerations and metadata that Kueue has assigned to a federation's pods.
+
+    They are stored in an annotation, so that the pods do not change when a ResourceFlavor is edited or the Workload
+    ends.
+    """
 
     federation: str = ""
     """The name of the federation that has the Workload. It is empty before the first admission."""
@@ -72,7 +76,10 @@ class Placement:
 
 
 def combined(pod_set: Manifest, updates: Iterable[Manifest]) -> Manifest:
-    """The updates of a pod set's flavours and admission checks as one. Raises ConflictError."""
+    """Merge the updates that a pod set gets from its flavours and admission checks.
+
+    Raises ConflictError if they, or the pod template, give different values to one label, annotation or node selector.
+    """
     updates = list(updates)
     for kind in _MAPS:
         values: dict[str, str] = {}

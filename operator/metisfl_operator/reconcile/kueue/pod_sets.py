@@ -26,7 +26,9 @@ def of_learners(group: str) -> str:
 
 
 def names_in_parent(group: str) -> dict[str, str]:
-    """For each pod set of a federation behind an aggregator of `group`, the parent's set that counts its pods."""
+    """Map the pod set names of a federation behind an aggregator of `group` to the parent's sets that count those
+    pods.
+    """
     deeper = {f"aggregators-{AGGREGATORS}-{n}": f"aggregators-{group}-{n + 1}" for n in range(1, _MAX_LEVELS)}
     learners = {of_learners(members): of_learners(group) for members in (LEARNERS, AGGREGATORS)}
     return {CONTROLLER: f"aggregators-{group}-1", **learners, **deeper}

@@ -34,7 +34,10 @@ def build(owner: Owner, queue: str, pod_sets: list[Manifest], priority: Manifest
 
 
 def _request(queue: str, pod_sets: list[Manifest]) -> str:
-    """A digest of what quota and flavours depend on. Other changes, such as a new image, keep the admission."""
+    """Return a digest of the queue and of everything in the pods that affects quota or the choice of flavours.
+
+    Other changes, such as a new image, keep the admission.
+    """
 
     def needs(pod: Manifest) -> object:
         containers = [*pod.get("initContainers", ()), *pod["containers"]]
@@ -90,13 +93,17 @@ class Workload:
         )
 
     def serves(self, queue: str, pod_sets: list[Manifest]) -> bool:
-        """Whether it is for these pods. Kueue allows no change while quota is reserved, and Finished is final."""
+        """Return whether this Workload still asks this queue for exactly these pods.
+
+        If not, it has to be replaced: Kueue allows no change while quota is reserved, and a finished Workload cannot be
+        used again.
+        """
         meta = self.manifest["metadata"]
         is_over = self.holds("Finished") or "deletionTimestamp" in meta
         return not is_over and meta.get("annotations", {}).get(_REQUEST) == _request(queue, pod_sets)
 
     def why_waiting(self) -> tuple[str, str]:
-        """Kueue's reason and message."""
+        """Return the reason and the message that explain why Kueue has not admitted this Workload."""
         if not self.is_active:
             cause = self.condition("Evicted").get("message") or "spec.active is false"
             return "Deactivated", f"{cause}; delete Workload {self.manifest['metadata']['name']} to queue again"
@@ -115,7 +122,10 @@ class Workload:
         return reason, "; ".join(messages) or "Kueue has not looked at it yet; if this lasts, check that Kueue runs"
 
     def released(self, now: datetime) -> Manifest:
-        """Return the patch that frees the quota after an eviction, once the pods are gone. Others wait until then."""
+        """Return the patch that frees the quota after an eviction.
+
+        Apply it once the pods are gone. Other Workloads cannot use the quota until then.
+        """
         reason = self.condition("Evicted").get("reason", "")
         message = self.condition("Evicted").get("message", "")
         patch = self._with(
