@@ -14,7 +14,11 @@ class ConfinementError(Exception):
 
 
 class Gap(StrEnum):
-    """A restriction that is not enforced. `effect` completes the sentence "a study can", and `remedy` closes it."""
+    """A restriction that a machine cannot enforce.
+
+    `effect` says what a study can then do, and completes the sentence "a study can". `remedy` says what the machine
+    needs in order to enforce the restriction.
+    """
 
     effect: str
     remedy: str
@@ -39,7 +43,11 @@ class Gap(StrEnum):
     )
     SHARED_MEMORY = "SharedMemory", "read and change this user's shared memory", "user namespaces"
     SCRIPT_NETWORK = "ScriptNetwork", "connect to any address if it is a script", "user namespaces"
-    """Only exists if the site accepts it. Otherwise, the ranks of a script cannot reach each other."""
+    """Scripts can use the machine's network.
+
+    This gap only exists if the site accepts it. Otherwise, scripts get no network, and their ranks cannot reach each
+    other.
+    """
 
     @property
     def explanation(self) -> str:

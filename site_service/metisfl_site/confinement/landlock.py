@@ -39,7 +39,10 @@ _UNSUPPORTED = (errno.ENOSYS, errno.EOPNOTSUPP, errno.EINVAL, errno.E2BIG, errno
 
 
 def supported() -> tuple[int, int]:
-    """The rights on files and the scopes that this kernel can restrict; both are 0 without Landlock. Raises OSError.
+    """Return the bit masks of the file rights and the scopes that this kernel can restrict; both are 0 without
+    Landlock.
+
+    Raises OSError.
 
     Each is tried, because the version that a kernel reports can promise more, as that of RHEL 9.7 does.
     """
@@ -49,8 +52,10 @@ def supported() -> tuple[int, int]:
 
 
 def restrict(grants: Iterable[tuple[Path, int]]) -> None:
-    """Leave this thread and its future children only these rights, on each path and all below it, as far as the kernel
-    can. A path that does not exist is skipped. Raises OSError."""
+    """Restrict this thread and its future children to the given rights on each path and everything below it.
+
+    Rights that the kernel cannot restrict remain. A path that does not exist is skipped. Raises OSError.
+    """
     handled, scopes = supported()
     if not handled:
         return

@@ -64,7 +64,10 @@ def enter() -> None:
 
 
 def isolate_processes() -> None:
-    """Return in a child that sees only its own processes. The calling process waits, and ends as the child does."""
+    """Fork into a new PID namespace, in which only the learner's own processes are visible.
+
+    This function returns only in the child. The calling process waits for the child, and exits with its status.
+    """
     kernel.call("unshare", _PROCESSES)
     kernel.prctl(kernel.SET_PARENT_DEATH_SIGNAL, signal.SIGKILL)
     mask = signal.pthread_sigmask(signal.SIG_BLOCK, FORWARDED)

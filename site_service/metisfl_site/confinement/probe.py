@@ -108,7 +108,8 @@ def _gaps(sandbox: Sandbox) -> list[Gap] | None:
         if child == 0:
             try:
                 os.chdir(folder)
-                # The folder is hidden as a site's is, because it can be a part of the installation.
+                # Hide the folder, as a site's folder is hidden, because it may lie inside of the readable Python
+                # installation.
                 replace(sandbox, hidden=[folder]).enter()
                 found = [gap for gap, attempt in tried if _succeeds(attempt)]
                 os.write(writing, json.dumps(found).encode())

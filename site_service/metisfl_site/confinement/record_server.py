@@ -36,7 +36,7 @@ class RecordServer:
         }
         self._changing = threading.Lock()
         self._is_locked = False
-        """Other studies may change the record whenever this process does not hold its lock."""
+        """Whether this process holds the record's lock. While it does not, other studies may change the record."""
 
     def handle(self, connection: socket.socket, /) -> None:
         """Answer one request. A lock lasts until the learner closes the connection."""

@@ -1,4 +1,4 @@
-"""Restricts the calling process, and all that it starts, for good."""
+"""Permanently restricts the calling process and all processes that it starts."""
 
 from __future__ import annotations
 
@@ -52,7 +52,11 @@ class Sandbox:
         return self.isolated or (system.has_nvidia_gpu() and os.geteuid() != 0)
 
     def check(self) -> None:
-        """Raises ConfinementError if a hidden or readable path could be written, or would be out of reach."""
+        """Check that the sandbox's paths are consistent.
+
+        Raises ConfinementError if a hidden or read-only path is inside of a writable folder, or if a path that the
+        study needs is in /dev/shm.
+        """
         for path in (*self.readable, *self.writable):
             if Path(os.path.realpath(path)).is_relative_to(SHARED_MEMORY):
                 raise ConfinementError(f"a confined study cannot use {path}; move it out of {SHARED_MEMORY}")
@@ -64,8 +68,11 @@ class Sandbox:
                     raise ConfinementError(f"a confined study can write {folder}, so {path} must not be in that folder")
 
     def check_links(self, data: Path) -> None:
-        """Raises ConfinementError if a link in this folder leads out of reach. `glob` and `os.walk` skip a folder that
-        they cannot read, so a study would silently use a part of its data."""
+        """Check that a confined study can follow the symbolic links in the data folder.
+
+        Raises ConfinementError if a link in this folder leads out of reach. `glob` and `os.walk` skip a folder that
+        they cannot read, so a study would silently use a part of its data.
+        """
         for link, target in self._out_of_reach(_links(data)):
             raise ConfinementError(
                 f"{link} is a link to {target}, which a confined study cannot read; remove the link, or add its "
@@ -124,8 +131,11 @@ class Sandbox:
 
 
 def _outputs() -> Iterator[Path]:
-    """The files that /dev/stdout and /dev/stderr open anew. The process can already write and empty them. A pipe has
-    no path, and Landlock does not restrict it."""
+    """Yield the /proc links to the files behind stdout and stderr, so that /dev/stdout and /dev/stderr can be opened.
+
+    This grants nothing new, because the process can already write and truncate these files. Pipes are left out, because
+    Landlock does not restrict them.
+    """
     for descriptor in (1, 2):
         with suppress(OSError):
             link = Path(f"/proc/self/fd/{descriptor}")

@@ -11,7 +11,7 @@ from collections.abc import Collection
 from metisfl_site.confinement import kernel
 
 _ARCHITECTURES = {"x86_64": (0, 0xC000003E), "aarch64": (1, 0xC00000B7)}
-"""The column in the tables below, and the kernel's name for the architecture."""
+"""For each architecture: its index in the pairs of system call numbers below, and the kernel's audit ID for it."""
 
 _SOCKET = (41, 198)
 _SOCKETPAIR = (53, 199)
@@ -33,7 +33,10 @@ _CHANGING_MODES: dict[str, tuple[int, int | None]] = {
     "fchmodat": (268, 53),
     "fchmodat2": (452, 452),
 }
-"""Calls that are ignored, unless read-only mounts protect the files that are not the study's own."""
+"""The calls that change permissions.
+
+They are ignored, unless read-only mounts protect the files outside of the study.
+"""
 
 _IGNORED: dict[str, tuple[int, int | None]] = {
     "chown": (92, None),
@@ -50,14 +53,24 @@ _IGNORED: dict[str, tuple[int, int | None]] = {
     "utimes": (235, None),
     "futimesat": (261, None),
 }
-"""Calls that succeed without an effect. A filter cannot see the path, and an error would break `shutil.copy`."""
+"""The calls that report success without having an effect.
+
+They cannot be allowed for the study's own files, because a filter cannot see the path, and an error would break
+`shutil.copy`.
+"""
 
 _FIRST_UNKNOWN = 463
-"""Later calls, and those of x32, are answered as by an older kernel."""
+"""The first system call number that the filter does not know.
+
+Calls from this number on, which include those of the x32 ABI, fail with ENOSYS, as they would on an older kernel.
+"""
 
 _TYPING_INTO_A_TERMINAL = (0x5412, 0x541C)  # TIOCSTI, TIOCLINUX
 _CHANGING_ATTRIBUTES = (0x40086602, 0x401C5820, 0x40806685)  # FS_IOC_SETFLAGS, _FSSETXATTR, _ENABLE_VERITY
-"""Requests that a file's owner can make on a file that is only open for reading, as to exclude it from backups."""
+"""The ioctl requests that change a file's attributes, for example to exclude it from backups.
+
+A file's owner can make them even if the file is only open for reading.
+"""
 
 # Instructions of classic BPF.
 _LOAD = 0x20
@@ -104,6 +117,11 @@ def restrict(families: Collection[int], *, allows_chmod: bool) -> None:
 
 
 def _program(column: int, architecture: int, families: Collection[int], allows_chmod: bool) -> bytes:
+    """Return the filter as a BPF program.
+
+    It checks the architecture, and then tries one rule for each system call. Known calls without a rule are allowed.
+    `column` selects this architecture's number from each pair.
+    """
     unknown = _answer(errno.ENOSYS)
     denied = _answer(errno.EACCES)
     ignored = _answer(0)
@@ -113,7 +131,7 @@ def _program(column: int, architecture: int, families: Collection[int], allows_c
         _SOCKET: sockets,
         _SOCKETPAIR: sockets,
         _IOCTL: _load(1) + requests + _ALLOW,
-        # With a limit on its time, another process could be ended.
+        # The limits of other processes may be read but not set, because a limit on CPU time would end a process.
         _PRLIMIT: _load(0) + _when(0, _ALLOW) + _if_null(2) + denied,
         # Only the present time may be set, so that a change of a file cannot be hidden.
         _UTIMENSAT: _if_null(2) + ignored,
@@ -139,5 +157,5 @@ def _when(value: int, then: bytes) -> bytes:
 
 
 def _if_null(argument: int) -> bytes:
-    """Allows the call if this pointer is null."""
+    """Return the instructions that allow the call if the argument with this index is a null pointer."""
     return _load(argument) + _when(0, _load(argument, upper_half=True) + _when(0, _ALLOW))

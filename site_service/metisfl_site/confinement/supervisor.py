@@ -72,7 +72,10 @@ class Inside:
     own_variables: Mapping[str, str]
 
     def variables(self, around: Mapping[str, str]) -> dict[str, str]:
-        """The learner's environment. Call it while the state directory is locked. Raises OSError."""
+        """Create the learner's home and an empty temporary folder, and return its environment variables.
+
+        `around` is the environment of this process. Call this while the state directory is locked. Raises OSError.
+        """
         shutil.rmtree(self.state_dir / "tmp", ignore_errors=True)
         for name in ("tmp", "home"):
             (self.state_dir / name).mkdir(exist_ok=True)
@@ -98,7 +101,10 @@ def confine(
     *,
     is_script: bool,
 ) -> Inside:
-    """Fork, and return in a confined child. The parent serves it, moves its model to `output`, and exits like it.
+    """Fork into a confined learner and a supervisor.
+
+    This function returns only in the learner. The supervisor serves the learner's sockets, moves its model to `output`
+    when it ends, and exits with its status. The parent serves it, moves its model to `output`, and exits like it.
 
     Raises ConfinementError and OSError.
     """
@@ -144,7 +150,7 @@ def confine(
         if sys.platform == "linux":
             kernel.prctl(kernel.SET_CHILD_SUBREAPER, 1)
         group = _own_group(stack)
-        # A signal must wait until it can be passed on.
+        # Block signals until the parent has installed the handlers that pass them on to the child.
         signal.pthread_sigmask(signal.SIG_BLOCK, FORWARDED)
         child = os.fork()
         if child != 0:
@@ -175,7 +181,11 @@ def _check_reach(sandbox: Sandbox, confinement: Confinement) -> None:
 
 
 def _own_group(stack: ExitStack) -> int:
-    """A process group that ends with this process. A signal to this one's group then reaches the learner only once."""
+    """Start a watchdog in a new process group for the learner, and return the group's ID.
+
+    The group ends with this process. It is separate so that a signal to this process's group reaches the learner only
+    once, when this process passes it on.
+    """
     reading, writing = os.pipe()
     stack.callback(os.close, writing)
     command = [sys.executable, "-I", "-S", watchdog.__file__]
@@ -196,7 +206,7 @@ def _listener(path: Path) -> socket.socket:
 
 def _enter(sandbox: Sandbox) -> None:
     signal.pthread_sigmask(signal.SIG_UNBLOCK, FORWARDED)
-    # Files that this process was given open would remain usable.
+    # Keep the learner from inheriting open files, because it could use them despite the confinement.
     for descriptor in (int(each.name) for each in Path("/dev/fd").iterdir()):
         if descriptor > 2:
             with suppress(OSError):
@@ -212,7 +222,11 @@ def _enter(sandbox: Sandbox) -> None:
 
 
 def _wait(child: int) -> int:
-    """The child's exit status, negative for a signal. None of its processes is left afterwards."""
+    """Wait for the child, kill the processes that it has left, and return its exit status, which is negative for a
+    signal.
+
+    Signals to this process are passed on to the child meanwhile.
+    """
     for number in FORWARDED:
         signal.signal(number, lambda number, _: _signal(child, number))
     signal.pthread_sigmask(signal.SIG_UNBLOCK, FORWARDED)
@@ -270,7 +284,10 @@ def _has_ended(state_dir: Path) -> bool:
 
 
 def _deliver(state_dir: Path, target: Path) -> None:
-    """Move a published file to `target`. The learner cannot write that folder, because it may hold its policy."""
+    """Move a file that the learner has published to `target`.
+
+    The learner does not write to the target folder itself, because that folder may hold its policy.
+    """
     source = state_dir / PUBLISHED_FOLDER / target.name
     if source == target or not os.path.lexists(source):
         return

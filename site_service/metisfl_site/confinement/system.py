@@ -41,7 +41,7 @@ def readable(environment: Mapping[str, str]) -> list[Path]:
             installation.extend(package.submodule_search_locations or ())
     libraries = environment.get("LD_LIBRARY_PATH", "").split(os.pathsep)
     named = map(Path, (*installation, *libraries, *mimetypes.knownfiles))
-    # Python's prefix can be the root, whose folders for programs are a part of the system.
+    # Leave out the root folder, which can be Python's prefix. Its folders with programs are already in `_SYSTEM`.
     absolute = (path for path in named if path.is_absolute() and path != path.parent)
     return [*_found("/", _SYSTEM), *_found("/etc", _SETTINGS), *absolute]
 

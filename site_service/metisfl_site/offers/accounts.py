@@ -1,4 +1,4 @@
-"""A site's account of all its studies: who decided what, what has left, and what remains of each limit."""
+"""A site's report on all its studies: who decided what, what was sent, and what remains of each limit."""
 
 from __future__ import annotations
 
@@ -46,7 +46,10 @@ _SENT: dict[str, str] = {
 
 @dataclass(frozen=True)
 class StudyAccount:
-    """One study in a site's account. `approved` has its approved offers, oldest first, and `sent` has phrases."""
+    """One study in a site's report.
+
+    `approved` has its approved offers, oldest first, and `sent` has phrases that describe what it has sent.
+    """
 
     study: Study
     label: str
@@ -76,8 +79,11 @@ class Account:
 
     @classmethod
     def of(cls, folder: SiteFolder, site: Site, period: Period = ALL_TIME) -> Account:
-        """The studies that were active in the period, with their decisions up to its end and what they sent during it.
-        Raises OfferError if the journal is damaged, and OSError."""
+        """Build the report on the studies that were active in the period.
+
+        It has their decisions up to the end of the period, and what they sent during it. Raises OfferError if the
+        journal is damaged, and OSError.
+        """
         studies, problems = folder.studies()
         folder.record(*(study.key for study in studies))
         entries = [entry for entry in folder.entries() if not period.ends_before(entry.at)]
@@ -156,7 +162,7 @@ def when(entry: Entry) -> str:
 
 
 def who(entry: Entry) -> str:
-    """Return who has caused the entry, or an empty text for what no person has done."""
+    """Return who caused a journal entry, or an empty string for an event that no person caused."""
     if entry.kind in (Event.WAITING, Event.WITHDRAWN):
         return "the coordinator"
     if entry.kind in (Event.ENDED, Event.FAILED, Event.REFUSED, Event.CLEANED, Event.DATA_CHANGED):
@@ -199,7 +205,7 @@ def sent_phrases(entries: Iterable[ledger.Entry]) -> list[str]:
 
 
 def _kind_sent(entry: ledger.Entry) -> str:
-    """A key of `_SENT`, or an empty text for any other message."""
+    """Return the key in `_SENT` that describes a ledger entry, or an empty string for any other message."""
     if entry["kind"] == Message.EVALUATION and not any(map(entry.get, ("metrics", "sums", "localBaseline"))):
         return _WITHHELD
     if entry["kind"] == Message.MODEL and entry.get("initial"):

@@ -1,4 +1,4 @@
-"""Makes a policy's `table.columns` bind a study's code, which gets a copy of the table with only these columns."""
+"""Enforces a policy's `table.columns` by giving a study's code a copy of the table with only these columns."""
 
 from __future__ import annotations
 
@@ -30,9 +30,10 @@ def of_policy(policy: PolicySpec) -> list[str] | None:
 
 
 def of_study(site: Site, offer: Offer) -> list[str] | None:
-    """The columns of the study's copy; None if it reads the site's own file.
+    """Return the columns to copy for a study, or None if it reads the site's own file.
 
-    The built-in analyses keep to the policy themselves, and recognise the rows of earlier studies by all their cells.
+    Built-in analyses get no copy. They enforce the policy themselves, and need all cells of a row to recognise the rows
+    that earlier studies have used.
     """
     terms = offer.terms
     if offer.is_built_in or terms.dataset not in site.spec.datasets:
@@ -41,8 +42,10 @@ def of_study(site: Site, offer: Offer) -> list[str] | None:
 
 
 def copy(parameters: Mapping[str, str], columns: Sequence[str], folder: Path | None) -> dict[str, str]:
-    """Write the copy into `folder`, and return the site's parameters for reading it. Without a folder, only check
-    that this is possible. Raises OfferError, whose message can quote a cell."""
+    """Copy the table with only `columns` into `folder`, and return the site's parameters for reading the copy.
+
+    Without a folder, only check that this is possible. Raises OfferError, whose message can quote a cell.
+    """
     if not parameters.get("data"):
         raise OfferError("the data set has no parameter data")
     question = {"parameters": dict(parameters), "columns": columns, "folder": folder and str(folder)}
@@ -50,7 +53,10 @@ def copy(parameters: Mapping[str, str], columns: Sequence[str], folder: Path | N
 
 
 def locate(parameters: Mapping[str, str], columns: Sequence[str]) -> list[list[str]]:
-    """For each column of the table, those of `columns` that name it. Raises OfferError, which can quote a cell."""
+    """Return, for each column of the site's table, the names among `columns` that refer to it.
+
+    Raises OfferError, whose message can quote a cell.
+    """
     if not parameters.get("data"):
         raise OfferError("the data set has no parameter data")
     question = {"parameters": dict(parameters), "columns": columns}

@@ -14,7 +14,10 @@ _SECONDS = 120
 
 
 def read_in_child(module: str, question: Mapping[str, Any], failure: str, seconds: float = _SECONDS) -> Any:
-    """Run a module of `table_jobs`, which reads and writes JSON. Raises OfferError, which begins with `failure`."""
+    """Run a module of `table_jobs` in a child process with `question` as its input, and return its parsed JSON output.
+
+    Raises OfferError, whose message begins with `failure`, if the process fails or takes more than `seconds`.
+    """
     command = [sys.executable, "-P", "-m", f"{__package__}.table_jobs.{module}"]
     try:
         answer = subprocess.run(

@@ -37,7 +37,7 @@ def gaps() -> frozenset[Gap]:
 
 
 def check(site: Site) -> None:
-    """Raises OfferError if the site requires more than this machine enforces."""
+    """Check that this machine can confine studies as the site requires. Raises OfferError if it cannot."""
     if site.spec.confines:
         try:
             check_accepted(gaps(), site.spec.accepted_gaps, "spec.acceptedGaps of site.yaml")
@@ -46,14 +46,22 @@ def check(site: Site) -> None:
 
 
 def remember_gaps(folder: SiteFolder) -> None:
-    """Store the gaps of the service, because systemd or AppArmor can give it others than the steward's shell has."""
+    """Store the confinement gaps that the service has found, so that the steward's commands can show them.
+
+    Under systemd or AppArmor, the service can have other gaps than the steward's shell.
+    """
     with suppress(OSError):
         write_text(folder.root / _SERVED_GAPS, " ".join(in_order(gaps())))
 
 
 def gaps_of(site: Site, terms: StudyTerms | None = None, served: SiteFolder | None = None) -> list[Gap]:
-    """Return the gaps that a study would have: under the service of `served` if that has run, and otherwise in this
-    process. Raises OfferError."""
+    """Return the confinement gaps that a study would have.
+
+    Raises OfferError.
+
+    If `served` is given and its service has run, these are the gaps that the service has found. Otherwise, they are the
+    gaps of this process.
+    """
     found = gaps()
     if served is not None:
         with suppress(OSError, ValueError):
@@ -71,7 +79,10 @@ def applied(site: Site, terms: StudyTerms | None = None) -> str:
 
 
 def rights(found: Sequence[Gap] | None) -> Iterator[str]:
-    """Lines about what the code of a study can do. `found`: its gaps; None if the site does not confine."""
+    """Yield lines that tell the steward what a study's code can do.
+
+    `found` has the gaps of its confinement, and is None if the site does not confine studies.
+    """
     if found is None:
         yield "Approved code has the rights of the learner's process. It can read what that can read, open"
         yield "connections, and bypass the policy and the ledger. The list above holds only for code that does not."
@@ -125,12 +136,13 @@ def _of_other_datasets(folder: SiteFolder, site: Site, own: Dataset) -> Iterator
     data = resolved(own.parameters.get("data"))
     named = _paths(folder, own)
     keys = resolved(*_keys(own))
-    # Another data set's `readable` can name what this study needs anyway, such as /usr.
+    # Do not hide what this study needs anyway, such as /usr, even if another data set lists it in `readable`.
     needed = resolved(*system.readable(os.environ), *keys, own.identity.peers if own.identity else None)
     for other in site.spec.datasets.values():
         readable = (path for path in resolved(*other.readable) if path not in needed)
         for path in (*resolved(other.parameters.get("data")), *readable):
-            # Another data set can be a part of this one. It is not a part of a folder of models.
+            # A path inside of this study's own data stays readable. One inside of another readable folder, such as a
+            # folder of models, is hidden.
             if path not in named and not any(map(path.is_relative_to, data)):
                 yield path
         yield from (path for path in resolved(*_keys(other)) if path not in keys)

@@ -22,7 +22,10 @@ from metisfl_site.record_text import left_of
 
 
 def conflicts(policy: PolicySpec, study: StudyTerms, own_parameters: Mapping[str, str]) -> list[str]:
-    """What a learner would refuse when it joins or later, without regard to the size of its data and to its record."""
+    """Return the reasons for which a learner with this policy would refuse the study, when it joins or later.
+
+    The size of the site's data and the limits that it has already used are not considered.
+    """
     found = []
     # A check ends at its first conflict, so the fields of the policy are also applied one by one.
     for part in (policy, *(_part(policy, name) for name in sorted(policy.model_fields_set))):
@@ -35,7 +38,11 @@ def conflicts(policy: PolicySpec, study: StudyTerms, own_parameters: Mapping[str
 
 
 def _part(policy: PolicySpec, name: str) -> PolicySpec:
-    """One field of a policy. A budget for persons depends on their column."""
+    """Return a policy that has only the field `name`, so that its conflicts can be found separately.
+
+    The rules on expressions and row sets are always kept. A privacy budget also keeps the column that identifies
+    persons, on which it depends.
+    """
     person = policy.table.person if policy.table and name == "differential_privacy" else None
     column = {"table": TablePolicy(person=person)} if person else {}
     expressions = {"expressions": policy.expressions, "row_sets": policy.row_sets}
@@ -43,7 +50,10 @@ def _part(policy: PolicySpec, name: str) -> PolicySpec:
 
 
 def beyond_record(policy: PolicySpec, study: StudyTerms, record: Record) -> Iterator[str]:
-    """The limits that the study needs, and that are used up. Raises RecordError."""
+    """Yield a conflict for each limit that the study needs and that the data set has already used up.
+
+    Raises RecordError.
+    """
     if not (limits := limits_of(policy)):
         return
     state = left_of(Link("", str(record.folder), policy.dataset, limits))

@@ -116,7 +116,7 @@ def describe(folder: SiteFolder, site: Site, note: Callable[[str], None]) -> Des
 
 
 def _may_be_a_table(data: Path) -> bool:
-    """A folder is a table only if it has Parquet files. Other folders, such as those of images, have no columns."""
+    """Return whether the data may be a table. Any file may be one, but a folder only if it has Parquet files."""
     if not data.is_dir():
         return True
     for path in islice(data.rglob("*"), _EXAMINED_FILES):

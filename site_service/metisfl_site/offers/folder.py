@@ -176,7 +176,11 @@ class SiteFolder:
                 self._record(key)
 
     def _key_for(self, study_id: str) -> str:
-        """Return the key of a study's files: its name, unless it is stored by its id or another study has that key."""
+        """Return the key under which a study's files are stored.
+
+        This is the study's name, unless another study already has that key or the files are already stored under the
+        study's ID. In those cases, it is the ID.
+        """
         name = study_id.partition(".")[0]
         keys_in_use = self.names()
         if study_id in keys_in_use or (name in keys_in_use and self.study(name).id != study_id):
@@ -205,7 +209,7 @@ class SiteFolder:
             file.unlink()
 
     def names(self) -> list[str]:
-        """The keys of all studies."""
+        """Return the keys of all studies. A key is the name under which a study's files are stored."""
         return sorted({file.stem.partition("@")[0] for file in self.root.glob("offers/*.json")})
 
     def study(self, key: str) -> Study:
@@ -225,7 +229,10 @@ class SiteFolder:
         return found, problems
 
     def find(self, text: str, digest: str = "") -> Study:
-        """The study that a steward means by a name or an id."""
+        """Return the study that a steward means by a name or an ID.
+
+        `digest` chooses among studies with the same name.
+        """
         named = [self.study(key) for key in self.names() if key.partition(".")[0] == text.partition(".")[0]]
         return meant(text, named or self.studies()[0], datetime.now(UTC), digest)
 
@@ -243,7 +250,11 @@ class SiteFolder:
     # ---- decisions
 
     def decided(self, study: Study) -> Offer | None:
-        """The offer that the last decision is about. Of earlier offers, only the approved ones are kept."""
+        """Return the offer that the study's last decision is about, or None if there is no decision or the offer is
+        gone.
+
+        Of the offers that have been replaced, only the approved ones are kept.
+        """
         decision = study.decision
         if decision is None:
             return None
@@ -272,7 +283,10 @@ class SiteFolder:
             return self.study(key)
 
     def _renamed(self, key: str) -> dict[str, Path]:
-        """Return the names that the last decision gets on a full disk, by command. Renaming needs no space."""
+        """Return, for each command that stops a study, the file name that records it when the disk is full.
+
+        The last decision's file is then renamed to this name, because renaming needs no space.
+        """
         return {command: self.root / "decisions" / f"{key}.{command}" for command in _STOPPING}
 
     def _decision(self, key: str, received: Received) -> Decision | None:
@@ -321,7 +335,9 @@ class SiteFolder:
             ) from error
 
     def record(self, *keys: str, entries: Iterable[journal.Entry] = ()) -> None:
-        """Add to the journal what it lacks of these studies and entries."""
+        """Append the entries that the journal lacks for the studies with these keys, and those of `entries` that are
+        new.
+        """
         with self._locked():
             self._record(*keys, entries=entries)
 
@@ -334,6 +350,7 @@ class SiteFolder:
                 raise
 
     def _record(self, *keys: str, entries: Iterable[journal.Entry] = ()) -> None:
+        """Bring the journal up to date, like `record`. The caller must hold the folder's lock."""
         kept = self.entries()
         now = datetime.now(UTC)
         unrecorded = {file.stem for file in self.root.glob("approved/*.json")}
@@ -360,7 +377,10 @@ class SiteFolder:
             self._keep_decision(study)
 
     def _keep_decision(self, study: Study) -> None:
-        """Store a copy of an approved offer, and write a decision that a full disk has left as only a file's name."""
+        """Store a copy of the study's offer if it is approved, and write its decision's file if that is missing.
+
+        The file is missing if the disk was full, and the decision was recorded only by renaming.
+        """
         decision = study.in_force
         if decision is None:
             return

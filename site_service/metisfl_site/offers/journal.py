@@ -68,7 +68,7 @@ class Entry(SpecModel):
 
 
 def entries_of(study: Study, decided: Offer | None, now: datetime) -> Iterator[Entry]:
-    """Yield the entries that the journal must have for the study as it is.
+    """Yield the entries that the journal must have for the study's present state.
 
     `decided` is the offer that the last decision is about, if the site still has it. In a folder of release 0.3.0, that
     can be the offer of another run.
@@ -83,7 +83,7 @@ def entries_of(study: Study, decided: Offer | None, now: datetime) -> Iterator[E
         yield _entry(decided or offer, kind, "decided", decision.at, by=decision.by).model_copy(update=unknown)
     if progress is not None and progress.state in FINAL:
         ran = decided if decided and decision and decision.at == progress.decided else offer
-        # Without the study's id, which changes if a decision replaces that about another run.
+        # The key omits the study's ID, which can change when a new decision replaces one about another run.
         key = f"{study.key} {progress.state} {progress.decided.isoformat()}"
         yield _entry(ran, Event(progress.state.value), "", progress.since).model_copy(update={"key": key})
     if study.state(now) is State.WAITING:
@@ -101,13 +101,19 @@ def earlier_approval(offer: Offer) -> Entry:
 
 
 def data_change(offer: Offer, at: datetime) -> Entry:
-    """Return the entry for a change of a study's data. Those of one day share a key, as an export takes many steps."""
+    """Return the journal entry for a change of a study's data.
+
+    All changes on one day share a key and are recorded once, because one export can change the files many times.
+    """
     key = f"{offer.study_id} data changed {at:%Y-%m-%d}"
     return _entry(offer, Event.DATA_CHANGED, "", at).model_copy(update={"key": key})
 
 
 def is_objected_to(offer: Offer, entries: Sequence[Entry]) -> bool:
-    """Whether the site has decided against this code or this name, and no person has approved the same since."""
+    """Return whether the site has declined, left or revoked a study with this offer's code or name.
+
+    An objection to the code or the name ends when a person later approves the same code or name.
+    """
     code = offer.code_digest
     name = offer.terms.study
     objects_to_code = False
@@ -128,7 +134,7 @@ def is_objected_to(offer: Offer, entries: Sequence[Entry]) -> bool:
 
 
 def was_automatic(study: Study, entries: Sequence[Entry]) -> bool:
-    """Whether no person has given the study's last approval. Pausing and resuming it do not count as one."""
+    """Return whether the study's last approval was automatic. Resuming a study does not count as an approval."""
     deciders = [entry.by for entry in entries if entry.kind is Event.APPROVED and entry.study == study.id]
     if study.decision is not None and study.decision.command == "approve":
         deciders.append(study.decision.by)
@@ -137,8 +143,11 @@ def was_automatic(study: Study, entries: Sequence[Entry]) -> bool:
 
 
 def standing(approved: Sequence[Offer], entries: Sequence[Entry]) -> list[Offer]:
-    """The offers that were approved after the last decision against their code. Only these make code known, so that
-    approving it for one purpose or data set does not restore it for another that the site has left."""
+    """Return the approved offers whose approval came after the last decision against their code.
+
+    Only these can lead to automatic approvals. Approving code again for one purpose or data set then does not restore
+    its approval for another that the site has left.
+    """
     digests: dict[str, Entry] = {}
     for entry in entries:
         if entry.kind is Event.APPROVED:

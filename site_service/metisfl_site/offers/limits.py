@@ -55,7 +55,12 @@ def of_dataset(folder: SiteFolder, site: Site, dataset: str) -> list[Limit]:
 
 
 def nearly_spent(folder: SiteFolder, site: Site, dataset: str, now: datetime) -> Iterator[Entry]:
-    """One entry when a fifth of a limit is left, and another when nothing is. Raises OfferError."""
+    """Yield a journal entry for each limit of the data set of which at most a fifth is left.
+
+    Raises OfferError.
+
+    The entry's key changes when nothing is left, so the journal records each limit twice: nearly spent, and spent.
+    """
     for limit in of_dataset(folder, site, dataset):
         if limit.most and limit.share_left <= _NEARLY_SPENT:
             how = "nearly spent" if limit.share_left else "spent"

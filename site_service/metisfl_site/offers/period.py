@@ -18,7 +18,7 @@ class Period:
         return self.first is not None or self.last is not None
 
     def includes(self, time: datetime | None) -> bool:
-        """Return whether the time is in the period. A time that was not recorded may be, so it counts."""
+        """Return whether the time is in the period. A time that was not recorded (None) counts as in the period."""
         is_early = time is not None and self.first is not None and time.astimezone(UTC).date() < self.first
         return not is_early and not self.ends_before(time)
 

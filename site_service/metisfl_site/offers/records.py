@@ -32,7 +32,10 @@ class _Location(SpecModel):
 
 
 def record_of(folder: SiteFolder, site: Site, dataset: str) -> Record:
-    """The record of one of the site's data sets."""
+    """Return the record of what a data set has spent.
+
+    Raises OfferError if a file of it that was seen before is missing.
+    """
     location = _location(folder)
     record = Record(folder.root / location.folder, site.spec.policy(dataset).dataset)
     for part in record.parts:
@@ -45,7 +48,10 @@ def record_of(folder: SiteFolder, site: Site, dataset: str) -> Record:
 
 
 def remember(folder: SiteFolder, site: Site) -> None:
-    """Store the location and the files that exist now. The service calls this, so its environment decides."""
+    """Store the location of the records, and the names of the files that exist there now.
+
+    Only the service calls this, so its environment decides the location, and not that of a steward's shell.
+    """
     location = _location(folder)
     files = set(location.files)
     for dataset in site.spec.datasets:
@@ -93,7 +99,7 @@ def _discover(folder: SiteFolder) -> _Location:
 
 
 def _links(folder: SiteFolder) -> dict[Path, Link]:
-    """The links of the studies' state directories, the latest first."""
+    """Return each study's link to its record, by the study's state directory, with the latest first."""
     studies = (folder.root / "studies").resolve()
     links = {}
     files = filter(Path.is_file, studies.glob(f"*/state/{LINK}"))
@@ -106,7 +112,10 @@ def _links(folder: SiteFolder) -> dict[Path, Link]:
 
 
 def _exists(path: Path) -> bool:
-    """Unlike `Path.exists`, this is False for a path in a folder that this user cannot enter."""
+    """Return whether a path exists.
+
+    Unlike `Path.exists`, this returns False inside of a folder that cannot be entered.
+    """
     return os.access(path, os.F_OK)
 
 

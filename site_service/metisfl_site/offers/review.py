@@ -40,7 +40,10 @@ class Lack(NamedTuple):
 
 
 def policy_file(folder: SiteFolder, site: Site, offer: Offer) -> str:
-    """The policy of the offer's data set, which the site must have, together with the offer's terms."""
+    """Return the JSON policy file for a study's learner, with its data set's policy and the offer's terms.
+
+    The site must have the offer's data set.
+    """
     policy = site.spec.policy(offer.terms.dataset)
     if granted := folder.exceptions(offer):
         policy = policy.model_copy(update={"row_set_exceptions": [*(policy.row_set_exceptions or ()), *granted]})
@@ -49,8 +52,11 @@ def policy_file(folder: SiteFolder, site: Site, offer: Offer) -> str:
 
 
 def conflicts(folder: SiteFolder, site: Site, offer: Offer, *, started: bool = False) -> list[str]:
-    """Why the site's learner would refuse the study, sooner or later. `started`: the study has already used a part of
-    the data set's limits."""
+    """Return the reasons for which the site's learner would refuse the study, when it joins or later.
+
+    `started` says that the study has run before. Limits that are used up then do not count, because the study may have
+    used them itself.
+    """
     terms = offer.terms
     if (dataset := site.spec.datasets.get(terms.dataset)) is None:
         return [f"spec.datasets: this site has no data set {terms.dataset}"]
@@ -67,7 +73,9 @@ def conflicts(folder: SiteFolder, site: Site, offer: Offer, *, started: bool = F
 def policy_conflicts(
     policy: PolicySpec, terms: StudyTerms, parameters: Mapping[str, str], record: Record, *, started: bool
 ) -> list[str]:
-    """What the learner's own rules would refuse, and the limits that a new study finds used up."""
+    """Return the study's conflicts with the policy and, unless it has `started`, the limits that are already used
+    up.
+    """
     # The learner's rules import NumPy and gRPC, which most commands of a site do not need.
     from metisfl_site.offers import conflicts as rules
 
@@ -81,7 +89,10 @@ def policy_conflicts(
 
 
 def unbound_columns(folder: SiteFolder, site: Site, offer: Offer) -> list[Lack]:
-    """The conflict with the policy if the study's code cannot be given only the allowed columns. Reads the table."""
+    """Return a conflict if the study's code needs a copy of the allowed columns, and no such copy can be made.
+
+    This reads the site's table.
+    """
     if (columns := allowed_columns.of_study(site, offer)) is not None:
         try:
             allowed_columns.copy(folder.parameters(site.spec.datasets[offer.terms.dataset]), columns, None)
@@ -91,7 +102,10 @@ def unbound_columns(folder: SiteFolder, site: Site, offer: Offer) -> list[Lack]:
 
 
 def lacking_data(folder: SiteFolder, site: Site, offer: Offer) -> list[Lack]:
-    """A file that is missing, or a table that a learner would refuse. The file is read here, and nothing is sent."""
+    """Return why the study cannot use the site's data: its file is missing, or a learner would refuse the table.
+
+    This reads the file at the site, and sends nothing.
+    """
     terms = offer.terms
     if (dataset := site.spec.datasets.get(terms.dataset)) is None:
         return []
@@ -146,8 +160,10 @@ def missing_packages(offer: Offer) -> list[str]:
 
 
 def needed_modules(terms: StudyTerms, files: Mapping[str, bytes], *, optional: bool = True) -> list[str]:
-    """The top-level modules, other than its own, that a study's code, its adapters and its terms need.
-    `optional`: also those that are imported in a `try` statement."""
+    """Return the top-level modules that a study needs for its code, its adapters and its terms, apart from its own.
+
+    With `optional`, modules that are imported in a `try` statement are included.
+    """
     classes = [terms.entrypoint, *(str(getattr(each, "entrypoint", None) or "") for each in terms.analyses or ())]
     names = {each.partition(":")[0] for each in classes if each}
     sources = (content for path, content in files.items() if path.endswith(".py"))
@@ -163,7 +179,11 @@ def needed_modules(terms: StudyTerms, files: Mapping[str, bytes], *, optional: b
 
 
 def closest(offer: Offer, approved: Sequence[Offer]) -> Offer | None:
-    """The approved offer to compare with: the last with the same code, or else of the same study or entrypoint."""
+    """Return the approved offer that is most like `offer`, or None if there is none.
+
+    The same code counts most, then the same study name, and then the same entrypoint. Of equal offers, the latest is
+    chosen.
+    """
 
     def likeness(other: Offer) -> tuple[bool, ...]:
         same_study = other.terms.study == offer.terms.study
@@ -178,7 +198,7 @@ def is_known(offer: Offer, approved: Sequence[Offer]) -> bool:
 
     def essence(of: Offer) -> tuple[object, ...]:
         terms = of.terms
-        # An analysis that names no columns reads all of them.
+        # The table's declaration counts for analyses, because an analysis that names no columns reads all of them.
         return (
             terms.dataset,
             terms.entrypoint,
@@ -210,7 +230,7 @@ def unmet_requirement(line: str, version: Callable[[str], str] = version) -> str
 
 
 def _of_adapter(name: str) -> Iterator[str]:
-    """What one of the learner's own modules imports at once, such as the framework of an adapter."""
+    """Yield the modules that a module of `metisfl_learner` imports at its top level, such as an adapter's framework."""
     if name.startswith(f"{_LEARNER}.") and (spec := find_spec(_LEARNER)) and spec.origin:
         path = Path(spec.origin).parent.joinpath(*name.split(".")[1:])
         for file in filter(Path.is_file, (path.with_suffix(".py"), path / "__init__.py")):
@@ -221,8 +241,11 @@ def _of_adapter(name: str) -> Iterator[str]:
 
 
 def _imported(source: bytes, *, at_once: bool = False, optional: bool = True) -> Iterator[str]:
-    """Yield the names that a module imports: with `at_once` only at its top level, and without `optional` not those
-    that it imports in a `try` statement."""
+    """Yield the names of the modules that Python source code imports, without running it.
+
+    With `at_once`, only imports at the top level count. With `optional` false, imports in a `try` statement are left
+    out.
+    """
     try:
         # The text of a warning would bring the code to the terminal without being escaped.
         with warnings.catch_warnings(action="ignore"):

@@ -74,7 +74,7 @@ def allow(folder: SiteFolder, offer: Offer, exception: str) -> None:
 
 
 def _has_row_sets(terms: StudyTerms) -> bool:
-    """Whether a learner judges the study's rows; see `Gate.accept_rows`."""
+    """Return whether a learner compares this study's rows with those of earlier analyses; see `Gate.accept_rows`."""
     if terms.differential_privacy is not None and terms.differential_privacy.private_evaluations:
         return False
     return bool(terms.analyses or terms.where or terms.derived)

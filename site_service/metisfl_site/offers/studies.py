@@ -75,7 +75,7 @@ class Work(Enum):
 
 
 def check_follows(message: Offer | Withdrawal, last: datetime) -> None:
-    """Raises OfferError unless the message was issued after the last one about its study."""
+    """Check that the message was issued after the `last` one about its study. Raises OfferError if it is a replay."""
     if message.issued <= last:
         raise OfferError(f"it is a replay: this site has a later offer or withdrawal, of {last:%Y-%m-%d %H:%M} UTC")
 
@@ -112,7 +112,8 @@ class Received(SpecModel):
         seen = self.model_copy(update={"checksum": checksum, "earlier_checksums": earlier})
         if isinstance(message, Withdrawal):
             return seen.model_copy(update={"withdrawn": message.issued})
-        # Short digests are easy to match, and the steward may be about to approve the earlier offer.
+        # Refuse another offer with the same short digest. Such an offer is easy to construct, and a steward who means
+        # to approve the earlier one would approve it instead.
         if any(each != message.digest and each[:SHORT_DIGEST] == message.short_digest for each in self.digests):
             raise OfferError("it differs from an earlier offer, and its digest begins alike")
         digests = sorted({*self.digests, message.digest})
@@ -158,7 +159,11 @@ class Progress(SpecModel):
 
 @dataclass(frozen=True)
 class Study:
-    """One run of a federation. `key` names its files: the name for the first study of that name, and else its id."""
+    """One run of a federation at this site.
+
+    `key` is the name under which its files are stored: the study's name if it is the first with that name, and
+    otherwise its ID.
+    """
 
     key: str
     received: Received
@@ -208,8 +213,11 @@ class Study:
         return progress if decision and progress and progress.decided == decision.at else None
 
     def state(self, now: datetime, *, served: bool = True) -> State:
-        """Return the study's state. `served` says whether the service runs: one that was killed could not write that
-        its learners have ended."""
+        """Return the study's state.
+
+        `served` says whether the service is running. If it is not, a stored state such as RUNNING is ignored, because a
+        service that was killed could not record that its learners have ended.
+        """
         decision = self.in_force
         expired = self.offer.expires <= now
         reached = self.result.state if self.result else State.APPROVED
@@ -287,8 +295,11 @@ class Study:
         return possible
 
     def decided(self, command: str, digest: str, by: Decider, now: datetime) -> Decision | None:
-        """The decision that a command makes; None if it changes nothing. `digest`: for approve, at least the beginning
-        of the offer's. Raises OfferError."""
+        """Return the decision that a steward's command makes, or None if the command changes nothing.
+
+        For `approve`, `digest` must be the offer's digest or its beginning. Raises OfferError if the digest is wrong,
+        or the command is not possible in this state.
+        """
         state = self.state(now)
         possible = self.commands(now)
         wanted = COMMANDS[command].decides
@@ -333,8 +344,11 @@ def labels(studies: Sequence[Study]) -> dict[str, str]:
 
 
 def meant(text: str, studies: Sequence[Study], now: datetime, digest: str = "") -> Study:
-    """The study with this id or name. Of several with the name, the one with the digest, or else the only one that is
-    not closed. Raises OfferError."""
+    """Return the study that `text`, an ID or a name, refers to.
+
+    If several have that name, it is the one with this digest, or else the only one that is not closed. Raises
+    OfferError if there is no such study, or if several remain.
+    """
     named = [study for study in studies if text in (study.id, study.name)]
     if not named:
         known = ", ".join(labels(studies).values()) or "none"

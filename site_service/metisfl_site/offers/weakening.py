@@ -27,7 +27,10 @@ _MAX_SHOWN = 200
 
 _Settings = Mapping[str, Any]
 _IsWeaker = Callable[[Any, Any], bool]
-"""Takes the earlier and the present value, which differ. A value that is not set is None."""
+"""A function that returns whether a change makes a setting weaker.
+
+It takes the earlier and the present value, which differ. A value that is not set is None.
+"""
 
 
 def _lower(old: Any, new: Any) -> bool:
@@ -96,12 +99,12 @@ RULES: Mapping[str, _IsWeaker] = {
 
 
 def weaker(old: _Settings, new: _Settings, prefix: str = "") -> Iterator[str]:
-    """A phrase for each setting that protects less in `new` than in `old`."""
+    """Yield a phrase for each setting that protects less in `new` than in `old`."""
     for key in dict.fromkeys([*old, *new]):
         path = prefix + key
         before = old.get(key)
         now = new.get(key)
-        # A first budget only restricts, whatever it allows.
+        # Adding a privacy budget where there was none is never weaker, whatever its values are.
         if before == now or (before is None and path == "policy.differentialPrivacy"):
             continue
         if path not in RULES and isinstance(before or now, dict):
@@ -184,9 +187,12 @@ def _data(dataset: _Settings) -> str:
 
 
 def _changes(old: _Settings, new: _Settings) -> Iterator[tuple[str, list[str]]]:
-    """Yield each data set's name, or an empty text for the site, with the phrases about its weaker settings.
+    """Yield the name of each data set that has weaker settings than before, with phrases that describe them.
 
-    Limits belong to the data. A data set that is new, or has other data, is also compared with those that had it.
+    The name is empty for the site's own settings.
+
+    Limits protect the data, whatever its name is. So a data set that is new, or now has other data, is also compared
+    with the earlier data sets that had this data.
     """
     if phrases := list(weaker(old["site"], new["site"])):
         yield "", phrases

@@ -68,7 +68,8 @@ def _content(archive: zipfile.ZipFile, entry: zipfile.ZipInfo) -> bytes:
     name = entry.filename
     if stat.S_IFMT(entry.external_attr >> 16) not in (0, stat.S_IFREG):
         raise OfferError(f"{name!r} is a link or a special file")
-    # Only these methods are unpacked piece by piece, so that a false size cannot exhaust the memory.
+    # Accept only the compression methods that Python unpacks piece by piece, so that a false size cannot exhaust the
+    # memory.
     if entry.compress_type not in (zipfile.ZIP_STORED, zipfile.ZIP_DEFLATED) or name != entry.orig_filename:
         raise zipfile.BadZipFile
     with archive.open(entry) as file:

@@ -60,8 +60,11 @@ class Inbox:
     site: str
 
     def index(self, *, expected: bool = False) -> dict[str, str]:
-        """The checksums by the study's id, or by its name if it is listed without one. `expected`: the site has had
-        offers, so a missing index is a problem."""
+        """Return the checksum of each file in the inbox, by the study's ID, or by its name if it is listed without an
+        ID.
+
+        `expected` says that the site has had offers before. A missing index is then an error.
+        """
         by_name = self._listed(_BY_NAME)
         if by_name is None:
             if expected:
@@ -94,7 +97,10 @@ class Inbox:
                 self._add(_BY_NAME, name, sealed)
 
     def has(self, study: str, sealed: bytes, *, withdraws: bool = False) -> bool:
-        """Whether sites find what `put` has written under this id. Another command can have overwritten it."""
+        """Return whether the inbox still has what `put` has written for this study.
+
+        Another command may have overwritten it.
+        """
         by_name = self._listed(_BY_NAME) or {}
         by_id = self._listed(_BY_ID) or {}
         is_named = withdraws or by_name.get(study.partition(".")[0]) in by_id.values()
@@ -102,7 +108,10 @@ class Inbox:
 
     @contextmanager
     def _alone(self) -> Iterator[None]:
-        """Lock a folder, so that commands take turns. Object stores and some network file systems have no locks."""
+        """Lock the inbox if it is a folder, so that commands write one after another.
+
+        Where there are no locks, as in object stores and some network file systems, the block runs without one.
+        """
         with ExitStack() as stack:
             with suppress(OSError):
                 if "://" not in self.location:
@@ -113,7 +122,8 @@ class Inbox:
 
     def _add(self, index: str, study: str, sealed: bytes) -> None:
         self._write(f"{study}.offer", sealed)
-        # Read after the upload, which leaves another command little time to change it.
+        # Read the index only after the upload, so that another command has little time to change it before it is
+        # written.
         listed = self._listed(index) or {}
         entries = [(name, sha256) for name, sha256 in listed.items() if name != study]
         entries.append((study, checksum(sealed)))
@@ -121,9 +131,10 @@ class Inbox:
         self._write(index, "".join(lines).encode())
 
     def _to_extend(self, index: str) -> dict[str, str]:
-        """Read an index that is to be extended.
+        """Read an index to which an entry will be added, or return an empty one if it does not exist.
 
-        One that may not be read either does not exist, or must not be replaced. Trying to create it tells which.
+        S3 can deny access both to a missing index and to an existing one, which must not be replaced. So if access is
+        denied, an empty index is created only if there is none, and is then read again.
         """
         try:
             return self._listed(index) or {}
@@ -179,6 +190,10 @@ class Inbox:
             return opened.read(MAX_BYTES + 1)
 
     def _download(self, name: str) -> bytes | None:
+        """Download a file from an inbox on a web server, or return None if it does not exist.
+
+        The download stops once it exceeds MAX_BYTES. Raises OSError and the errors of httpx.
+        """
         base = httpx.URL(self.location)
         # The raw path, because %2F is not a slash.
         path, mark, query = base.raw_path.partition(b"?")

@@ -63,7 +63,10 @@ class Withdrawal(SpecModel):
         return self.withdrawn
 
     def check(self, site: str, study: str, now: datetime) -> None:
-        """Raises OfferError unless it is for this site and this study, which is a name or an id."""
+        """Check that this withdrawal is for this site and for `study`, a name or an ID.
+
+        Raises OfferError if it is not.
+        """
         if site != self.site or study not in (self.study_id, self.study_id.partition(".")[0]):
             raise OfferError(f"it withdraws the study {self.study_id} from the site {self.site}")
         _check_date(self.issued, now)
@@ -101,7 +104,11 @@ class Offer(SpecModel):
 
     @cached_property
     def digest(self) -> str:
-        """What a steward approves: code, terms and statement, but not dates or certificates, which are renewed."""
+        """The digest that a steward approves.
+
+        It covers the code, the terms and the statement, but not dates or certificates, which change when an offer is
+        renewed.
+        """
         # Without defaults, so that it stays the same when a later release adds a field.
         terms = self.terms.model_dump(mode="json", by_alias=True, exclude_defaults=True)
         stated = [self.statement.model_dump(by_alias=True, exclude_none=True)] if self.statement else []
@@ -122,7 +129,10 @@ class Offer(SpecModel):
         return self.digest[:SHORT_DIGEST]
 
     def check(self, site: str, study: str, now: datetime) -> None:
-        """Raises OfferError unless it is a current offer of this study for this site, with acceptable code."""
+        """Check that this is a current offer of this study for this site, with acceptable code.
+
+        Raises OfferError if not.
+        """
         spec = self.bundle.spec
         if site != self.site or site != spec.group:
             raise OfferError(f"it is for the site {self.site}, and this is {site}")

@@ -30,9 +30,11 @@ class _Stored(SpecModel):
 
 
 def admit(folder: SiteFolder, site: Site, study: Study) -> bool:
-    """Call this before a learner starts. Returns whether the study continues with other columns.
+    """Check, before a learner starts, whether the study's code would get other columns than before.
 
-    Raises OfferError once for each change, so that the study continues only if the steward resumes it. Raises OSError.
+    Returns whether the study continues with changed columns, because the steward has resumed it.
+
+    Raises OfferError the first time that a change is found, which stops the study. Raises OSError.
     """
     file = folder.root / "progress" / f"{study.key}.columns"
     stored = _Stored()

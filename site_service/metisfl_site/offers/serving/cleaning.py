@@ -17,7 +17,7 @@ _RECORD = (ledger.FILE, budget_file.FILE, OWN_BUDGET, LINK)
 
 
 def is_over(study: Study, now: datetime, *, served: bool) -> bool:
-    """Whether the study has run, and neither has a learner nor will get one."""
+    """Return whether the study has run and is finished for good, so that no learner runs now or will be started."""
     stopping = served and study.progress is not None and study.progress.state in (State.RUNNING, State.UNREACHABLE)
     closed = study.state(now) in CLOSED or study.received.cleaned is not None
     return study.has_started and closed and study.work(now) is None and not stopping

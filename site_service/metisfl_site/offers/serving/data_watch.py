@@ -29,7 +29,7 @@ _QUIET_SECONDS = 5.0
 
 _MAX_ENTRIES = 10_000
 _MAX_COMPARED_BYTES = 1 << 30
-"""The content of larger data is not compared, because the service does nothing else while it reads."""
+"""The largest data whose content is compared. The service does nothing else while it reads the data."""
 
 _PAUSE_FACTOR = 50
 """After a folder was listed, the next listing waits this many times as long as that took."""
@@ -59,7 +59,10 @@ class DataWatch:
         return has_disappeared or time.monotonic() - seen.changed_at < _QUIET_SECONDS
 
     def can_be_written(self, site: Site, study: Study) -> bool:
-        """Whether the study itself may cause changes, for example with a cache. A restart would then repeat them."""
+        """Return whether the study can write to its own data folder, for example to keep a cache there.
+
+        Such a study is not restarted when its data changes, because each restart could cause the next change.
+        """
         path = self._path(site, study)
         return not site.spec.confines and path is not None and path.is_dir() and os.access(path, os.W_OK)
 

@@ -49,7 +49,7 @@ _STATES = {JoinOutcome.COMPLETE: State.ENDED, JoinOutcome.FAILED: State.FAILED, 
 
 @dataclass(frozen=True)
 class Plan:
-    """Everything with which a learner starts, besides its code. It is started again when this changes."""
+    """The command and settings with which a study's learner starts. The learner is restarted when its plan changes."""
 
     command: tuple[str, ...]
     policy: str | None
@@ -59,7 +59,10 @@ class Plan:
     """The folder of the data set's record. It must exist before a launcher mounts it."""
 
     reason: str | None = "Paused"
-    """What the controller hears if the learner is stopped without another reason. None: the site declines."""
+    """The reason that the controller is told if the learner is stopped without another one.
+
+    It is None if the site declines the study.
+    """
 
     confinement: str | None = None
     """A `Confinement` as JSON."""
@@ -202,6 +205,7 @@ class Learner:
             self._stack = stack.pop_all()
 
     def _prepare(self, place: Path, offer: Offer) -> None:
+        """Write the files that the learner needs into the study's folder, and remove those left by its last run."""
         # Confined code can write here, and must not direct this process to files outside.
         for path in (self._state_dir, place / LOG):
             if path.is_symlink():
@@ -228,7 +232,9 @@ class Learner:
 
     @property
     def is_cut_off(self) -> bool:
-        """Whether the controller has not answered the last attempts, also those of an earlier process."""
+        """Whether the controller did not answer the last attempts to connect, by this learner or by the previous
+        one.
+        """
         return os.path.lexists(self._state_dir / UNREACHABLE_FILE)
 
     def stop(self, reason: str | None = None) -> None:
@@ -272,7 +278,11 @@ class Learner:
                 _log.info("%s| %s", self._state_dir.parent.name, escaped(line.decode(errors="replace")))
 
     def _cause(self, status: int | None) -> str:
-        """Why a learner has ended without saying so. A launcher reports the signal N as the status 128 + N."""
+        """Return why a learner has ended without writing an outcome: the signal that killed it, or its last line of
+        output.
+
+        A launcher reports the signal N as the exit status 128 + N.
+        """
         if status is None or 0 <= status <= 128 or status >= 128 + signal.NSIG:
             return "".join(last_lines(self._process.log, 1))
         number = -status if status < 0 else status - 128

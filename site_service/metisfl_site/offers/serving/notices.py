@@ -33,9 +33,10 @@ _TEXTS = {
 
 
 def notice(site: str, entry: Entry, later: Sequence[Entry]) -> dict[str, str] | None:
-    """Return the event for an entry, which has no free text of a study.
+    """Return the event that `spec.notify` gets for a journal entry, or None if it gets none.
 
-    There is none for what a person has done, and for an offer that no longer waits.
+    There is no event for a person's decision, or for an offer that the `later` entries have already settled. An event
+    never contains text that a study has chosen freely.
     """
     if entry.kind is Event.APPROVED and not (entry.by and entry.by.automatic):
         return None
@@ -50,8 +51,10 @@ def notice(site: str, entry: Entry, later: Sequence[Entry]) -> dict[str, str] | 
 
 
 def similar_rows(folder: SiteFolder, site: Site, dataset: str) -> Iterator[Entry]:
-    """One entry for each time that a study has used, or asked for, nearly the rows of another analysis. The names of
-    analyses are free text, and only `site show` has them. Raises OfferError."""
+    """Yield a journal entry for each time that a study has used, or asked for, nearly the rows of another analysis.
+
+    The entries omit the names of analyses, which are free text and are only shown by `site show`. Raises OfferError.
+    """
     try:
         history = RowHistory.read(record_of(folder, site, dataset)) or RowHistory()
     except RecordError as error:

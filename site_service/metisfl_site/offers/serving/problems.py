@@ -53,7 +53,10 @@ class Problems:
             self._stored = _Stored.model_validate_json((folder.root / FILE).read_bytes())
 
     def note(self, subject: str, message: str, patience: float = 0) -> None:
-        """Note that a problem exists. It is normal for `patience` seconds longer than other problems."""
+        """Record that a problem exists.
+
+        `patience` adds seconds to the time after which the steward is told about it.
+        """
         earlier = self._current.get(subject)
         self._current[subject] = _Problem(message, earlier.since if earlier else time.monotonic() + patience)
 
@@ -75,14 +78,17 @@ class Problems:
         self._store(site=site.metadata.name, notify=site.spec.notify, lasting=lasting)
         for subject in lasting:
             self._tell(subject, "metisfl site list")
-        # A service that has just started has not yet met the problems that remain.
+        # Report problems as resolved only after the service has run long enough to meet those that still exist.
         if self._began <= threshold:
             for subject in sorted(set(self._stored.told) - current.keys()):
                 self._send("resolved", subject, f"the problem with {subject} is resolved")
                 self._store(told=[each for each in self._stored.told if each != subject])
 
     def deliver_failed_start(self) -> None:
-        """Tell the steward once, however often systemd starts the service again."""
+        """Tell the steward that the service has failed to start.
+
+        This is sent once, however often systemd tries again.
+        """
         with suppress(OfferError, OSError):
             self._tell(_START, "the service's log")
 

@@ -31,11 +31,11 @@ _TICK_SECONDS = 0.5
 _RETRIES = Backoff(first=2.0, longest=300.0)
 _MAX_ATTEMPTS = 5
 _STEADY_SECONDS = 600
-"""A learner that has run for this long begins its attempts anew."""
+"""After a learner has run for this many seconds, the count of its failed attempts is reset."""
 
 _MAX_MESSAGE = 500
 _TURN_SECONDS = 20
-"""How long a learner whose controller does not answer keeps a place that another study waits for."""
+"""How long a learner that cannot reach its controller may keep running while another study waits for its place."""
 
 _SILENT_SECONDS = 3600
 """How long a controller may be unreachable, as it is during a restart, before the steward is told."""
@@ -94,7 +94,9 @@ class Service:
                     self._collect(name)
 
     def step(self) -> None:
-        """Bring the learners in line with the files."""
+        """Read the site's files, and start or stop learners so that they match the settings and the steward's
+        decisions.
+        """
         with self._reporting("site.yaml"):
             self._read_settings()
         with self._reporting(weakening.FILE):
@@ -123,10 +125,10 @@ class Service:
                     self._save(study.key)
 
     def _turn(self, study: Study) -> tuple[float, datetime]:
-        """Return the key by which studies are started.
+        """Return the sort key that decides the order in which studies are started.
 
-        All sites begin with the oldest offer, so that their limits do not make studies wait for each other. Studies
-        whose controllers do not answer come last, and take turns.
+        All sites start the oldest offer first, so that sites with a limit on running studies choose the same ones.
+        Studies whose controllers do not answer come last, and take turns.
         """
         last_contact = self._answered.get(study.key, 1.0) if _is_unreachable(study) else 0.0
         return last_contact, study.offer.issued
@@ -214,7 +216,10 @@ class Service:
             running.learner.stop()
 
     def _check_ready(self, study: Study) -> None:
-        """Raises OfferError and OSError while the study has to wait for its record or its data."""
+        """Check that the study's record exists and that its data is not being written.
+
+        Raises OfferError and OSError.
+        """
         dataset = study.offer.terms.dataset
         if dataset in self._site.spec.datasets:
             records.remember(self._folder, self._site)
@@ -223,6 +228,11 @@ class Service:
             raise OfferError(f"it waits, because the data of {dataset} is being written or has disappeared")
 
     def _start_if_due(self, study: Study, now: datetime) -> None:
+        """Start the process that a study needs, or report why the study has to wait.
+
+        It waits after a failed attempt, while the settings or its data are not ready, and while `spec.maxRunning` other
+        learners run.
+        """
         work = study.work(now)
         progress = study.progress
         if work is not Work.LEARN and progress and progress.state in (State.RUNNING, State.UNREACHABLE):
@@ -247,7 +257,10 @@ class Service:
         self._free_a_place(running)
 
     def _free_a_place(self, running: dict[str, Learner]) -> None:
-        """Stop the first learner whose controller has been silent for its turn, unless a learner is stopping."""
+        """Make room for a waiting study by stopping a learner whose controller has not answered for _TURN_SECONDS.
+
+        Nothing is stopped while another learner is already stopping.
+        """
         if any(learner.is_stopping for learner in running.values()):
             return
         for key, learner in running.items():
@@ -256,6 +269,10 @@ class Service:
                 return
 
     def _start(self, study: Study, work: Work) -> None:
+        """Start the study's process for this kind of work.
+
+        If it cannot be started, that is handled as a failed learner.
+        """
         folder = self._folder
         place = self._folder.workplace(study.key)
         try:
@@ -347,15 +364,16 @@ class Service:
     # ---- the inbox and the steward
 
     def _poll(self, stop: threading.Event) -> None:
-        """Fetch offers and attend to events until `stop` is set.
+        """Fetch offers, approve known code and send notices until `stop` is set.
 
-        No error ends this, because the service would look well and never hear of a withdrawal again.
+        No error ends this loop, because the service would then appear healthy but never learn of a withdrawal again.
         """
         refused: set[tuple[str, str]] = set()
         site = self._site
         while True:
             if site is not self._site:
-                # New settings may accept an offer that was refused. No entry of an index has an empty checksum.
+                # Read refused offers again, because new settings may accept them. An empty checksum matches no entry of
+                # an index, but keeps the study listed as a problem.
                 refused = {(study, "") for study, _ in refused}
                 site = self._site
                 self._reviewed = set()
@@ -366,7 +384,10 @@ class Service:
                 return
 
     def fetch(self, refused: set[tuple[str, str]]) -> None:
-        """Store the new offers. `refused`: see `SiteFolder.fetch`."""
+        """Store the new offers of the inbox, and note a problem for each refused one.
+
+        See `SiteFolder.fetch` for `refused`.
+        """
         earlier = {study for study, _ in refused}
         with self._reporting("the inbox", Exception):
             if problems := list(self._folder.fetch(self._site, refused)):
@@ -397,6 +418,9 @@ class Service:
             notices.deliver(self._folder, site)
 
     def _approve_if_known(self, key: str) -> None:
+        """Approve a waiting study automatically if its code was approved before, and it fits the site's policy and
+        data.
+        """
         if not self._has_valid_settings:
             return
         study = self._folder.study(key)
@@ -418,7 +442,11 @@ class Service:
         self._reviewed.add(review_of)
 
     def _is_known(self, study: Study) -> bool:
-        """Return whether the study's code is approved. A new offer must not undo a decision against code or name."""
+        """Return whether the study's code is already approved.
+
+        It is not if the site has paused or rejected a study with this code or name, because a new offer must not undo
+        that decision.
+        """
         offer = study.offer
         studies, unreadable = self._folder.studies()
         self._folder.record(*(each.key for each in studies))
@@ -432,7 +460,10 @@ class Service:
 
     @contextmanager
     def _reporting(self, subject: str, *more: type[Exception]) -> Iterator[None]:
-        """A problem with one study or file is logged once, becomes an event if it lasts, and stops nothing else."""
+        """Catch the block's errors, so that a problem with one study or file stops nothing else.
+
+        OfferError, OSError and the types in `more` are logged once, and reported to the steward if they last.
+        """
         caught: tuple[type[Exception], ...] = (OfferError, OSError, *more)
         try:
             yield

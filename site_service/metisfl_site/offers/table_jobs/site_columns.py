@@ -78,9 +78,10 @@ def described(parameters: Mapping[str, str], policy: PolicySpec) -> dict[str, An
 
 
 def _may_be_a_record(names: Sequence[str], drafted: Mapping[str, Any]) -> bool:
-    """Return whether the first row may be data.
+    """Return whether the table's first row may be data instead of headings.
 
-    A word above numbers is a heading. Without one, a heading that its column repeats is taken for a value.
+    It may be if a heading is a number. If the table has no numeric column, it may also be if a heading occurs among its
+    own column's values.
     """
     has_numbers = any(all(map(_NUMBER.fullmatch, each.get("values", ()))) for each in drafted.values())
     repeats = any(name in map(comparable, each.get("values", ())) for name, each in drafted.items())
@@ -88,8 +89,12 @@ def _may_be_a_record(names: Sequence[str], drafted: Mapping[str, Any]) -> bool:
 
 
 def _persons(sheet: Sheet, converted: Columns, position: Callable[[str], int], person: str | None) -> Digests:
-    """Shape (ways, rows): each way in which rows may belong to persons. Unless the policy names their column, it may be
-    any that is named like an identifier, or has many values of which none fills a quarter of the rows."""
+    """Return the ID of each row's person, with one line for each column that may identify persons: shape (ways, rows).
+
+    If the policy names that column, there is one line. Otherwise, the first line treats each row as a person. Further
+    lines are for each column that is named like an identifier, or has many values of which none fills more than a
+    quarter of the rows.
+    """
     from metisfl_learner.tables.digests import cell_digests, row_digests
     from metisfl_learner.tables.draft import names_identifier
 
@@ -106,7 +111,10 @@ def _persons(sheet: Sheet, converted: Columns, position: Callable[[str], int], p
 
 
 def _are_many(persons: Digests, rows: NDArray[np.intp], least: int) -> bool:
-    """Whether the rows belong to `least` or more persons in every way. The first rows usually show that."""
+    """Return whether `rows` belong to at least `least` persons, by every line of `persons`.
+
+    The first rows are tried first, because they are usually enough.
+    """
     first_rows = rows[: 20 * least]
     return all(len(np.unique(way[first_rows])) >= least or len(np.unique(way[rows])) >= least for way in persons)
 

@@ -35,7 +35,11 @@ _BLOCK_ROWS = 10_000
 
 
 def copy_columns(parameters: Mapping[str, str], columns: Sequence[str], folder: str | None) -> dict[str, str]:
-    """See `allowed_columns.copy`. The columns keep their order. Raises TableError and OSError."""
+    """Copy these columns of the site's table into `folder`, and return the parameters for reading the copy.
+
+    The columns keep their order. Without a folder, this only checks that a copy is possible. Raises TableError and
+    OSError.
+    """
     source = Path(parameters["data"])
     options = FileOptions().overridden_by(parameters)
     headings = headings_of(columns, options)
@@ -176,7 +180,7 @@ def _text_rows(sheet: Sheet, options: FileOptions) -> Iterator[Sequence[str]]:
 
 
 def ignore(_: object) -> None:
-    """Stands for a check or a log of a `Request` that is not needed."""
+    """Do nothing. This is passed to a `Request` in place of a check or a log that is not needed."""
 
 
 def main() -> None:

@@ -20,7 +20,10 @@ from metisfl_site.offers.table_jobs.site_copy import headings_of, ignore
 
 
 def locate(parameters: Mapping[str, str], columns: Sequence[str]) -> list[list[str]]:
-    """See `allowed_columns.locate`. Raises TableError and OSError."""
+    """Return, for each column of the table, the names among `columns` that refer to it.
+
+    Raises TableError and OSError.
+    """
     options = FileOptions().overridden_by(parameters)
     headings = headings_of(columns, options)
     sheet = open_sheet(parameters["data"], Request(headings, options, ignore, ignore, logged(ignore)))

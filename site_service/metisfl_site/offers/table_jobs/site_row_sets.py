@@ -32,7 +32,10 @@ _log = logger(__name__)
 
 
 def refused(policy: str, parameters: Mapping[str, str], records: str) -> tuple[str, list[str]]:
-    """See `SimilarRows.preview`. `policy`: a `PolicyFile` with the study's terms, as JSON. `records`: their folder."""
+    """Return the study's name for `rowSetExceptions`, and what `rowSets` would refuse of it.
+
+    `policy` is a `PolicyFile` with the study's terms, as JSON. `records` is the folder with the site's records.
+    """
     file = PolicyFile.model_validate_json(policy)
     assert file.approved is not None
     terms = learner_terms(file.approved)
@@ -41,6 +44,7 @@ def refused(policy: str, parameters: Mapping[str, str], records: str) -> tuple[s
 
 
 def _used_rows(terms: Terms, parameters: Mapping[str, str]) -> UsedRows:
+    """Read the table as the study's learner would, and return the sets of rows that the study would use."""
     tables = TableAccess(
         terms.table,
         analyses=terms.analyses,

@@ -40,7 +40,7 @@ _LIMITS = (
     "some sums of a few sites are not withheld, such as counts of missing values",
     "the manual's page 'What results can show' lists the other limits",
 )
-"""The chief ones of "Limits" in docs/privacy/disclosure.md."""
+"""The most important of the limits that docs/privacy/disclosure.md lists under "Limits"."""
 _TRUSTED = "the coordinator sees exact totals, also of groups that results hide, and is trusted with them"
 _NOT_MASKED = "not masked: the coordinator reads this site's own values, which can show counts of a few persons"
 
@@ -57,7 +57,7 @@ def sends_initial_model(terms: StudyTerms, dataset: Dataset) -> bool:
 
 
 def _rows(kind: Message, terms: StudyTerms, dataset: Dataset) -> Iterator[str]:
-    """Yield nothing if the study does not send this kind of message."""
+    """Yield the rows that describe one kind of message, or nothing if the study does not send it."""
     match kind:
         case Message.SUMS:
             yield from _sums(terms, dataset)
@@ -115,6 +115,7 @@ def _updates(terms: StudyTerms) -> Iterator[str]:
 
 
 def _sums(terms: StudyTerms, dataset: Dataset) -> Iterator[str]:
+    """Yield the rows that describe the sums which the study's analyses send, and what their results can show."""
     if not terms.analyses or terms.table is None:
         return
     how = f"masked among {terms.min_contributors} or more sites" if terms.scheme.facts.masked else "not masked"

@@ -102,6 +102,7 @@ class _Markup(str):
 
 
 def study_page(reading: Reading, now: datetime) -> str:
+    """Return the HTML page that tells a steward what one study asks, what it would send, and what speaks against it."""
     offer = reading.study.offer
     site = reading.site.metadata.name
     terms = offer.terms
@@ -305,7 +306,7 @@ def _leaving(terms: StudyTerms, dataset: Dataset) -> list[str]:
 
 
 def _in_plain_words(kind: Message, terms: StudyTerms, dataset: Dataset) -> Iterator[str]:
-    """Yield nothing if the study does not send this kind of message."""
+    """Yield sentences that describe one kind of message, or nothing if the study does not send it."""
     match kind:
         case Message.SUMS:
             yield from _sums(terms)
@@ -344,7 +345,7 @@ def _history(entries: Sequence[Entry], *, named: bool) -> _Markup:
 
 
 def _rows(lines: Iterable[str]) -> list[tuple[str, str]]:
-    """The labels and texts of the lines of `summary`."""
+    """Split each line that `summary.row` has made into its label and its text."""
     return [(line[: summary.LABEL_END].strip(), line[summary.LABEL_END :].strip()) for line in lines]
 
 

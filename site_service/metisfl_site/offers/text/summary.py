@@ -21,7 +21,9 @@ LABEL_END = 14
 
 
 def escaped(text: str) -> str:
-    """One line without characters that move the cursor, change the direction of text, or are invisible."""
+    """Return the text as one line, with escapes for characters that are invisible, move the cursor or change
+    direction.
+    """
     return "".join(map(_printable, text.expandtabs()))
 
 
@@ -30,6 +32,7 @@ def _printable(character: str) -> str:
 
 
 def asked(offer: Offer, own_parameters: Mapping[str, str]) -> Iterator[str]:
+    """Yield the rows that describe what an offer asks for: its data, code, parameters, analyses and training."""
     terms = offer.terms
     yield row("data set", terms.dataset)
     if terms.script is None:
@@ -73,7 +76,10 @@ def _columns(terms: StudyTerms) -> Iterator[str]:
 
 
 def code(offer: Offer, earlier: Offer | None, *, whole: bool) -> Iterator[str]:
-    """The difference to the code of `earlier`. Without one, or with `whole`, all of the code."""
+    """Yield lines that show how the offer's code differs from that of `earlier`.
+
+    All of the code is shown if there is no earlier offer, or with `whole`.
+    """
     files = offer.files
     line_count = sum(len(_lines(content)) for content in files.values())
     size = f"{plural(len(files), 'file')}, {plural(line_count, 'line')}"
@@ -94,7 +100,7 @@ def code(offer: Offer, earlier: Offer | None, *, whole: bool) -> Iterator[str]:
 
 
 def changed_terms(terms: StudyTerms, earlier: StudyTerms) -> list[str]:
-    """The names of the fields that differ."""
+    """Return the names of the fields in which the terms differ, apart from the study's name and UID."""
     new, old = (each.model_dump(by_alias=True, exclude={"study", "federation_uid"}) for each in (terms, earlier))
     changed = [name for name in new if new[name] != old[name]]
     return [_SHOWN_NAMES.get(name, name) for name in changed]
@@ -119,7 +125,7 @@ def _difference(name: str, old: bytes | None, new: bytes | None) -> Iterator[str
 
 
 def _lines(content: bytes) -> list[str]:
-    """Split source code into lines as Python does, which is not as `str.splitlines` does."""
+    """Split source code into lines as the Python parser does. `str.splitlines` would also split at other characters."""
     lines = re.split(r"\r\n|\r|\n", content.decode())
     return lines if lines[-1] else lines[:-1]
 
