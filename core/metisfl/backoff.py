@@ -19,7 +19,10 @@ class Backoff:
     factor: float = 2.0
 
     def delay(self, retries: int) -> float:
-        """Seconds to wait if `retries` retries have been made already: 0 after the first failure."""
+        """Return the seconds to wait before the next attempt.
+
+        `retries` counts the retries so far, and is 0 after the first failure.
+        """
         try:
             return min(self.first * self.factor**retries, self.longest)
         except OverflowError:

@@ -26,9 +26,12 @@ class Code:
 
 
 def code_of(entrypoint: str, folders: Iterable[str | Path]) -> Code:
-    """The module of `entrypoint` (module:Class) in the first of `folders` that has it, and all modules of that folder
-    that it imports, directly or not, also inside of functions. Installed libraries, data files and modules whose names
-    are computed are not included. The digest depends neither on the folder's place nor on line endings."""
+    """Return the files and the digest of the code behind `entrypoint` (module:Class).
+
+    The code is its module in the first of `folders` that has it, and every module of that folder that it imports,
+    directly or indirectly, also inside of functions. Installed libraries, data files and modules whose names are
+    computed are not included. The digest depends neither on the folder's place nor on line endings.
+    """
     module = entrypoint.partition(":")[0]
     try:
         root = next((Path(folder) for folder in folders if _file_of(Path(folder), module)), None)
@@ -44,9 +47,11 @@ def code_of(entrypoint: str, folders: Iterable[str | Path]) -> Code:
 
 
 def _sources(root: Path, first: str) -> dict[str, bytes]:
+    """Read the module `first` and all modules below `root` that it imports, and return their content by file name."""
     package = first.partition(".")[0]
     if package in _OWN_PACKAGES:
-        # An example. The rest of the package differs between releases, which may take part together.
+        # For one of MetisFL's own examples, only its file counts. The rest of the package differs between releases,
+        # which may take part together.
         name = str(_file_of(root, first))
         return {name: _read(root / name)}
     sources: dict[str, bytes] = {}
@@ -76,7 +81,7 @@ def _read(file: Path) -> bytes:
 
 
 def _imported(source: bytes, package: list[str]) -> Iterator[str]:
-    """The names that may be modules. Code that cannot be parsed imports nothing."""
+    """Yield the names that the source imports and that may be modules. Code that cannot be parsed yields nothing."""
     try:
         tree = ast.parse(source)
     except (SyntaxError, ValueError, RecursionError):

@@ -70,6 +70,10 @@ class ClassKind(Generic[T]):
         return inspect.isclass(value) and issubclass(value, self.base)
 
     def _import(self, entrypoint: str, module_name: str, where: str) -> ModuleType:
+        """Import an entrypoint's module.
+
+        Raises CodeError, which distinguishes a missing module, a missing dependency of it, and an error in its code.
+        """
         try:
             return importlib.import_module(module_name)
         except ModuleNotFoundError as error:

@@ -82,7 +82,11 @@ class NewerFormatError(Exception):
     """The data have a format of a newer release. The message says what to do."""
 
     def __init__(self, found: object, newest: object, release: str = "") -> None:
-        """`release`: the release that wrote the data, if known. It may be made up."""
+        """Build the message.
+
+        `release` is the release that wrote the data, if known. It comes from the data and is not trusted, so it is only
+        shown if it looks like a version.
+        """
         by = f"MetisFL {release}" if _RELEASE.fullmatch(release) else "a newer release of MetisFL"
         super().__init__(
             f"its format is {found}, and this release, {metisfl.__version__}, reads formats up to {newest}: "

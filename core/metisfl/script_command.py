@@ -23,7 +23,10 @@ CANCEL_SECONDS = 1800.0
 SAVE_SECONDS = 600.0
 
 PUBLISH_FACTOR = 2
-"""A script has cancelSeconds to finish a cancelled task, and the same again to restart for the published model."""
+"""The multiple of cancelSeconds for which a learner waits for its script at the end.
+
+The script gets that time once to finish a cancelled task, and once more to restart for the published model.
+"""
 
 
 def ending_seconds(parameters: Mapping[str, str]) -> float:

@@ -48,7 +48,7 @@ class SharedStep:
     sampling_rate: float
     noise_multiplier: float
     shares: int
-    """So many shares add up to the whole noise."""
+    """The number of learners' shares of noise that add up to the whole noise."""
 
     learning_rate: float
 
@@ -71,7 +71,10 @@ class SharedStep:
         return DEVIATION * math.sqrt(self.shares) / self.noise_multiplier
 
     def step_size(self, clip_norm: float) -> float:
-        """A parameter moves by minus this number, times its sum, divided by the planned examples."""
+        """Return the factor that turns a sum into a step.
+
+        A parameter changes by minus this factor, times its sum, divided by the planned number of examples.
+        """
         return self.learning_rate * clip_norm / (self.levels * self.sampling_rate)
 
     def deviation(self, needed: float) -> float:
@@ -81,15 +84,22 @@ class SharedStep:
         return DEVIATION * math.sqrt(1 + self.shares * missing)
 
     def share(self, clipped: NDArray[np.floating], needed: float) -> NDArray[np.int32]:
-        """What a learner masks, modulo 2³². `clipped`: the sum of its gradients, in multiples of the clipping norm."""
+        """Scale a learner's gradients, add its share of the noise, and return the integers to mask, modulo 2³².
+
+        `clipped` is the sum of its clipped gradients, in multiples of the clipping norm. `needed` is the noise
+        multiplier that the learner needs.
+        """
         values = PrivateRng().normal(scale=self.deviation(needed), size=clipped.size)
         values += np.multiply(clipped.ravel(), self.levels, dtype=np.float64)
         np.fmod(np.rint(values, out=values), 2.0**32, out=values)
         return values.astype(np.int64).astype(np.int32).reshape(clipped.shape)
 
     def fits(self, examples: int, learners: int, penalty: float = 0.0) -> bool:
-        """Whether no sum of so many learners, each with so many examples, overflows. It does not depend on the data.
-        `penalty`: the most that a learner adds to a value, in multiples of the clipping norm."""
+        """Return whether the sum of `learners` learners with `examples` examples each is safe from overflow.
+
+        It does not depend on the data. `penalty`: the most that a learner adds to a value, in multiples of the clipping
+        norm.
+        """
         expected = self.sampling_rate * examples
         sampled = min(examples, expected + _TAIL * (math.sqrt(expected) + 1))
         return learners * ((sampled + penalty) * self.levels + _TAIL * DEVIATION) < 1 << SUM_BITS
@@ -101,8 +111,11 @@ class SharedStep:
 
 
 def planned_noise(budget: Budget, rate: float, rounds_left: int, rounds: int) -> float:
-    """The noise multiplier of the next step. If the budget allows none, it is that of a new budget, because a learner
-    may have spent less than the others. Each learner decides for itself whether it can pay."""
+    """Return the noise multiplier of the next step.
+
+    If the budget is spent, the noise is planned for an unused budget, because some learners may have spent less than
+    others. Each learner decides for itself whether it can afford the step.
+    """
     for each in (budget, Budget(budget.epsilon, budget.delta)):
         with suppress(BudgetSpentError):
             return each.noise_for(rate, 1, rounds_left, rounds)
@@ -111,7 +124,7 @@ def planned_noise(budget: Budget, rate: float, rounds_left: int, rounds: int) ->
 
 @dataclass(frozen=True)
 class SharedSum:
-    """Takes the place of `Quantisation` for a sum of shares.
+    """Converts a sum of noisy gradients to a change of the parameters, in place of `Quantisation`.
 
     `examples`: those for which the step was planned. A sum has the whole noise even if a learner is missing, so
     dividing it by the examples of its contributors would amplify the noise.
@@ -121,7 +134,7 @@ class SharedSum:
     examples: int
 
     def restore(self, total: NDArray[np.uint32], weights: float, contributors: int) -> NDArray[np.float64]:
-        """The change of the parameters. Raises SecureAggregationError for a sum that shares cannot have."""
+        """Return the change of the parameters for a sum. Raises SecureAggregationError if the sum is out of range."""
         signed = total.view(np.int32)
         if signed.size and max(int(signed.max()), -int(signed.min())) >= 1 << SUM_BITS:
             raise SecureAggregationError(

@@ -33,7 +33,7 @@ class Variable(StrEnum):
 
 
 class ControllerVariable(Variable):
-    """Read by `python -m metisfl_controller`."""
+    """The environment variables that `python -m metisfl_controller` reads."""
 
     FEDERATION_FILE = "METISFL_FEDERATION_FILE", "file with the Federation object, YAML or JSON", _REQUIRED
     STATE_DIR = (
@@ -162,7 +162,7 @@ class ControllerVariable(Variable):
 
 
 class LearnerVariable(Variable):
-    """Read by `python -m metisfl_learner`."""
+    """The environment variables that `python -m metisfl_learner` reads."""
 
     CONTROLLER = "METISFL_CONTROLLER", "`host:port` of the controller's gRPC server", _REQUIRED
     ENTRYPOINT = "METISFL_ENTRYPOINT", "learner class to run, as `module:Class`", _REQUIRED
@@ -338,7 +338,7 @@ class LearnerVariable(Variable):
 
 
 class OperatorVariable(Variable):
-    """Read by `python -m metisfl_operator`."""
+    """The environment variables that `python -m metisfl_operator` reads."""
 
     CONTROLLER_IMAGE = (
         "METISFL_CONTROLLER_IMAGE",
@@ -393,5 +393,5 @@ class OperatorVariable(Variable):
 
 
 def inherited(environment: Mapping[str, str], kept: Container[str]) -> dict[str, str]:
-    """The environment for a child process: of the METISFL_* variables, only those in `kept`."""
+    """Return the environment for a child process, without the METISFL_* variables that are not in `kept`."""
     return {name: value for name, value in environment.items() if not name.startswith(PREFIX) or name in kept}

@@ -59,8 +59,11 @@ def prepare(source: Path, files: Path, packages: Path) -> str | None:
 
 
 def pip(python: str) -> list[str]:
-    """The command for pip, for a Python that sees this one's packages. Environments of uv have no pip, but most
-    installations of Python bring one as a wheel. Raises ModuleNotFoundError."""
+    """Return the command that runs pip with `python`, which must see this interpreter's packages.
+
+    Environments of uv have no pip, so the wheel that most installations of Python bundle is used instead. Raises
+    ModuleNotFoundError if there is neither.
+    """
     # With -P, the project's files cannot replace modules that pip imports.
     if find_spec("pip"):
         return [python, "-P", "-m", "pip"]

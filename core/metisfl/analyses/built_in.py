@@ -23,22 +23,31 @@ Floats: TypeAlias = NDArray[np.float64]
 Counts: TypeAlias = NDArray[np.int64]
 
 CODES = (0, 1, 2)
-"""The usual codes of a category that is declared as a number. Their counts end an analysis before any moment is
-summed, and are all that sites of release 0.3.0 can tell. `metisfl.disclosure` has the rules for any values."""
+"""The values that are usual in a category which is declared as a number.
+
+They are counted in the first step, so that a small count can end an analysis before any moment is summed. Sites of
+release 0.3.0 report only these counts. `metisfl.disclosure` has the rules for arbitrary values.
+"""
 
 MIN_SITES = "min_sites"
-"""The key of the least number of sites behind a sum, which is 1 without masks. It is in each question of an analysis
-whose sites all send what `metisfl.disclosure` needs. Questions without it have the answers of release 0.3.0."""
+"""The key under which a question has the minimum number of sites that must contribute to a sum.
+
+The number is 1 without masks. The key is only present if all sites send what `metisfl.disclosure` needs. Without it,
+sites answer as in release 0.3.0.
+"""
 
 LARGEST_VALUE = 1e20
 """The largest magnitude of a value, so that sums of squares fit into an answer."""
 
 
 class RowReader(Analysis):
-    """Reads the rows that have a value in each of the `required` columns. A fit needs no more of its analysis."""
+    """Reads the columns of an analysis from the rows that have a value in every `required` column.
+
+    This is the only part of an analysis that the code for fitting needs.
+    """
 
     also_required: Sequence[str] = ()
-    """The columns of the model that gives the weights."""
+    """Further columns in which a row needs values: those of the propensity model, if the analysis has weights."""
 
     @property
     @abstractmethod
@@ -50,7 +59,7 @@ class RowReader(Analysis):
 
     @cached_property
     def variables(self) -> list[ColumnSpec]:
-        """The entry's `terms` or `columns`."""
+        """The declarations of the columns that the analysis names in `terms` or `columns`."""
         return [self.declared[name] for name in self.spec.variables(self.table)]
 
     @cached_property
@@ -63,7 +72,10 @@ class RowReader(Analysis):
         return np.asarray(rows.cache["used"])
 
     def values(self, rows: Rows, name: str) -> Floats:
-        """A column of the used rows, which must not be changed."""
+        """Return a column's values in the used rows.
+
+        The caller must not change the array. Raises AnalysisError if a value exceeds LARGEST_VALUE.
+        """
         used = self.used(rows)
         values = rows[name] if used.all() else rows[name][used]
         if (np.abs(values) > LARGEST_VALUE).any():
@@ -75,7 +87,7 @@ class RowReader(Analysis):
         return np.ones(self.used(rows).sum()) if rows.weights is None else rows.weights
 
     def events(self, rows: Rows, name: str) -> Floats:
-        """A column of the used rows that is 0 or 1."""
+        """Return a binary column's values in the used rows. Raises AnalysisError if a value is neither 0 nor 1."""
         values = self.values(rows, name)
         if ((values != 0) & (values != 1)).any():
             raise AnalysisError(
@@ -102,7 +114,7 @@ class RowReader(Analysis):
         return np.asarray(np.round(times * factors) / factors)
 
     def group_of(self, rows: Rows) -> NDArray[np.intp]:
-        """For each used row, the index into `groups`."""
+        """Return the group of each used row, as an index into `groups`."""
         by = self.spec.by
         if by is None:
             return np.zeros(self.used(rows).sum(), np.intp)
@@ -112,7 +124,10 @@ class RowReader(Analysis):
         return int((~self.used(rows)).sum()) + rows.incomplete
 
     def event_values(self, name: str | None) -> dict[str, str]:
-        """The fields that say what the binary column `name` models. The order of its values alone decides that."""
+        """Return the result fields that name the event and the reference value of the binary column `name`.
+
+        The column's second declared value is the event.
+        """
         if name is None:
             return {}
         reference, event = self.declared[name].values or "01"
@@ -156,7 +171,10 @@ class BuiltIn(RowReader):
         return None if self.small(count) else int(count)
 
     def summary(self, rows: int | None, totals: Arrays, problems: Iterable[Problem]) -> dict[str, Any]:
-        """The fields that all results have. `totals` has the sum of `left_out`."""
+        """Return the fields that every result has, such as the numbers of used and omitted rows, and the problems.
+
+        A problem is added if rows were left out for missing values, which `totals["left_out"]` counts.
+        """
         left_out = self.shown(totals["left_out"])
         found = list(problems)
         if left_out != 0:
@@ -186,20 +204,32 @@ class BuiltIn(RowReader):
         return labels
 
     def rounded_total(self, sizes: Counts, of_few_sites: NDArray[np.bool_]) -> int | None:
-        """The rounded sum of the groups' sizes, if only a small group keeps the exact sum from being shown."""
+        """Return the rounded number of rows in all groups, for a result that hides the exact one because of a small
+        group.
+
+        Returns None if no group is small, if there are no rows outside of the small groups, or if a larger group is at
+        too few sites.
+        """
         small = self.small(sizes)
         if not small.any() or not sizes[~small].any() or (of_few_sites & ~small).any():
             return None
         return rounded_count(int(sizes.sum()))
 
     def of_few_sites(self, question: Question, totals: Arrays, name: str) -> NDArray[np.bool_]:
-        """Which sums behind the part `name` of `presence` must be withheld. The shape is () if sites were not asked."""
+        """Return a mask of the sums to which too few sites have contributed, and which must therefore be withheld.
+
+        `name` is the keyword that the sites have passed to `presence`. If the question did not ask them to count sites,
+        the result is a single False with the shape ().
+        """
         if not counts_sites(question):
             return np.zeros((), np.bool_)
         return sites.are_few(totals[sites.PREFIX + name], int(question[MIN_SITES]))
 
     def varies_at_few_sites(self, question: Question, totals: Arrays) -> NDArray[np.bool_]:
-        """Which numbers are constant at too many sites, from the total of `variation`."""
+        """Return a mask of the numeric columns that vary at too few sites, so that their sums would reveal those sites.
+
+        `totals` has the sums of what `variation` returns.
+        """
         others = np.atleast_1d(self.of_few_sites(question, totals, "others"))
         return np.asarray(others.any(axis=-1) | self.of_few_sites(question, totals, "varies"))
 
@@ -216,7 +246,7 @@ class BuiltIn(RowReader):
 
 
 class Rules:
-    """Base class of the parts of an analysis that know thresholds."""
+    """Base class for the parts of an analysis that apply disclosure thresholds such as `minCount`."""
 
     def __init__(self, analysis: BuiltIn) -> None:
         self.analysis = analysis
@@ -225,7 +255,7 @@ class Rules:
 
 
 def without(question: Question, *names: str) -> Question:
-    """A copy that lacks these arrays."""
+    """Return a copy of the question without the arrays that have these names."""
     return Question(**{name: array for name, array in question.items() if name not in names})
 
 
@@ -234,13 +264,20 @@ def counts_sites(question: Question) -> bool:
 
 
 def presence(question: Question, **counts: Any) -> dict[str, Any]:
-    """The parts of an answer with which a site says to which sums it adds, if the question asks for that."""
+    """Return the arrays with which a site tells which of these `counts` it contributes to.
+
+    Their totals show whether enough sites are behind each sum. The result is empty unless the question asks to count
+    sites.
+    """
     return {sites.PREFIX + name: sites.presence(each) for name, each in counts.items() if counts_sites(question)}
 
 
 def variation(question: Question, cells: Counts, varies: Any) -> dict[str, Any]:
-    """`presence` for numbers: whether each varies at the site, and for each cell of its histogram, along the last axis,
-    whether the site has other values."""
+    """Return the arrays with which a site tells whether its numeric columns vary; see `presence`.
+
+    `varies` has a flag for each column. `cells` has each column's histogram along the last axis, and for each cell the
+    site tells whether it has values outside of that cell.
+    """
     sizes = cells.sum(axis=-1, keepdims=True)
     return presence(question, varies=varies, others=(cells < sizes) | (sizes == 1))
 
@@ -280,13 +317,19 @@ def power_sums(values: Floats) -> Floats:
 
 
 def effective_rows(sums: Floats) -> Counts:
-    """Kish's (Σw)² / Σw², rounded down, from these two sums along the first axis. It is 0 only without rows."""
+    """Return Kish's effective sample size, (Σw)² / Σw², rounded down.
+
+    `sums` has Σw and Σw² along its first axis. The result is 0 only if there are no rows.
+    """
     return np.asarray(sums[0] ** 2 / np.where(sums[1] > 0, sums[1], 1) + 1e-6).astype(np.int64)
 
 
 def rough_scale(count: int, sums: Floats) -> tuple[float, float]:
-    """A power of two near the standard deviation, and its multiple that is nearest to the mean, from `power_sums`.
-    Sites see both, so they have few digits."""
+    """Return a rounded centre and scale for standardising `count` values with these `power_sums`.
+
+    The scale is a power of two near the standard deviation, and the centre is its multiple that is nearest to the mean.
+    They are rounded because sites see them.
+    """
     mean = float(sums[0]) / count
     # A smaller deviation is lost in the rounding of the squares.
     deviation = max(math.sqrt(max(float(sums[1]) / count - mean**2, 0)), 1e-7 * abs(mean))
@@ -302,7 +345,7 @@ def round_step(least: float) -> float:
 
 
 def rounded(value: float, least: float) -> float:
-    """The nearest multiple of `round_step(least)`, or the value itself if `least` is 0."""
+    """Round `value` to the nearest multiple of `round_step(least)`, or return it unchanged if `least` is 0."""
     if not least:
         return value
     step = round_step(least)
@@ -312,7 +355,7 @@ def rounded(value: float, least: float) -> float:
 def outwards(least: float, most: float, places: int) -> tuple[float, float]:
     """Round the ends of a range outwards to `places` decimals, so that it still contains all its values."""
     factor = 10.0**places
-    # The margin keeps an end that is round but for the error of binary numbers.
+    # The margin keeps a floating-point error from moving an end that is already round.
     lower = math.floor(least * factor + 1e-9) / factor
     upper = math.ceil(most * factor - 1e-9) / factor
     return round(lower, places), round(upper, places)
@@ -323,12 +366,12 @@ def significant(value: float, digits: int = 2) -> float:
 
 
 def triangle(matrix: Floats) -> Floats:
-    """The half of a symmetric matrix that is sent."""
+    """Return the upper triangle of a symmetric matrix as a vector, which is all that a site needs to send."""
     return matrix[np.triu_indices(len(matrix))]
 
 
 def symmetric(half: Floats) -> Floats:
-    """The inverse of `triangle`."""
+    """Rebuild a symmetric matrix from the vector that `triangle` returns."""
     size = math.isqrt(2 * len(half))
     matrix = np.zeros((size, size))
     upper = np.triu_indices(size)

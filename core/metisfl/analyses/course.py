@@ -32,7 +32,11 @@ class Course:
         min_sites: int | None = 1,
         study: Sequence[AnalysisSpec] = (),
     ) -> None:
-        """`min_sites` is minContributors, or 1 without masks. It is None if a site cannot send what the rules need."""
+        """Build the analysis.
+
+        `min_sites` is minContributors, or 1 without masks. It is None if a site is too old to send what the disclosure
+        rules need.
+        """
         self._name = entry.name
         self._min_sites = min_sites
         with _explained("the constructor"):

@@ -1,4 +1,7 @@
-"""On how many sites a result rests, and which columns keep the other sites out of it. The census tells both."""
+"""Reports how many sites contribute to a result, and which missing columns exclude the others.
+
+Both are known from the census, the first query of a study.
+"""
 
 from __future__ import annotations
 

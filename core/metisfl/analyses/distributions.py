@@ -39,7 +39,9 @@ def critical_value(freedom: int | None = None) -> float:
 
 
 def chi_square_p(statistic: float, freedom: int) -> float:
-    """The upper tail, as a finite sum (Abramowitz and Stegun, 26.4.4 and 26.4.5)."""
+    """Return the upper tail probability of the χ² distribution, as a finite sum (Abramowitz and Stegun, 26.4.4 and
+    26.4.5).
+    """
     if statistic <= 0:
         return 1.0
     half = statistic / 2
@@ -50,7 +52,10 @@ def chi_square_p(statistic: float, freedom: int) -> float:
 
 
 def _incomplete_beta(a: float, b: float, x: float, rest: float) -> float:
-    """The regularised function, as a continued fraction (Abramowitz and Stegun, 26.5.8). `rest` is 1 - x."""
+    """Return the regularised incomplete beta function Iₓ(a, b), where `rest` is 1 - x.
+
+    It is computed as a continued fraction (Abramowitz and Stegun, 26.5.8).
+    """
     if not x or not rest:
         return x
     fraction = 1.0

@@ -13,13 +13,15 @@ from metisfl.spec.expressions import Node
 
 
 def size(criteria: Sequence[Node]) -> int:
-    """The length of `counts`."""
+    """Return the length of the list that `counts` returns for these criteria."""
     return 2 * (len(criteria) + 1) if criteria else 0
 
 
 def counts(excluded: Sequence[NDArray[np.bool_]], persons: NDArray[Any] | None) -> list[int]:
-    """A site's part: the rows and the persons of each set of `Selection.excluded`. A person counts only in the first of
-    their sets, so that the sum over merged sets is never too large."""
+    """Count a site's excluded rows and persons for each mask of `Selection.excluded`, and return the pairs in one list.
+
+    A person counts only under the first criterion that excludes them, so that merged counts are never too large.
+    """
     found = []
     seen = np.zeros(0, np.uint64)
     for rows in excluded:

@@ -183,7 +183,10 @@ class Analysis(ABC):
 
 
 def refuse_small(counts: ArrayLike, min_count: int, what: str) -> None:
-    """Raise AnalysisError if a count is small. A site without masks calls this before it answers."""
+    """Raise AnalysisError if a count is between 1 and `min_count` - 1.
+
+    A site without masks calls this before it answers.
+    """
     if is_small(counts, min_count).any():
         raise AnalysisError(
             f"the site has fewer than {min_count} {what}, and without masks the controller would see their sums; "

@@ -45,6 +45,7 @@ _SMALLEST_WEIGHT = 1e-12
 
 class Weighted(BuiltIn):
     def __init__(self, inner: BuiltIn, model: AnalysisSpec) -> None:
+        """Wrap the analysis `inner` with weights from the propensity `model`, and set up the table for the balance."""
         super().__init__(inner.spec, inner.table, inner.masked)
         assert self.spec.weights is not None
         self._inner = inner
@@ -89,7 +90,7 @@ class Weighted(BuiltIn):
 
     @property
     def _tests_sites(self) -> bool:
-        """Whether the analysis compares only the pooled rows, and finds out itself if the sites confound that."""
+        """Whether the analysis is a pooled regression, which has its own test for confounding by site."""
         return isinstance(self._inner, Regression) and not (self._inner.model.is_stratified or self.spec.heterogeneity)
 
     def check(self, rows: Rows, min_count: int) -> None:
@@ -132,6 +133,10 @@ class Weighted(BuiltIn):
         return own, of_balance, sums
 
     def step(self, question: Question, totals: Arrays) -> Question | Result:
+        """Advance the balance table until it is complete, and then the weighted analysis itself.
+
+        The analysis ends without estimates if there are no weights, or if they would reveal a few rows.
+        """
         if "propensity" not in question:
             message = (
                 f"there are no weights, and so no result: analysis '{self._options.from_}' lacks an estimate; see its "
@@ -156,8 +161,10 @@ class Weighted(BuiltIn):
         return result.model_copy(update={"weighting": weighting, "problems": problems})
 
     def _log_odds(self, rows: Rows, fitted: NDArray[np.bool_], beta: Floats) -> tuple[NDArray[np.bool_], Floats]:
-        """The treatment and its log-odds in the rows to which the model was `fitted`. The used rows alone would give
-        another site intercept than the model has."""
+        """Return whether each `fitted` row was treated, and its log-odds of treatment under the propensity model.
+
+        All rows of that model are needed, because the rows that this analysis uses would give another site intercept.
+        """
         treated = rows[self._treatment][fitted] == 1
         eta = np.full(len(treated), beta[0])
         for coefficient, line in zip(beta[1:], self._design.lines(lambda name: rows[name][fitted]), strict=True):
@@ -167,7 +174,9 @@ class Weighted(BuiltIn):
         return treated, eta
 
     def _treatment_by_site(self, treated: NDArray[np.bool_], eta: Floats) -> dict[str, ArrayLike]:
-        """Return the sums for a test of whether the sites treat differently. The model's last sum had the same parts.
+        """Return a site's sums for a test of whether treatment rates differ between sites more than the model explains.
+
+        The model's last query had the same sums. The model's last sum had the same parts.
 
         Curves and tables pool the sites without a test, so such sites confound them even if no coefficient moves.
         """
@@ -183,7 +192,10 @@ class Weighted(BuiltIn):
         return np.asarray(against / (1 + against) if self._options.estimand is Estimand.OVERLAP else 1 + against)
 
     def _capped(self, rows: Rows, is_capped: NDArray[np.bool_]) -> Counts:
-        """Shape (groups, arms, 2): the persons whose weights are as computed, and those whose weights were lowered."""
+        """Count the persons whose weights are unchanged, and those whose weights were lowered to `weights.max`.
+
+        The result has the shape (groups, treatment arms, 2).
+        """
         shape = (len(self.groups), 2, 2)
         cells = 4 * self.group_of(rows) + 2 * (self.events(rows, self._treatment) == 1) + is_capped
         if rows.persons is not None:
@@ -209,6 +221,7 @@ class Weighted(BuiltIn):
         )
 
     def _weighting(self, question: Question) -> Weighting:
+        """Return the result's description of the weights: their effective sizes, and the balance before and after."""
         rows, weights, effective = question["arms"].T
         lines = [(each.name, value) for each in self._balance.variables for value in each.values or (None,)]
         known = (map(none_for_nan, pair) for pair in question["balance"].tolist())
@@ -228,6 +241,9 @@ class Weighted(BuiltIn):
         )
 
     def _problems(self, question: Question, weighting: Weighting) -> Iterator[Problem]:
+        """Yield the problems of the weights: capped weights, a model of other rows, confounding by site, and
+        imbalance.
+        """
         is_masked_curve = self.masked and self.spec.type is AnalysisType.KAPLAN_MEIER
         remedy = "compare with a Cox model whose weights have" if is_masked_curve else "that analysis needs"
         messages = (
@@ -284,6 +300,8 @@ def _coefficients(model: RegressionResult) -> list[float]:
 
 
 def _judged(capped: Counts) -> Counts:
-    """The counts of the groups in which a weight was lowered. Two results whose weights differ only in these rows, or
-    only in the others, would give their sums."""
+    """Return the counts of `_capped` that must not be small: those of the groups in which a weight was lowered.
+
+    Otherwise, comparing two results with different limits on the weights would reveal the sums of a few rows.
+    """
     return np.asarray(capped[capped[..., 1] > 0])

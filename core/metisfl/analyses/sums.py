@@ -93,7 +93,7 @@ class _Flags(NamedTuple):
 
 
 class CensusOf:
-    """The census of one study."""
+    """Builds and reads the census of a study: its first query, which counts the sites that have rows and values."""
 
     def __init__(self, analyses: list[AnalysisSpec], table: TableSpec) -> None:
         read = {(entry.where, name) for entry in analyses for name in entry.reads(table)}
@@ -142,18 +142,23 @@ class CensusOf:
 
     @staticmethod
     def knows_rules(total: Summands, sites: int) -> bool:
-        """Whether all of so many contributors send what `metisfl.disclosure` needs."""
+        """Return whether all `sites` behind this total can send what the rules in `metisfl.disclosure` need."""
         sizes = Sizes.of(total)
         return sizes.used - sizes.rows == sites
 
     @classmethod
     def of_group(cls, total: Summands, learners: int) -> Summands:
-        """A group's total for its aggregator, which knows the rules if all of its learners do."""
+        """Return a group's total as its aggregator sends it.
+
+        It claims to support the disclosure rules only if all of the group's `learners` do.
+        """
         rows = Sizes.of(total).rows
         return _summands(Sizes(rows, rows + cls.knows_rules(total, learners)), (), total.counts)
 
     def as_one_site(self, total: Summands) -> Summands:
-        """The answer of an aggregator, from the total of its group."""
+        """Convert the total of a group into the answer of its aggregator, in which the whole group counts as one
+        site.
+        """
         flags = (total.counts[: len(self._names)] > 0).tolist()
         for sites, only in self._flags(total).values():
             flags += [sites > 0, *((only == sites) & (only > 0))]
@@ -161,7 +166,7 @@ class CensusOf:
         return _summands(Sizes.of(total), (), np.array(flags, np.int64))
 
     def contributors(self, total: Summands, entry: AnalysisSpec, minimum: int, *, judged: bool = False) -> int | None:
-        """The least number of sites behind a part of this analysis's sums; None if no site has values.
+        """Return the smallest number of sites behind any of the analysis's sums, or None if no site has values.
 
         Raises SumError if masks, which need `minimum` sites, would not hide a site's sums. `judged`: the analysis
         counts the sites behind each value itself.
@@ -192,7 +197,11 @@ class CensusOf:
         return min(filter(None, sites.values()), default=None)
 
     def excluded(self, total: Summands, entry: AnalysisSpec) -> list[Exclusion]:
-        """Return an analysis's exclusions. The study's criteria are merged apart, so that all results agree on them."""
+        """Return how many rows each criterion has excluded from an analysis.
+
+        Small counts of the study's criteria are merged separately from those of the analysis's own, so that all results
+        agree on them.
+        """
         found = []
         counts = iter(total.counts[self._flow_at :].tolist())
         for where, criteria in self._criteria.items():
@@ -316,7 +325,7 @@ class Step(_Model):
         return _summands(sizes, wide, np.concatenate(counts))
 
     def with_sites(self, answer: Summands, change: Callable[[NDArray[Any]], NDArray[Any]]) -> Summands:
-        """The answer, in which `change` has replaced the parts that count sites (`metisfl.disclosure.sites`)."""
+        """Return the answer with `change` applied to each array that counts sites (`metisfl.disclosure.sites`)."""
         names = [name for name, part in self.parts.items() if name.startswith(PREFIX) and part.shape[:1] == (2,)]
         if MIN_SITES not in self.arrays or not names:
             return answer
@@ -345,5 +354,10 @@ _ASKED: TypeAdapter[Asked] = TypeAdapter(Asked)
 
 @lru_cache(maxsize=1)
 def read_asked(text: str | bytes) -> Asked:
-    """Parse JSON, and keep the last result, which a site needs before, for and after its answer. Raises ValueError."""
+    """Parse a census or a step from JSON.
+
+    Raises ValueError.
+
+    The last result is cached, because a site reads the same query before, while and after it answers.
+    """
     return _ASKED.validate_json(text)

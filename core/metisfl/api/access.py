@@ -20,7 +20,10 @@ def token_headers(token: str | None) -> dict[str, str]:
 
 
 def page_address(http_address: str, token: str | None) -> str:
-    """The web page of a controller. Browsers do not send the part after `#`, so no log or proxy sees the token."""
+    """Return the URL of a controller's web page, with the token after `#`.
+
+    Browsers do not send that part, so no log or proxy sees the token.
+    """
     fragment = f"#{urlencode({'token': token})}" if token else ""
     return f"http://{http_address}/{fragment}"
 
@@ -29,7 +32,7 @@ _THIS_MACHINE = ("127.0.0.1", "localhost", "[::1]")
 
 
 def why_foreign(headers: Mapping[str, str]) -> str:
-    """Why a request that changes something is refused on this machine; empty if it is not.
+    """Return why a request that changes something must be refused as not coming from this machine, or an empty string.
 
     Browsers name the page that a request comes from. A page elsewhere, or one whose host name was made to point to this
     machine, is refused even if it knows the token. `headers` ignores case, or has lower-case names.

@@ -28,7 +28,7 @@ EVENT_HEADERS = {"Cache-Control": "no-store", "X-Accel-Buffering": "no"}
 """Headers of a stream of events. Without the second one, nginx holds events back until its buffer is full."""
 
 SILENCE_SECONDS = 10.0
-"""Something is sent after this time without an event, so that a page notices a broken connection."""
+"""The longest time for which the stream sends nothing, so that a page can notice a broken connection."""
 
 
 class Action(StrEnum):

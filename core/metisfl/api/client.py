@@ -101,7 +101,7 @@ class ControllerClient(Generic[R]):
     # ---- for local runs
 
     def pause(self, paused: bool) -> None:
-        """Begin no further round, or continue after that."""
+        """Pause the federation so that it begins no further round, or resume it if `paused` is false."""
         self._send(Request("POST", "/v1/pause" if paused else "/v1/resume"))
 
     # ---- for the operator

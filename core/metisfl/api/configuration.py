@@ -1,4 +1,4 @@
-"""Identifies a version of the controller's configuration for the operator."""
+"""Identifies a version of the controller's configuration, so that the operator can tell when it has been read."""
 
 from __future__ import annotations
 

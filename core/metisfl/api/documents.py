@@ -46,7 +46,10 @@ class LearnerState(StrEnum):
 
 
 def _is_unset(value: object) -> bool:
-    """Whether to leave out an optional field instead of writing null, so that documents without it stay unchanged."""
+    """Return whether an optional field is None.
+
+    Such a field is left out of the JSON instead of being written as null.
+    """
     return value is None
 
 

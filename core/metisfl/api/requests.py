@@ -1,4 +1,4 @@
-"""Rounds on request: what an aggregator asks of its own controller, and what it is told.
+"""The documents with which an aggregator asks its group's controller for a round, and gets the result.
 
 `POST /v1/rounds` takes a `RoundRequest` as its query and a model as its body, a safetensors file.
 `GET /v1/rounds/requested` answers with a `RequestedRoundDocument`, and `GET /v1/tensors` with a

@@ -14,7 +14,9 @@ RECENT = 20
 evaluators later still."""
 
 ReadRounds = Callable[[int, int], Sequence[RoundDocument]]
-"""`GET /v1/rounds` with `after` and `limit`: rounds with higher numbers than the first, at most the second."""
+"""A function that calls `GET /v1/rounds` with `after` and `limit`, and returns up to `limit` rounds after that
+number.
+"""
 
 
 def read_rounds(read: ReadRounds, after: int = 0) -> list[RoundDocument]:
@@ -47,7 +49,10 @@ class RoundLog:
         return self._rounds
 
     def _unchanged(self, document: FederationDocument) -> int:
-        """Number of rounds that are not read again. Each one costs the controller time for each of its learners."""
+        """Return how many of the known rounds need not be read again, because their metrics cannot have changed.
+
+        This saves the controller work, which for each round grows with the number of learners.
+        """
         before = self._as_of
         known = min(len(self._rounds), document.committed_rounds)
         old = max(0, known - RECENT)

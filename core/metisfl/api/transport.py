@@ -53,7 +53,7 @@ class Response(Protocol):
 
 
 def http_client(timeout_seconds: float, *, keep_alive: bool = True) -> httpx.Client:
-    """Connections for `HttpTransport`. The timeout applies to each part of a response."""
+    """Create the HTTP client for `HttpTransport`. The timeout applies to each part of a response."""
     import ssl
 
     import httpx

@@ -83,7 +83,7 @@ def _refuse_programs(database: sqlite3.Connection) -> None:
 
 
 def _named(database: sqlite3.Connection) -> Iterator[tuple[str, str]]:
-    """Name in the archive and SHA-256 of each file that the history refers to."""
+    """Yield the name in the archive and the SHA-256 of each file that the history refers to."""
     for query, name_of in (
         ("SELECT version, file, sha256 FROM versions WHERE stored", model_file),
         ("SELECT version, file, sha256 FROM rule_states", rule_state_file),

@@ -28,8 +28,10 @@ _Text = Annotated[str, StringConstraints(min_length=1, max_length=253)]
 
 
 def model_file(version: int) -> str:
-    """Name of a version's file in `MODELS`. It is made of a number, not read from the archive, so it cannot point
-    elsewhere."""
+    """Return the name of a version's file in `MODELS`.
+
+    The name is built from the number instead of being read from the archive, so it cannot point to another folder.
+    """
     return f"v{version:06d}.safetensors"
 
 

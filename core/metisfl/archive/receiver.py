@@ -25,8 +25,11 @@ SILENCE_SECONDS = 300
 
 
 class Receiver(HttpServer):
-    """GET returns 200. PUT with the archive returns 200 once it is durable, 422 if it is not the expected archive, and
-    507 if the disk fails. A failed PUT can be repeated."""
+    """An HTTP server that receives one archive.
+
+    GET returns 200. PUT with the archive returns 200 once it is durable, 422 if it is not the expected archive, and 507
+    if the disk fails. A failed PUT can be repeated.
+    """
 
     def __init__(self, address: tuple[str, int], directory: Path, size: int, sha256: str) -> None:
         super().__init__(address, _Handler)
@@ -75,7 +78,7 @@ class _Handler(BaseHTTPRequestHandler):
             return
         body = _Body(self.rfile, self.server.size)
         code, said = self.server.take(body)
-        # A client that is still sending does not read the response.
+        # Read the rest of the body first, because a client that is still sending does not read the response.
         while body.read(PIECE_BYTES):
             pass
         self._answer(code, said)

@@ -20,7 +20,9 @@ def archive_bytes(manifest: Manifest) -> int:
 
 
 def write(manifest: Manifest, files: Sequence[BinaryIO]) -> Iterator[bytes]:
-    """The archive in pieces. `files`: contents of the manifest's members, in the same order.
+    """Yield the bytes of an archive in pieces.
+
+    `files`: contents of the manifest's members, in the same order.
 
     Raises ArchiveError if a file is shorter than the manifest says, and OSError if it cannot be read.
     """
@@ -40,7 +42,7 @@ def padded(size: int) -> int:
 
 
 def _text(manifest: Manifest) -> bytes:
-    # Older releases refuse unknown fields, so fields with default values are left out.
+    # Older releases refuse unknown fields, so optional fields that are not set are left out.
     return manifest.model_dump_json(indent=2, exclude_none=True).encode() + b"\n"
 
 

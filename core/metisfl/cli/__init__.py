@@ -1,1 +1,1 @@
-"""The released location of the command line, which is implemented in `metisfl_cli`."""
+"""Keeps the import path `metisfl.cli` of earlier releases. The command line is implemented in `metisfl_cli`."""

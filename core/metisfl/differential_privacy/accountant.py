@@ -41,12 +41,17 @@ def step_divergence(rate: float, noise: float, order: float) -> float:
 
 
 def divergences(rate: float, noise: float, steps: int) -> Divergences:
-    """The privacy loss of so many steps. `rate`: above 0 and at most 1. `noise`: the noise multiplier, above 0."""
+    """Return the privacy loss of `steps` steps.
+
+    `rate` is the sampling rate, above 0 and at most 1. `noise` is the noise multiplier, above 0.
+    """
     return steps * np.array([step_divergence(rate, noise, order) for order in ORDERS.tolist()])
 
 
 def offsets(delta: float) -> Divergences:
-    """What is added to a divergence to get ε (Balle et al. 2020, arXiv 1905.09982, theorem 21)."""
+    """Return, for each order, the term that converts a divergence to ε (Balle et al. 2020, arXiv 1905.09982, theorem
+    21).
+    """
     added: Divergences = np.log1p(-1 / ORDERS) - (math.log(delta) + np.log(ORDERS)) / (ORDERS - 1)
     return added
 

@@ -28,8 +28,10 @@ from metisfl.differential_privacy.accountant import (
 MAX_NOISE = 1e5
 
 MIN_SHARE = 0.25
-"""A round spends at least this part of its even share of the budget, which means about twice the noise. Spreading a
-small rest over many rounds would add so much noise that they undo the training."""
+"""The smallest fraction of its even share of the budget that a round spends, which gives about twice the noise.
+
+Spreading a small remainder over many rounds would add so much noise that they undo the training.
+"""
 
 _MARGIN = 1e-7
 """Calibration leaves this part of the budget for rounding errors."""
@@ -59,8 +61,11 @@ class Budget:
         return float(np.max(1 - self.spent[usable] / self._capacity[usable], initial=0))
 
     def noise_for(self, rate: float, steps: int, rounds_left: int, rounds: int) -> float:
-        """The least noise multiplier with which the rest lasts for `rounds_left` of the planned `rounds`, each of
-        `steps` steps, or for as many as MIN_SHARE allows. Raises BudgetSpentError if that is none."""
+        """Return the smallest noise multiplier with which the remaining budget lasts for `rounds_left` more rounds.
+
+        Each round has `steps` steps, and `rounds` were planned in all. If a round would then spend less than MIN_SHARE
+        of its even share, the noise is planned for fewer rounds. Raises BudgetSpentError if not even one is left.
+        """
         capacity = self._capacity
         usable = (capacity > self.spent) & self._enforced
         left = (capacity - self.spent)[usable]
@@ -82,8 +87,11 @@ class Budget:
         return high
 
     def gaussian_noise(self, releases: float) -> float:
-        """The least noise multiplier with which the whole budget lasts for so many releases about all units. Raises
-        BudgetSpentError if there is none."""
+        """Return the smallest noise multiplier with which the whole budget lasts for `releases` Gaussian releases
+        without sampling.
+
+        Raises BudgetSpentError if there is none.
+        """
         largest = float(np.max(self._capacity / ORDERS))
         if largest <= 0:
             raise BudgetSpentError
@@ -99,7 +107,7 @@ class Budget:
         return replace(self, spent=self.spent + cost, order=float(ORDERS[fits][best]))
 
     def trainings(self, rate: float, noise: float, steps: int) -> int:
-        """How many trainings of these steps the rest lasts for."""
+        """Return how many trainings of `steps` steps the remaining budget can pay for."""
         repetitions = self._repetitions(divergences(rate, noise, steps))
         return math.floor(np.max(repetitions[self._enforced], initial=0))
 

@@ -72,7 +72,10 @@ class PrivateRng:
         return values.reshape(size)
 
     def normal_words(self, count: int, block: int) -> Iterator[NDArray[np.int64]]:
-        """The arguments of `gaussian` for `count` values, for at most `block` at a time. No word is used twice."""
+        """Yield the random words from which `gaussian` computes `count` values, for at most `block` values at a time.
+
+        No word is used twice.
+        """
         stream = _key_stream()
         zeros = memoryview(bytes(_WORDS * 8 * min(count, block)))
         for start in range(0, count, block):
@@ -82,7 +85,11 @@ class PrivateRng:
             yield words[:length].reshape(_WORDS, -1)
 
     def laplace(self, loc: float = 0.0, scale: float = 1.0, size: Shape = ()) -> NDArray[np.float64]:
-        """Laplace noise with the standard deviation `scale` · √2, made of normal draws for the reason given there."""
+        """Return Laplace noise with the standard deviation `scale` · √2.
+
+        It is built from four normal draws, because a single floating-point draw can reveal what it was added to; see
+        `gaussian`.
+        """
         a, b, c, d = self.normal(size=(4, _count(size)))
         noise: NDArray[np.float64] = loc + scale * (a * b - c * d)
         return noise.reshape(size)
@@ -108,7 +115,10 @@ def gaussian(words: Any, xp: Any = np) -> Any:
 
 
 def _sine_of_half_turns(x: Any) -> Any:
-    """sin(πx) from -1/2 to 1/2. NumPy's sine of float64 has no vector instructions, and takes twice as long."""
+    """Return sin(πx) for x from -1/2 to 1/2.
+
+    NumPy's sine of float64 has no vector instructions, and takes twice as long.
+    """
     squares = x * x
     result = squares * _SINE[0]
     for coefficient in _SINE[1:-1]:

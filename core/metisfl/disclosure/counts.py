@@ -23,13 +23,16 @@ def rounded_count(count: float) -> int:
 
 
 def is_small(counts: ArrayLike, min_count: int) -> NDArray[np.bool_]:
-    """Which counts must not be shown."""
+    """Return a mask of the counts that must not be shown, which are those above 0 and below `min_count`."""
     return np.asarray(np.greater(counts, 0) & np.less(counts, min_count))
 
 
 def hidden_parts(counts: NDArray[np.int64], min_count: int, of_few_sites: ArrayLike = False) -> NDArray[np.bool_]:
-    """Which parts of a known total to hide: the small ones, those `of_few_sites`, and as many of the next larger ones
-    as keep these from following by subtraction."""
+    """Return a mask of the counts to hide when their total is known.
+
+    These are the small counts and those marked by `of_few_sites`. The next larger counts are hidden too, until
+    subtracting from the total no longer reveals the hidden ones.
+    """
     small = is_small(counts, min_count)
     hidden = small | np.asarray(of_few_sites)
     if hidden.any():
@@ -42,8 +45,11 @@ def hidden_parts(counts: NDArray[np.int64], min_count: int, of_few_sites: ArrayL
 
 
 def spaced(running: NDArray[np.int64], candidates: Iterable[int], min_count: int) -> list[int]:
-    """The places, in ascending order, at which a running total may be shown: no small count lies between two of them,
-    before the first, or after the last. `candidates`: places, of which earlier ones have priority."""
+    """Choose the positions at which a running total may be shown, and return them in ascending order.
+
+    No small count lies between two chosen positions, before the first, or after the last. Earlier `candidates` have
+    priority.
+    """
     places = set[int]()
     levels = [0, int(running[-1])]
     for place in candidates:
@@ -58,8 +64,11 @@ def spaced(running: NDArray[np.int64], candidates: Iterable[int], min_count: int
 
 
 def bounds_of(running: NDArray[np.int64], shown: Collection[int], place: int, min_count: int) -> NDArray[np.int64]:
-    """The least and the most that a reader may learn of a running total at a place: its nearest `shown` values, and
-    that it is less than `min_count` from one of them. They must be far enough apart for each small count to fit."""
+    """Return the lower and the upper bound that a reader may learn of a running total at the position `place`.
+
+    The bounds are the nearest `shown` values. If those are at least 2 · `min_count` apart and the total is less than
+    `min_count` from one of them, the range is narrowed to that end, which still leaves every small count possible.
+    """
     low = max((running[each] for each in shown if each <= place), default=0)
     high = min((running[each] for each in shown if each >= place), default=running[-1])
     if high - low >= 2 * min_count:
@@ -71,7 +80,10 @@ def bounds_of(running: NDArray[np.int64], shown: Collection[int], place: int, mi
 
 
 def hidden_cells(counts: NDArray[np.int64], min_count: int) -> NDArray[np.bool_]:
-    """`hidden_parts` for a matrix whose row totals and column totals may be known."""
+    """Return a mask of the cells to hide in a matrix of counts whose row totals and column totals may be known.
+
+    Beside the small cells, enough others are hidden that subtraction reveals none of them.
+    """
     hidden = is_small(counts, min_count)
     while True:
         before = hidden.sum()
@@ -87,7 +99,8 @@ def hidden_cells(counts: NDArray[np.int64], min_count: int) -> NDArray[np.bool_]
 
 
 def _close_a_cycle(counts: NDArray[np.int64], hidden: NDArray[np.bool_]) -> bool:
-    """Hides one more cell if a hidden one follows from the totals of several rows and columns, and says if it did.
+    """Hide one more cell if a hidden one follows from the totals of several rows and columns, and return whether it
+    did.
 
     Hidden cells link their rows and columns. A cell follows if it is the only link between two parts: it is then the
     difference between the row totals and the column totals of either part.

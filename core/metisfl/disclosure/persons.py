@@ -1,4 +1,4 @@
-"""How many rows are certain to be those of `minCount` persons, if persons have several rows.
+"""Converts `minCount` persons into a number of rows that is certain to include that many, if persons have several rows.
 
 The rules on counts then apply with that number in the place of `minCount`. This holds for any set of rows, so it also
 covers merged values and bins, whose persons could not be added up.
@@ -12,7 +12,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 BOUNDS = np.unique(np.ceil(2 ** (np.arange(121) / 4))).astype(np.int64)
-"""The most rows that a person has in each cell of `histogram`."""
+"""The upper bound of each cell of `histogram`, as a number of rows per person."""
 
 
 def histogram(persons: NDArray[Any]) -> NDArray[np.int64]:
@@ -22,7 +22,9 @@ def histogram(persons: NDArray[Any]) -> NDArray[np.int64]:
 
 
 def least_rows(counts: NDArray[np.int64], min_count: int) -> int:
-    """More rows than any `min_count` - 1 persons have together. `counts`: a total of `histogram`.
+    """Return a number of rows that is larger than what any `min_count` - 1 persons have together.
+
+    `counts`: a total of `histogram`.
 
     The number is shown. Unless it is `min_count`, it is a power of two, whose digits do not give one person's rows.
     """

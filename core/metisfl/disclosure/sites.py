@@ -17,27 +17,42 @@ _Floats: TypeAlias = NDArray[np.float64]
 PREFIX = "sites:"
 
 _NOTHING = 1e-6
-"""A mean square up to this counts as zero. It is that of a site's rows, in a direction where all rows have about 1."""
+"""The largest mean square that counts as zero.
+
+It applies to a site's rows in a direction that is scaled so that the rows of all sites have a mean square of about 1.
+"""
 
 
 def presence(counts: ArrayLike) -> NDArray[np.int64]:
-    """A site's part: whether it adds to each of these sums."""
+    """Return a site's flags for these sums: 1 where its count is above 0, and otherwise 0.
+
+    The flags appear twice along the first axis, as the module describes.
+    """
     return np.array([np.greater(counts, 0)] * 2, np.int64)
 
 
 def varies(values: _Floats) -> bool:
-    """Whether a site's values hide the sums of other sites. A reader may know a constant, but not a single value."""
+    """Return whether a site's values can hide the sums of other sites.
+
+    They can if they differ from each other, or if there is only one. A reader may know a value that is constant at a
+    site, but not that of a single row.
+    """
     return bool(len(values) == 1 or (values != values[:1]).any())
 
 
 def are_few(total: NDArray[np.int64], minimum: int) -> NDArray[np.bool_]:
-    """Which sums must be withheld, from the total of `presence`."""
+    """Return a mask of the sums that must be withheld, from the total of `presence`.
+
+    These are the sums with fewer than `minimum` sites, of which at least one has not consented.
+    """
     return np.asarray((total[0] < minimum) & (total[1] > 0))
 
 
 def directions(rows: _Floats) -> _Floats:
-    """A site's part for a model: the projector onto the combinations of columns that are not 0 in all of its rows.
-    `rows`: shape (columns, rows), in a basis in which the columns of all sites' rows are about orthonormal."""
+    """Return a site's flags for a model: the projector onto the combinations of columns that are not 0 in all its rows.
+
+    `rows`: shape (columns, rows), in a basis in which the columns of all sites' rows are about orthonormal.
+    """
     return np.array([_projector(rows @ rows.T / max(rows.shape[1], 1))] * 2)
 
 
@@ -63,7 +78,8 @@ def _directions_of_few(everybody: _Floats, objecting: _Floats, minimum: int) -> 
     sizes, vectors = np.linalg.eigh(objecting)
     guarded = vectors[:, sizes > _NOTHING]
     free = vectors[:, sizes <= _NOTHING]
-    # A reader may subtract any combination that only consenting sites have, so these count with what is then left.
+    # A reader can subtract any combination that only consenting sites have. So these sites count only with what remains
+    # after that subtraction.
     others = everybody - objecting
     others -= others @ free @ np.linalg.solve(free.T @ others @ free + 1e-9 * np.eye(free.shape[1]), free.T @ others)
     sites, vectors = np.linalg.eigh(guarded.T @ (objecting + others) @ guarded)
@@ -71,14 +87,16 @@ def _directions_of_few(everybody: _Floats, objecting: _Floats, minimum: int) -> 
 
 
 def as_one_site(total: NDArray[Any]) -> NDArray[Any]:
-    """The part of an aggregator, from the total of its group."""
+    """Convert a group's total of `presence` or `directions` into the flags of its aggregator, which counts as one
+    site.
+    """
     if total.dtype.kind != "f":
         return np.asarray(np.minimum(total, 1))
     return np.array([_projector(_whole(half)) for half in total])
 
 
 def consenting(part: NDArray[Any]) -> NDArray[Any]:
-    """The part of a site that consents."""
+    """Return the flags of a site that consents to its own sums being shown, by setting their second half to 0."""
     return np.array([part[0], np.zeros_like(part[0])])
 
 

@@ -28,15 +28,18 @@ _Floats: TypeAlias = NDArray[np.float64]
 
 MAX_SUSPECTS = 64
 MAX_STEPS = 6
-"""The most steps of the power iteration, which converges with the third power."""
+"""The most steps of the power iteration. Few are needed, because it converges cubically."""
 
 _COLLINEAR = 1e-11
 """The tolerance for collinear columns. It is below that of a fit, so that each term with an estimate is searched."""
 
 
 def basis_of(gram: _Floats, rows: int) -> _Floats:
-    """Shape (rank, columns): combinations that are about uncorrelated, with a mean square near 1. This is the method of
-    Gram and Schmidt with rounded coefficients, because exact ones would give the counts of a cross table."""
+    """Return a basis of shape (rank, columns) whose combinations are nearly uncorrelated, with a mean square near 1.
+
+    This is the method of Gram and Schmidt with rounded coefficients, because exact ones would give the counts of a
+    cross table.
+    """
     gram = gram / rows
     basis = np.zeros((0, len(gram)))
     step = _power_of_two(0.25 / math.sqrt(len(gram)))
@@ -51,8 +54,11 @@ def basis_of(gram: _Floats, rows: int) -> _Floats:
 
 
 def within_site(columns: _Floats) -> _Floats:
-    """A site's columns less their mean in the half of its rows that has the least leverage. A combination that is
-    constant at the site but for a few rows is then 0 in all others, which the mean of all rows would not achieve."""
+    """Centre a site's columns at their mean over the half of its rows that has the least leverage.
+
+    A combination that is constant at the site but for a few rows is then 0 in all others, which the mean of all rows
+    would not achieve.
+    """
     if not columns.size:
         return columns
     shifted = columns - columns[:, :1]  # A constant becomes exactly 0.
@@ -65,7 +71,7 @@ def within_site(columns: _Floats) -> _Floats:
 
 
 def leverage_gram(z: _Floats, persons: NDArray[np.intp] | None = None) -> _Floats:
-    """A site's part of Σ hᵢ·zᵢ·zᵢᵀ, times the number of all rows."""
+    """Return a site's contribution to Σ hᵢ·zᵢ·zᵢᵀ, where h is the leverage, multiplied by the number of all rows."""
     return np.asarray((z * _of_person(np.square(z).sum(axis=0), persons)) @ z.T)
 
 
@@ -88,8 +94,11 @@ def suspects(gram: _Floats, leverages: _Floats, rows: int, min_count: int) -> _F
 def probe(
     z: _Floats, suspects: _Floats, rows: int, min_count: int, persons: NDArray[np.intp] | None = None
 ) -> dict[str, NDArray[np.float64 | np.int64]]:
-    """A site's sums for each suspect: the histogram and the power sums of its values, and the pull of the rows that
-    dominate it. `rows`: those of all sites."""
+    """Return a site's sums for each suspect: the histogram and the power sums of its values, and its pull.
+
+    The pull points towards the rows that dominate the suspect, and gives the next step of the power iteration. `rows`
+    is the number of rows at all sites.
+    """
     cells = np.zeros((len(suspects), values.CELLS), np.int64)
     powers = np.zeros((len(suspects), 2))
     pulls = np.zeros(suspects.shape)
@@ -106,7 +115,7 @@ def probe(
 
 
 def of_few_rows(cells: NDArray[np.int64], powers: _Floats, min_count: int) -> NDArray[np.bool_]:
-    """Which suspects a few rows make up, from the totals of `probe`."""
+    """Return a mask of the suspects that a few rows dominate, from the totals of `probe`."""
     findings = []
     for histogram, power_sums in zip(cells, powers, strict=True):
         squares = values.squares_of(histogram.sum(), power_sums)
@@ -115,7 +124,10 @@ def of_few_rows(cells: NDArray[np.int64], powers: _Floats, min_count: int) -> ND
 
 
 def moved(suspects: _Floats, pulls: _Floats, gram: _Floats, rows: int, min_count: int) -> _Floats:
-    """The suspects of the next step. Those that have come to rest, or repeat another one, are left out."""
+    """Take one step of the power iteration, and return the new suspects.
+
+    Those that no longer move, or that repeat another one, are left out.
+    """
     following = _normalised(np.asarray(np.linalg.solve(gram, pulls.T).T, np.float64), gram, rows, min_count)
     kept = list(suspects)
     for each in following:

@@ -1,4 +1,4 @@
-"""Whether the mean and the deviation of a number would show a few rows. A histogram of the number tells."""
+"""Decides from a numeric column's histogram whether its mean and standard deviation would reveal a few rows."""
 
 from __future__ import annotations
 
@@ -17,10 +17,13 @@ EDGES = np.sinh(np.linspace(-3, 3, CELLS - 1))
 """The edges between the cells, in standard deviations from about the mean. The first and the last cell are open."""
 
 _COVER = 0.1
-"""The other rows hide m rows if their squared deviations are this share of those of one more such row."""
+"""The variation that the other rows need in order to hide a few extreme ones.
+
+Their squared deviations must add up to about this share of one extreme row's squared deviation.
+"""
 
 _SOLVABLE_VALUES = 3
-"""Count, mean and deviation are three equations, which give the counts of so many values."""
+"""The most distinct values whose counts can be solved from a column's count, mean and standard deviation."""
 
 
 def histogram(standardised: _Floats) -> _Counts:
@@ -34,7 +37,7 @@ def squares_of(count: float, power_sums: _Floats) -> float:
 
 
 def exceptions(counts: _Counts, squares: float, min_count: int, edges: _Floats = EDGES) -> int:
-    """The least number of rows that make up nearly all of the variance; 0 if it takes `min_count` or more.
+    """Return the smallest number of rows that make up nearly all of the variance, or 0 if it takes `min_count` or more.
 
     One row does so with 95 %, and ten with 99 %. Their values then follow from the mean and the deviation, as when all
     other rows are equal. `counts`: the histogram between `edges`. `squares`: see `squares_of`, in the unit of `edges`.
@@ -77,7 +80,9 @@ def shows_few_rows(counts: _Counts, squares: float, min_count: int) -> bool:
 
 
 def may_show_rank(counts: _Counts, rank: int, min_count: int) -> bool:
-    """Whether the value of the row with this rank, from 1, may be shown as a quantile. `counts`: a fine histogram.
+    """Return whether the value of the row with this rank, counted from 1, may be shown as a quantile.
+
+    `counts`: a fine histogram.
 
     The row is not among the few at either end, nor one of a few exceptions beside values that many rows share.
     """
@@ -88,8 +93,10 @@ def may_show_rank(counts: _Counts, rank: int, min_count: int) -> bool:
 
 
 def is_suspect(own: _Floats, min_count: int, *, counts_sites: bool) -> bool:
-    """Whether a site's values could be part of a number that shows a few rows or a few sites. If those of no site
-    could, nobody needs to send a histogram."""
+    """Return whether a site's values could make a column's moments reveal a few rows or a few sites.
+
+    Histograms of the column are only requested if this is true at some site.
+    """
     if len(own) < max(min_count, 2):
         return bool(len(own))
     deviation = own.std()

@@ -25,7 +25,7 @@ def time_left(
     waits = document.state is FederationState.WAITING_FOR_LEARNERS or document.reason == RunReason.PAUSED
     bounds = []
     recent = rounds[-_RECENT_ROUNDS:]
-    # Times may be secret.
+    # The rounds' times may be kept secret, and then give no pace.
     if recent and not waits and document.max_rounds and recent[-1].ended_at > recent[0].started_at:
         pace = _pace(recent)
         since_last_round = now - recent[-1].ended_at

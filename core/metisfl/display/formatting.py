@@ -153,5 +153,5 @@ def compiling(progress: KernelProgress) -> str:
 
 
 def printable(text: str) -> str:
-    """A user's text without the characters that would control a terminal."""
+    """Replace each character that is not printable with `?`, so that a user's text cannot control a terminal."""
     return "".join(character if character.isprintable() else "?" for character in text)

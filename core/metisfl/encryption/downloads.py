@@ -13,8 +13,10 @@ from metisfl.encryption.keys import ModelKey
 
 @contextmanager
 def decrypting(target: Path, key: ModelKey | None, version: int | None) -> Iterator[Path]:
-    """The file to save a version in. With a key, every version but the first must be encrypted with it, and `target` is
-    replaced only by a readable model. `version`: None if it is not known.
+    """Yield the path to which a downloaded version is saved, and decrypt it into `target` when the block ends.
+
+    With a key, every version but the first must be encrypted with it, and `target` is replaced only by a readable
+    model. `version`: None if it is not known.
 
     Raises EncryptionError and OSError.
     """

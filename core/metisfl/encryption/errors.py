@@ -1,4 +1,4 @@
-"""The error of all schemes."""
+"""The exception that all encryption schemes raise."""
 
 
 class EncryptionError(ValueError):

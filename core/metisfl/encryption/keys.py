@@ -56,7 +56,9 @@ class ModelKey:
         return self.derive("fingerprint", 8).hex()
 
     def derive(self, purpose: str, length: int = 32, *, salt: bytes = b"") -> bytes:
-        """Up to 8,160 secret bytes, which are independent for each purpose and salt (HKDF-SHA256, RFC 5869)."""
+        """Derive `length` secret bytes, up to 8,160, which are independent for each purpose and salt (HKDF-SHA256,
+        RFC 5869).
+        """
         return HKDF(SHA256(), length, salt, f"metisfl model key: {purpose}".encode()).derive(self.secret)
 
     @property
@@ -67,7 +69,10 @@ class ModelKey:
 
     @classmethod
     def parse(cls, text: str) -> Self:
-        """The key in a text. Raises ModelKeyError."""
+        """Find the model key in a text.
+
+        Raises ModelKeyError if there is none, if it is damaged, or if there are several.
+        """
         words = _words_in(text)
         if not words:
             raise ModelKeyError(f"it contains no model key, which begins with {_PREFIX}; `metisfl key new` makes one")
@@ -90,7 +95,10 @@ class ModelKey:
             raise ModelKeyError(f"cannot use {path} as model key: {error}") from None
 
     def write(self, path: Path) -> None:
-        """Create a file that only its owner can read. Raises OSError, also if it exists: it may be another key."""
+        """Write the key to a new file that only its owner can read.
+
+        Raises OSError, also if the file exists, because it may hold another key.
+        """
         path.touch(PRIVATE, exist_ok=False)
         write_private(path, self.text.encode())
 

@@ -26,7 +26,10 @@ def rounded(mean: NDArray[np.float64], dtype: np.dtype[Any]) -> NDArray[Any]:
 
 
 def _to_odd(values: NDArray[np.float64]) -> NDArray[np.float32]:
-    """Round to the odd one of the two neighbours in float32, so that rounding again equals rounding once."""
+    """Round to float32, choosing the odd neighbour for inexact values.
+
+    Rounding the result again to a shorter type then gives the same value as rounding directly.
+    """
     single = values.astype(np.float32)
     inexact = single != values
     too_far = np.abs(single) > np.abs(values)

@@ -35,7 +35,7 @@ class Label:
 
     federation_uid: str
     version: int
-    """The version that it is, or that it is an update for."""
+    """The number of the version that this object is or, for an update, that it is meant for."""
     task_id: str = ""
     weight: float = 0.0
     base: str = ""

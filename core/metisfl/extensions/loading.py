@@ -60,7 +60,10 @@ def load_all(spec: FederationSpec) -> dict[str, str]:
 
 
 def call(instance: Extension, method: str, run: Callable[[], T]) -> T:
-    """Run a method of the user's instance. Raises ExtensionError with the line of the user's code."""
+    """Call `run`, which runs a method of the user's instance, and return its result.
+
+    Raises ExtensionError if the method raises, or if it sets a new attribute, which would be lost after the round.
+    """
     attributes = set(vars(instance))
     try:
         result = run()
@@ -75,7 +78,7 @@ def call(instance: Extension, method: str, run: Callable[[], T]) -> T:
 
 
 def described(instance: Extension, method: str) -> str:
-    """A method in messages, such as `Mean.aggregate() (mine.py, line 7)`."""
+    """Return a method's name and location for messages, such as `Mean.aggregate() (mine.py, line 7)`."""
     code = getattr(inspect.unwrap(getattr(instance, method)), "__code__", None)
     where = f" ({Path(code.co_filename).name}, line {code.co_firstlineno})" if code else ""
     return f"{type(instance).__name__}.{method}(){where}"

@@ -25,7 +25,10 @@ def aggregate_into(out: Weights, rule: Aggregation, model: Weights, updates: Seq
 
 
 def selected(policy: Selection, candidates: Sequence[Candidate], count: int) -> list[Candidate]:
-    """Call a selection. Raises ExtensionError."""
+    """Call a selection policy, and return the candidates that it chooses.
+
+    Raises ExtensionError if its result is invalid.
+    """
     chosen = call(policy, "select", lambda: _listed(policy.select(list(candidates), count)))
     if problem := _problem(chosen, candidates, count):
         raise ExtensionError(f"{described(policy, 'select')} returned {problem}")

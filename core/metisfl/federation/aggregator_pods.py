@@ -16,10 +16,14 @@ _BASIC_RESOURCES = ("cpu", "memory", "ephemeral-storage")
 
 
 def pod_settings(group: LearnerGroup, controller: ControllerSpec) -> Settings:
-    """The fields of `controller` in the federation behind an aggregator of this group that differ from the parent's."""
+    """Return the pod options for an aggregator of this group, by their paths in the spec of its federation.
+
+    Only the fields of `controller` that can differ from the parent's are included.
+    """
     aggregator = group.aggregator
     assert aggregator is not None
-    # Taken together, because one part's node selector and another's affinity could contradict each other.
+    # The placement fields all come from one source, because the group's node selector and the controller's affinity
+    # could contradict each other.
     group_is_placed = any(getattr(group, name) for name in _PLACEMENT)
     placed: PodOptions = group if group_is_placed else controller
     secrets = group.image_pull_secrets if aggregator.image_pull_secrets is None else aggregator.image_pull_secrets

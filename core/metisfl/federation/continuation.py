@@ -20,7 +20,10 @@ _CRITERIA: dict[str, str] = {RunReason.TARGET_METRIC_REACHED: "target_metric", R
 
 
 def continues(reason: str, rounds: int, before: TerminationSpec, after: TerminationSpec) -> bool:
-    """Whether a run that was complete for `reason` after `rounds` rounds has more to do with `after`."""
+    """Return whether changing the termination from `before` to `after` continues a complete run.
+
+    The run has ended for `reason` after `rounds` rounds.
+    """
     if rounds >= after.max_rounds or reason in _FINAL:
         return False
     if limit := _LIMITS.get(reason):
@@ -33,7 +36,7 @@ def continues(reason: str, rounds: int, before: TerminationSpec, after: Terminat
 
 
 def how_to_continue(reason: str, rounds: int, termination: TerminationSpec) -> str:
-    """The edit for which `continues` is true, as advice."""
+    """Return advice on the edit that would continue a run which has ended for `reason`."""
     if reason in _FINAL:
         return _FINAL[reason]
     more_rounds = "raise termination.maxRounds"

@@ -91,7 +91,10 @@ def check_adopted(stored: FixedValues, federation: Federation) -> list[str]:
 
 
 def _check_budgets_add_up(stored: FixedValues, now: FixedValues) -> None:
-    """Raise FixedFieldsError if the ε that was spent so far means something else than that of the new federation."""
+    """Check that the ε spent so far can be added to that of the new federation.
+
+    Raises FixedFieldsError if the unit, the shared noise or the column of persons differs.
+    """
     unit = _unit(stored)
     if unit is None:
         return
@@ -128,7 +131,10 @@ def write_fixed_values(history: sqlite3.Connection, values: FixedValues) -> None
 
 
 def _with_later_fields(stored: FixedValues) -> FixedValues:
-    """Add the fields that earlier releases did not have as not set, because `_changes` ignores unrecorded fields."""
+    """Return the stored values with None for the fields that earlier releases did not have.
+
+    Setting such a field then counts as a change, whereas `_changes` ignores fields that were not recorded.
+    """
     if not stored:
         return stored
     return {"derived": None, "where": None, "training.seed": None, **stored}
@@ -142,7 +148,7 @@ def _with_buffer_size(values: FixedValues) -> FixedValues:
 
 
 def _lost_protection(stored: FixedValues, now: FixedValues) -> str | None:
-    """A field of `privacy` that was set, and is not any more."""
+    """Return the name of a protection in `privacy` that was set and no longer is, or None if there is none."""
     return next((name for name in _PROTECTIONS if _has(name, stored) and not _has(name, now)), None)
 
 

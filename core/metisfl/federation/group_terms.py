@@ -48,8 +48,10 @@ class GroupTerms(BaseModel):
         return settings
 
     def for_size(self, learners: int) -> Self:
-        """The terms for a group of up to this many learners: without masks, and with a warning, if it cannot use
-        them."""
+        """Return the terms for a group of up to this many learners.
+
+        If the group is too small or too large for masks, they are turned off, and a warning is added.
+        """
         if MASKS not in self.settings:
             return self
         needed = SecureAggregationSpec.model_validate(self.settings[MASKS]).min_contributors

@@ -89,7 +89,10 @@ def _group_of(federation: Federation, group: LearnerGroup, parent: ParentSpec) -
 
 
 def _members(group: LearnerGroup) -> LearnerGroup:
-    """The next level behind one aggregator of this learner group. Their pods have the group's options."""
+    """Return the learner group that runs behind one aggregator of `group`: learners, or the next level of aggregators.
+
+    Its pods have the options of `group`.
+    """
     aggregator = group.aggregator
     assert aggregator is not None
     fields: dict[str, Any]

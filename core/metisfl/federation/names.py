@@ -19,36 +19,39 @@ AGGREGATOR = "aggregator"
 """The container beside the controller of a group."""
 
 WHOLE_GROUP = "group"
-"""Stands for the member in a group's warnings that are not about a single learner."""
+"""The name that replaces a learner's in those warnings of a group that are not about a single learner."""
 
 
 def controller_name(federation: str) -> str:
-    """The controller's StatefulSet, Service, ConfigMap and PersistentVolumeClaim."""
+    """Return the name of the controller's StatefulSet, Service, ConfigMap and PersistentVolumeClaim."""
     return f"{federation}-controller"
 
 
 def bootstrap_secret(federation: str, group: str) -> str:
-    """The Secret with the certificate that learners of a group enrol with."""
+    """Return the name of the Secret with the certificate that learners of a group enrol with."""
     return f"{federation}-{group}-bootstrap"
 
 
 def token_secret(federation: str) -> str:
-    """The Secret with the token of the controller's REST API."""
+    """Return the name of the Secret with the token of the controller's REST API."""
     return f"{federation}-api-token"
 
 
 def logs_secret(federation: str) -> str:
-    """The Secret with the end of the learners' logs, from when their pods were last stopped."""
+    """Return the name of the Secret with the end of the learners' logs, from when their pods were last stopped."""
     return f"{federation}--logs"
 
 
 def log_entry(learner: str, *, previous: bool) -> str:
-    """The key of a learner's log in that Secret. `previous`: the log from before the container's last restart."""
+    """Return the key of a learner's log in the Secret `logs_secret`.
+
+    With `previous`, it is the key of the log from before the container's last restart.
+    """
     return f"{learner}.previous" if previous else learner
 
 
 def model_key_secret(federation: str) -> str:
-    """The Secret with the model key, unless the spec names another one."""
+    """Return the default name of the Secret with the model key. The spec can name another one."""
     return f"{federation}-model-key"
 
 

@@ -76,7 +76,7 @@ class PartitionPlan(BaseModel):
         return index
 
     def room(self, group: str) -> int:
-        """Maximum number of learners in a group."""
+        """Return the largest number of learners for which a group has partitions."""
         if group not in self.offsets:
             return 0
         first, offset = self._blocks(group)[-1]
@@ -109,7 +109,7 @@ class PartitionPlan(BaseModel):
         return plan
 
     def used_by(self, learners: Mapping[str, int]) -> Self:
-        """The plan with block sizes for groups that have, or had, the given numbers of learners."""
+        """Return a copy of the plan whose block sizes fit the number of learners that each group has or had."""
         sizes = {}
         for name, offset in self.offsets.items():
             group, first = _parse_block(name)

@@ -11,7 +11,10 @@ from metisfl.spec import FederationSpec
 def shared_step(
     spec: FederationSpec, examples: int, number: int, spent: Divergences, order: float | None = None
 ) -> SharedStep:
-    """The step of round `number`. `examples`: those that are sampled. `spent`, `order`: as in `Budget`."""
+    """Return the sampling rate and the noise of the DP-SGD step in round `number`.
+
+    `examples` is the number of examples from which the step samples. `spent` and `order` are as in `Budget`.
+    """
     privacy = spec.differential_privacy
     masks = spec.secure_aggregation
     assert privacy is not None

@@ -22,7 +22,9 @@ def pinned_name(federation: str, sha256: str) -> str:
 
 
 def is_pinned(config_map: Mapping[str, Any]) -> bool:
-    """Whether the ConfigMap's name always stands for the same files."""
+    """Return whether the ConfigMap is immutable and named after its content, so that its name always means the same
+    files.
+    """
     name: str = config_map["metadata"]["name"]
     return bool(config_map.get("immutable")) and name.endswith(_suffix(source_sha256(config_map)))
 

@@ -35,7 +35,10 @@ Division: TypeAlias = Mapping[str, Block | None]
 
 
 class Sources:
-    """The sources of one federation. `on_one_machine`: there are no pods, so images and volumes have no effect."""
+    """Works out which learners of a federation read the same source of data, and their partitions of it.
+
+    `on_one_machine` says that there are no pods, so that images and volumes have no effect.
+    """
 
     def __init__(self, spec: FederationSpec, plan: PartitionPlan, *, on_one_machine: bool = False) -> None:
         self._spec = spec

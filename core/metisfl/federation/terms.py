@@ -74,7 +74,11 @@ def encryption_of(spec: FederationSpec, key_fingerprint: str) -> pb.Encryption |
 
 
 def training_of(training: TrainingSpec, seed: int) -> TrainingSettings:
-    """The settings of a task. `seed` tells the task from a learner's other tasks, as the number of its round does."""
+    """Return the training settings of a task.
+
+    `seed` must differ between a learner's tasks, as the number of the round does. If the spec has a seed, it is mixed
+    in.
+    """
     if training.seed is not None:
         # Learners order their checkpoints by seed, so all tasks get the same offset. It is a hash, because seeds 1
         # and 2 would otherwise have the same batches, one round apart.
@@ -185,8 +189,10 @@ def differential_privacy_of(privacy: DifferentialPrivacySpec | None) -> pb.Diffe
 
 
 def is_plain_mean(spec: FederationSpec) -> bool:
-    """Whether every version is a mean of the learners' models, so that trainable and other tensors are treated alike.
-    A group does not know what its parent does, so this is false on both sides of an aggregator."""
+    """Return whether every version is a plain mean of the learners' models, so that all tensors are treated alike.
+
+    A group does not know what its parent does, so this is false on both sides of an aggregator.
+    """
     return (
         _only_averages(spec)
         and Codec(spec.transport.codec) is Codec.FLOAT32
@@ -195,8 +201,12 @@ def is_plain_mean(spec: FederationSpec) -> bool:
 
 
 def tolerates_earlier_layout(spec: FederationSpec) -> bool:
-    """Whether parameters are trained and averaged correctly if they count as buffers, as some did in release 0.3. A
-    codec then only leaves them uncompressed."""
+    """Return whether the federation still trains correctly if parameters are declared as buffers, as some were in
+    release 0.3.
+
+    It does if it only averages and has no proximal term. The only effect is that a codec leaves those parameters
+    uncompressed.
+    """
     return _only_averages(spec) and not float(spec.training.proximal_mu)
 
 

@@ -47,7 +47,10 @@ def temporary_cache(name: str) -> Path:
 
 
 def require_own(path: Path, forbidden: int = 0) -> None:
-    """Raises UnsafeFolderError unless `path` belongs to this user or root, and has no `forbidden` permission bit."""
+    """Check that `path` belongs to this user or root, and has no `forbidden` permission bit.
+
+    Raises UnsafeFolderError if not.
+    """
     if strangers := {path.lstat().st_uid, path.stat().st_uid} - {os.geteuid(), 0}:
         raise UnsafeFolderError(f"{path} belongs to user {min(strangers)}")
     if path.stat().st_mode & forbidden:
@@ -55,5 +58,8 @@ def require_own(path: Path, forbidden: int = 0) -> None:
 
 
 def _shared_group_bit(path: Path) -> int:
-    """The group's write bit, or 0 for the user's private group, for which many systems make all folders writable."""
+    """Return the permission bit for writing by the group, or 0 if `path` belongs to the user's private group.
+
+    Many systems make all folders writable for that group, which has no other members.
+    """
     return 0 if path.stat().st_gid == os.getegid() == os.geteuid() else stat.S_IWGRP

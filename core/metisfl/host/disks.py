@@ -43,7 +43,7 @@ def disk_errors(folder: Path, raised: type[Exception] = DiskError) -> Iterator[N
 
 
 def check_room(folder: Path, nbytes: int = 0) -> None:
-    """Raises DiskError if the disk has less than `nbytes` free, or cannot be written."""
+    """Check that the folder can be written, and that its disk has `nbytes` free. Raises DiskError if not."""
     with disk_errors(folder):
         if shutil.disk_usage(folder).free < nbytes:
             raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))

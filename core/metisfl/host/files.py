@@ -36,8 +36,10 @@ def read_text(path: Path, max_bytes: int = 1 << 20) -> str:
 
 
 def regular_file(path: Path, folder: int | None = None) -> BinaryIO:
-    """Open a file that untrusted code may have replaced by a link or a pipe. `folder`: a descriptor to which `path` is
-    relative. Raises OSError."""
+    """Open a regular file for reading, and refuse a link or a pipe that untrusted code may have put in its place.
+
+    `folder`: a descriptor to which `path` is relative. Raises OSError.
+    """
     descriptor = os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK, dir_fd=folder)
     if not stat.S_ISREG(os.fstat(descriptor).st_mode):
         os.close(descriptor)
@@ -80,8 +82,11 @@ def unfinished_path(path: Path) -> Path:
 
 @contextmanager
 def replacing(path: Path, mode: int = 0o666) -> Iterator[BinaryIO]:
-    """A file that durably replaces `path` at the end of the block. If the block raises, `path` is unchanged and no
-    other file is left. `mode` is restricted by the umask. Raises OSError."""
+    """Yield a new file that durably replaces `path` at the end of the block.
+
+    If the block raises, `path` is unchanged and no other file is left. `mode` is restricted by the umask. Raises
+    OSError.
+    """
     unfinished = unfinished_path(path)
     descriptor = os.open(unfinished, os.O_WRONLY | os.O_CREAT | os.O_EXCL, mode)
     with renaming(unfinished, path), os.fdopen(descriptor, "wb") as file:

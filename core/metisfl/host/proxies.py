@@ -30,7 +30,7 @@ def proxy_of_grpc(endpoint: str, environment: Mapping[str, str]) -> str | None:
 
 
 def ignored_by_grpc(endpoint: str, environment: Mapping[str, str]) -> str | None:
-    """A warning if other programs would reach `endpoint` (host:port) through a proxy that gRPC does not know of."""
+    """Return a warning if the environment names a proxy for `endpoint` (host:port) that gRPC ignores, or else None."""
     host, _, port = endpoint.rpartition(":")
     if environment.keys() & set(_OF_GRPC):
         return None

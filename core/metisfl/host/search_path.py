@@ -48,6 +48,8 @@ def _shadows(folder: Path) -> bool:
 
 
 def _is_standard(name: str) -> bool:
-    """Whether a file or an entrypoint has the name of a standard module. For an entrypoint, the user's module is
-    meant."""
+    """Return whether a file or an entrypoint is named like a module of the standard library.
+
+    If an entrypoint is, it refers to the user's module, so the standard library must not come first.
+    """
     return name.replace(":", ".").partition(".")[0] in sys.stdlib_module_names

@@ -14,17 +14,23 @@ from numpy.typing import NDArray
 BINS = 10
 
 AT_MOST = "calibration_at_most"
-"""The metric with `upper_bound`. It is an ordinary one, which controllers of every release accept."""
+"""The name of the metric that carries `upper_bound`.
+
+It is not a pooled metric, so controllers of every release accept it.
+"""
 
 TOLERANCE = 0.01
-"""Merging may change the error by so much without a warning."""
+"""The largest change of the calibration error that merging bins may cause without a warning."""
 
 _Sums: TypeAlias = NDArray[np.float64]
 _EDGES = np.linspace(0, 1, BINS + 1)[1:-1]
 
 
 def sums_of(targets: NDArray[np.int64], risks: NDArray[np.float64]) -> _Sums:
-    """The sums of one label; NaN if a risk is. As in scikit-learn's `calibration_curve`, a bin has its upper edge."""
+    """Return the calibration sums of one label, which contain NaN if any risk is NaN.
+
+    As in scikit-learn's `calibration_curve`, a bin includes its upper edge.
+    """
     bins = np.searchsorted(_EDGES, risks)
     return np.concatenate([np.bincount(bins, each, BINS) for each in (np.ones(len(risks)), risks, targets)])
 
@@ -37,8 +43,9 @@ def error(sums: _Sums) -> float:
 
 
 def merged(sums: _Sums, min_count: int) -> _Sums | None:
-    """The same examples, such that no bin has from 1 to `min_count` - 1 examples with or without an event. None if all
-    examples together have so few. `sums`: shape (3 · BINS, labels).
+    """Merge bins until none has from 1 to `min_count` - 1 examples with or without an event, and return the new sums.
+
+    None if all examples together have so few. `sums`: shape (3 · BINS, labels).
 
     Neighbours are merged, and go into the bin of their mean risk. So the sums of sites can still be added, and a bin
     still compares the risks of some examples with the events of the same examples.

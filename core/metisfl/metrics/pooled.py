@@ -31,22 +31,22 @@ recall or F1."""
 
 @dataclass(frozen=True)
 class PooledMetric:
-    """A row of the table `POOLED_METRICS`."""
+    """Describes one pooled metric: the shape of its sums, how they are added, and how its value follows from them."""
 
     rows: int | None
-    """The number of rows in the sums; None for as many as there are columns."""
+    """The number of rows in the sums, or None if the sums are a square matrix."""
 
     value: Callable[[Sums], Any] | None
-    """The metric from its sums; None if it is not a single number."""
+    """The function that computes the metric from its sums, or None if the metric is not a single number."""
 
     add: Callable[[Sums, Sums], Sums] = np.add
-    """The sums of two sets of examples together."""
+    """The function that combines the sums of two sets of examples."""
 
     signed_rows: tuple[int, ...] = ()
     """Rows that can be negative."""
 
     without_small_counts: Callable[[Sums, int], Sums | None] | None = None
-    """What a site may send under `table.minCount`; None if nothing."""
+    """The function that returns the sums which a site may send under `table.minCount`, or None if it may send none."""
 
     mean_rows: tuple[int, ...] = ()
     """Rows that are means, and so do not grow with the number of examples."""
@@ -87,8 +87,10 @@ def _r2(sums: Sums) -> float:
 
 
 def _add_moments(one: Sums, other: Sums) -> Sums:
-    """The pairwise update of Chan, Golub and LeVeque. Plain sums of squares would lose the variance of large targets,
-    such as timestamps."""
+    """Combine the R² sums of two sets of examples, with the pairwise update of Chan, Golub and LeVeque.
+
+    Plain sums of squares would lose the variance of large targets, such as timestamps.
+    """
     total = one + other
     share = other[0] / np.maximum(total[0], 1)
     difference = other[2] - one[2]
@@ -108,8 +110,10 @@ def _c_index(sums: Sums) -> float:
 
 
 def _of_enough_events(sums: Sums, min_count: int) -> Sums | None:
-    """The sums of the c-index that a site may send; None with few events, whose pairs would tell the ranks of their
-    times. The number of events itself stays at the site."""
+    """Return the sums of the c-index that a site may send, with the number of events set to 0.
+
+    Returns None if there are only a few events, because their pairs would reveal the ranks of their times.
+    """
     if 0 < sums[2].sum() < min_count:
         return None
     return sums * [[1], [1], [0]]
@@ -139,8 +143,10 @@ POOLED_METRICS: Mapping[str, PooledMetric] = {
 
 
 def sums_of(name: str, values: Any) -> Sums:
-    """Sums in their shape, from values in any shape. Raises ValueError if they cannot be those of this metric. They
-    may be NaN or infinite."""
+    """Reshape `values` into the sums of the metric `name`.
+
+    Raises ValueError if they cannot be those of this metric. They may be NaN or infinite.
+    """
     metric = POOLED_METRICS.get(name)
     if metric is None:
         raise ValueError(f"{name!r:.80} is not a pooled metric; this release knows {', '.join(POOLED_METRICS)}")

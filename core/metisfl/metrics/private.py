@@ -39,7 +39,10 @@ _EDGES = 1.2 * np.sinh(0.29 * np.arange(1 - BINS // 2, BINS // 2))
 scores of a rare outcome into the first one."""
 
 _ORDER_IN_BIN = 0.3
-"""The deviation from ½ of the AUC of a model whose scores all lie in one bin. It shrinks with a bin's share of them."""
+"""The assumed deviation of the AUC from ½ for a model whose scores all lie in one bin.
+
+It estimates the error that binning causes, which shrinks with a bin's share of the scores.
+"""
 
 
 @dataclass(eq=False)
@@ -52,8 +55,11 @@ class Predictions:
     scores: list[NDArray[Any]] = field(default_factory=list)
 
     def histogram(self, examples: int, persons: NDArray[Any] | None = None) -> list[int]:
-        """The exact counts as multiples of 1 / SCALE, which must not leave the site. `persons`: identifies the person
-        of each example, whose examples then share one count. Raises ValueError unless each example has one class."""
+        """Return the exact histogram of the predictions, in multiples of 1 / SCALE.
+
+        It must not leave the site without noise. `persons`: identifies the person of each example, whose examples then
+        share one count. Raises ValueError unless each example has one class.
+        """
         has_scores = self.classes == 2 and bool(self.scores)
         batches = self.scores if has_scores else self.decisions
         targets, outputs = np.hstack(batches or [np.zeros((2, 0))])
@@ -87,7 +93,10 @@ class Estimate:
 
 
 class NoisyCounts:
-    """The total of all sites. `sums`: see the module. `units`: their exact number."""
+    """Estimates metrics from the noisy histograms of all sites.
+
+    `sums` is their total, as the module describes it, and `units` is the exact number of examples or persons.
+    """
 
     def __init__(self, sums: NDArray[np.float64], units: int) -> None:
         counts, variances = sums

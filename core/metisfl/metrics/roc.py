@@ -17,7 +17,10 @@ _LARGEST_LOGIT = 1e6
 
 
 def histograms_of(targets: NDArray[np.int64], logits: NDArray[np.float64]) -> NDArray[np.float64]:
-    """The histogram of the targets that are 0, and then of those that are 1: shape (2 · BINS,). NaN if a logit is."""
+    """Return the histogram of the logits whose target is 0, followed by that for target 1, with the shape (2 · BINS,).
+
+    All values are NaN if any logit is NaN.
+    """
     if np.isnan(logits).any():
         return np.full(2 * BINS, np.nan)
     positions = (_compressed(logits) / _compressed(_LARGEST_LOGIT) + 1) * (BINS / 2)
@@ -38,8 +41,10 @@ def area(histograms: NDArray[np.float64]) -> float:
 
 
 def curve(histograms: NDArray[np.float64], points: int = 101) -> NDArray[Any] | None:
-    """The true positive rate at evenly spaced false positive rates from 0 to 1, averaged over the same columns; None
-    if there is none."""
+    """Return the ROC curve, as true positive rates at evenly spaced false positive rates from 0 to 1.
+
+    It is the mean over the columns that have both kinds of examples, or None if there is no such column.
+    """
     negative, positive = (_at_or_above(each) for each in np.split(histograms, 2))
     rates = [
         np.interp(np.linspace(0, 1, points), false / false[-1], true / true[-1])

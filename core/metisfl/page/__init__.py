@@ -47,7 +47,7 @@ def live_page() -> str:
 
 
 def report_page(data: ChangesDocument) -> str:
-    """The page with this data only."""
+    """Return the page as a report, which contains `data` and connects to no server."""
     return _page(_json(data), connect="'none'")
 
 

@@ -37,7 +37,9 @@ class Publication(_Document):
 def publication_of(
     analyses: AnalysesDocument | None, statistics: StatisticsDocument | None = None, expected: Sequence[str] = ()
 ) -> Publication:
-    """Round all counts and estimates, unless `minCount` is 1. `expected`: the names of all analyses of the study.
+    """Return the results for publication, with all counts and estimates rounded unless `minCount` is 1.
+
+    `expected`: the names of all analyses of the study.
 
     Raises TypeError for a number whose field declares no kind.
     """

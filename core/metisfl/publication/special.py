@@ -1,4 +1,4 @@
-"""The fields of a publication that the kind of a number does not settle, because they depend on other fields."""
+"""Rounds the fields of a publication whose precision depends on other fields, and not only on their kind."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ def special_fields(exact: BaseModel, public: Any) -> dict[str, Any]:
 
 
 def _terms(exact: RegressionResult, public: RegressionResult) -> list[Term]:
-    """Give each coefficient the digits that predictions need.
+    """Return the terms with each coefficient rounded to as many digits as predictions need.
 
     The rounding error of a coefficient is multiplied by the values of its column, which the result does not have. But
     a column's mean is at most about the intercept's standard error divided by that of the column's coefficient.
@@ -71,7 +71,8 @@ def _intervals(exact: Term | Heterogeneity) -> dict[str, Any]:
 
 def _moments(exact: Cell | ColumnStatistics) -> dict[str, Any]:
     if exact.rounded:
-        # The team's values are too coarse for their digits to be true. A cell has their ranges.
+        # The team's values are already rounded so coarsely that their digits are not true. A cell has their ranges
+        # instead.
         return {"mean": None, "deviation": None}
     if exact.mean is None or exact.deviation is None:
         return {}
@@ -84,7 +85,10 @@ def _curve(exact: Curve, public: Curve) -> dict[str, Any]:
 
 
 def _drawn(point: CurvePoint) -> CurvePoint:
-    """Round a step of the figure to four decimals. Two would add to the error that the caption states."""
+    """Round a point of a survival curve to four decimals.
+
+    Rounding to two would add to the error that the caption states.
+    """
     fields = point.model_dump(include={"survival", "lower", "upper"}, exclude_none=True)
     return point.model_copy(update={name: digits.decimals(value, 4) for name, value in fields.items()})
 

@@ -58,6 +58,7 @@ def marked_as_rounded(rows: Rows) -> Rows:
 
 
 def _parts(result: AnalysisResult) -> Iterator[tuple[str, Rows]]:
+    """Yield the tables of one result, each with the suffix of its name. The main table has an empty suffix."""
     match result:
         case RegressionResult():
             yield "", [{**_fields(term), **_label(result, term.column)} for term in result.terms]
@@ -162,8 +163,12 @@ def write_files(results: Mapping[str, AnalysisResult], folder: Path) -> list[Pat
 
 
 def files_of(results: Mapping[str, AnalysisResult]) -> dict[str, str]:
-    """Each table as NAME.csv, and boosted trees as NAME.xgboost.json. Raises ValueError for names that no
-    spec allows: results may come from anywhere, and their names become those of files."""
+    """Return the text of each result file by its name: NAME.csv for each table, and NAME.xgboost.json for boosted
+    trees.
+
+    Raises ValueError for a name that no spec allows, because results may come from anywhere, and their names become
+    file names.
+    """
     wrong = [name for name in results if not _FILE_NAME.fullmatch(name)]
     if wrong:
         raise ValueError(f"{wrong[0]!r:.80} is not the name of an analysis")
@@ -183,7 +188,11 @@ def write_texts(files: Mapping[str, str], folder: Path) -> list[Path]:
 
 
 def csv_text(rows: Rows) -> str:
-    """Return the rows as CSV. Text is always quoted, so that a semicolon starts no cell where it is the separator."""
+    """Return the rows as CSV.
+
+    Text is always quoted, so that a semicolon in it does not split the cell in spreadsheets that separate cells with
+    semicolons.
+    """
     text = io.StringIO()
     writer = csv.writer(text, quoting=csv.QUOTE_NONNUMERIC, lineterminator="\n")
     writer.writerow(list(rows[0]))

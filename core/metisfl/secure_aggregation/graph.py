@@ -41,8 +41,10 @@ class Graph:
 
     @classmethod
     def of(cls, size: int, min_contributors: int) -> Graph:
-        """The graph for so many learners. If it is complete, its threshold is `min_contributors`, but always more than
-        half of the learners."""
+        """Return the graph for `size` learners.
+
+        The threshold of a complete graph is `min_contributors`, or a majority of the learners if that is more.
+        """
         if size > LARGEST_COMPLETE:
             degree, threshold = sparse_parameters(size)
             if degree < size - 1:
@@ -76,7 +78,10 @@ class Graph:
         return not unreached
 
     def can_unmask(self, contributors: Collection[int], shared: Collection[int]) -> bool:
-        """Whether the contributors hold enough shares to remove all masks of `shared`, who exchanged keys."""
+        """Return whether the contributors hold enough shares to remove all masks from their sum.
+
+        `shared` has the learners that have exchanged keys.
+        """
         present = set(contributors)
         for position in shared:
             has_masks_in_sum = position in present or bool(present.intersection(self.neighbours(position)))
@@ -86,7 +91,7 @@ class Graph:
 
 
 def most_colluders(min_contributors: int) -> int:
-    """How many colluders the graph of every round withstands, if two contributors must remain besides them."""
+    """Return how many colluding learners the graph of any round withstands, if two honest contributors must remain."""
     return min(min_contributors - 2, max(min_contributors, LARGEST_COMPLETE) // 5)
 
 

@@ -38,7 +38,7 @@ from metisfl.secure_aggregation.roster import Announcement, Roster
 
 
 class Told(NamedTuple):
-    """What must be the same for all contributors, besides the roster."""
+    """What the controller has told a learner about its task. It must be the same for all contributors."""
 
     task: str
     """The model and the settings of the training, or the question of a sum."""
@@ -72,7 +72,11 @@ class Identities:
         return replace(attesting, identity=identity, signature=self.own.sign(_keys(attesting)))
 
     def check(self, roster: Roster) -> None:
-        """Raises SecureAggregationError if somebody else takes part, or if fewer than two thirds could open a sum."""
+        """Check a roster against the known identity keys.
+
+        Raises SecureAggregationError if a member is unknown, has not signed its keys or appears twice, if the graph is
+        not complete, or if too few learners could open a sum.
+        """
         identities = [member.identity for member in roster.members]
         for position, member in enumerate(roster.members):
             if member.identity not in self.known:

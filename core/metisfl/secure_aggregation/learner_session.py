@@ -20,8 +20,10 @@ _NOTHING = Told("")
 
 
 class LearnerSession:
-    """The secrets of one learner in one session, and the steps that it takes with them, each once and in this order:
-    `share`, `accept`, `mask`, with identity keys `attest` and `confirm`, and `answer`.
+    """Holds one learner's secrets for one session, and performs its steps of the protocol.
+
+    Each step runs once, in this order: `share`, `accept`, `mask`, then `attest` and `confirm` if there are identity
+    keys, and `answer`.
 
     What must not happen twice with different content raises SecureAggregationError the second time. Callers keep what
     they sent, and send the same bytes again if need be. Secrets are dropped as soon as no later step needs them.
@@ -52,7 +54,9 @@ class LearnerSession:
         """The contributors that this learner has confirmed or answered for."""
 
     def share(self, roster: Roster, position: int) -> dict[int, bytes]:
-        """Split both secrets among the neighbours: an encrypted message for each, by its position."""
+        """Split the seed and the mask key into shares, and return an encrypted message for each neighbour, by
+        position.
+        """
         if self._roster is not None or self._encryption_key is None or self._mask_key is None:
             raise SecureAggregationError("secrets are shared once in a session")
         if not 0 <= position < len(roster.members) or roster.members[position] != self.announcement:
@@ -75,7 +79,10 @@ class LearnerSession:
         }
 
     def accept(self, messages: Mapping[int, bytes]) -> None:
-        """Take what the neighbours have shared, by their positions. A missing neighbour has left the session."""
+        """Decrypt and keep the neighbours' shares, given by position, and derive the masks.
+
+        A neighbour without a message has left the session.
+        """
         if self._roster is None or self._agreed is None or self._mask_key is None or self._masks is not None:
             raise SecureAggregationError("shares are accepted once, after this learner has shared its own")
         roster = self._roster
@@ -102,10 +109,13 @@ class LearnerSession:
         self._seed = b""
 
     def mask(self, values: NDArray[np.uint32], threads: int = 1, told: Told = _NOTHING, packed: bool = False) -> None:
-        """Hide a quantised update, in place. `told`: what it results from, which learners with identity keys compare.
-        `packed`: it ends with check values.
+        """Add this learner's masks to a quantised update, in place.
 
-        Only one vector: the difference of two under the same masks would be the difference of the updates.
+        `told` is the task from which the update results, which learners with identity keys compare. `packed` says that
+        the vector ends with check values.
+
+        A session masks only one vector, because the difference of two vectors with the same masks would reveal the
+        difference of the updates.
         """
         if not self._masks:
             raise SecureAggregationError("a session masks one update, after the neighbours' shares have come")
@@ -136,7 +146,10 @@ class LearnerSession:
     def answer(
         self, contributors: Collection[int], confirmations: Mapping[int, bytes] = MappingProxyType({})
     ) -> dict[int, bytes]:
-        """One share of each neighbour and of itself: of the seed if it contributed, else of the mask key.
+        """Return the shares that the controller needs to remove the masks, by the position of their owner.
+
+        For this learner and each neighbour, that is the share of its seed if it has contributed, and otherwise that of
+        its mask key.
 
         For one set of contributors only, as two sums would differ by single updates. With identity keys,
         `confirmations` are what `confirm` or else `attest` has returned to the contributors, by position.

@@ -61,7 +61,7 @@ def apply_masks(values: NDArray[np.uint32], masks: Sequence[Mask], *, start: int
 
 
 def mask_check_values(words: NDArray[np.uint32], masks: Sequence[Mask], start: int) -> None:
-    """`apply_masks` for the CHECK_WORDS of a vector, which begin at `start`."""
+    """Apply the masks, in place and modulo 2⁶⁴, to the check values of a vector, which begin at its index `start`."""
     values = words.view(np.uint64)
     for mask in masks:
         numbers = np.zeros_like(words)

@@ -51,7 +51,7 @@ MAX_SHIFT = 15
 """The largest shift. With it, 16 bits cover every sum of `quantisation`."""
 
 SPARE_WORDS = PER_BLOCK + CHECK_WORDS
-"""A packed vector is at most this much longer than the plain one."""
+"""The most words by which a packed vector can be longer than the plain one."""
 
 _BLOCK = 1 << 15
 """The number of values that are packed together. It is part of the format, because the first half of a block's values
@@ -92,7 +92,10 @@ class Packing:
 
     @property
     def words(self) -> int:
-        """Length of the packed vector. Its check values begin with a block of the masks."""
+        """The length of the packed vector in words.
+
+        It is padded so that its check values start at a block of the masks.
+        """
         return ceil_div(self._end, PER_BLOCK) * PER_BLOCK + CHECK_WORDS
 
     def pack(self, vector: NDArray[np.uint32]) -> NDArray[np.uint32]:
@@ -183,13 +186,17 @@ class _Check:
 # ---- choosing the shifts
 
 ROOM = 16
-"""A sum may be this many times as large as in the previous round."""
+"""The factor by which a sum may grow from one round to the next without wrapping."""
 
 MAX_ERROR = 0.1
 """A tensor stays wide if the expected error of its sum is more than this fraction of its root mean square."""
 
 _SPREAD = 8
-"""The largest value of a tensor counts as at least this many root mean squares, which costs little precision."""
+"""The largest value of a tensor is assumed to be at least this multiple of its root mean square, unless that exceeds
+the model's largest value.
+
+This margin costs little precision.
+"""
 
 _FEWEST = 16
 """The fewest values of a packed tensor. The sums of smaller ones vary too much, and packing them saves nothing."""
@@ -238,7 +245,9 @@ class Magnitude(NamedTuple):
 
 
 def shifts_after(tensors: Sequence[Magnitude], contributors: int, room: float = ROOM, *, exact: bool = False) -> Shifts:
-    """The shifts for the round after a sum with these magnitudes. `exact`: values must not be rounded again.
+    """Choose each tensor's shift for the next round, from the magnitudes of its sum in this round.
+
+    `exact`: values must not be rounded again.
 
     Each tensor has its own, because the changes of one can be thousands of times those of another. A tensor that has
     not changed is expected to be like the whole model.
@@ -254,7 +263,8 @@ def shifts_after(tensors: Sequence[Magnitude], contributors: int, room: float = 
         shift = min(MAX_SHIFT, max(0, math.ceil(math.log2(needed / _HALF_RANGE))))
         # The variance of one rounding is a sixth of the squared step, on average.
         error = 2**shift * math.sqrt(contributors / 6)
-        # A few large values decide the root mean square. After a packed sum, values that were lost show as one step.
+        # Also compare with the median, because a few large values can decide the root mean square. After a packed sum,
+        # values that rounding has lost appear as one step, so the median must be at least two steps.
         is_precise = not exact and error <= MAX_ERROR * rms and max(error, 2 * 2**shift) <= like.median
         return shift if shift == 0 or is_precise else WIDE
 

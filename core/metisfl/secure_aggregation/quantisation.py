@@ -77,7 +77,9 @@ class Quantisation:
         return clipped
 
     def restore(self, total: NDArray[np.uint32], weights: float, contributors: int) -> NDArray[np.float64]:
-        """The weighted mean from the sum modulo 2³² of `contributors` quantised vectors; `weights` is Σ f.
+        """Convert the sum of `contributors` quantised vectors, modulo 2³², to their weighted mean.
+
+        `weights` is Σ f.
 
         Raises SecureAggregationError for a sum that they cannot have.
         """
@@ -90,5 +92,7 @@ class Quantisation:
         return signed.astype(np.float64) * (self.clipping_range / self.levels / weights)
 
     def largest_sum(self, weights: float, contributors: int) -> int:
-        """Bound of the magnitude of a sum: each value is rounded, after a product in float32."""
+        """Return the largest magnitude that a valid sum can have, allowing for the rounding of each learner's
+        values.
+        """
         return int(weights * self.levels * (1 + 2**-22)) + contributors * self.rounding

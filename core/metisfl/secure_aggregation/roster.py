@@ -48,7 +48,7 @@ class Announcement:
         return bool(self.encryption_key[-1] & _ATTESTS)
 
     def attesting(self) -> Announcement:
-        """The same keys, of a learner that `attests`."""
+        """Return a copy of the announcement with the bit set that marks a learner that attests."""
         return replace(self, encryption_key=self.encryption_key[:-1] + bytes([self.encryption_key[-1] | _ATTESTS]))
 
 
@@ -63,7 +63,7 @@ class Roster:
     """The learners' announcements, in random order, so that each learner has random neighbours."""
 
     min_contributors: int
-    """The controller must not learn the sum of fewer updates."""
+    """The fewest updates of which the controller may learn the sum."""
 
     def __post_init__(self) -> None:
         if self.min_contributors < MIN_CONTRIBUTORS:
@@ -89,7 +89,11 @@ class Roster:
         return Graph.of(len(self.members), self.min_contributors)
 
     def check_contributors(self, contributors: Collection[int]) -> None:
-        """Raises SecureAggregationError if the sum of these learners' updates must not be revealed."""
+        """Check that the sum of these learners' updates may be revealed.
+
+        Raises SecureAggregationError if one of them is unknown, if they are too few, or if their masks do not connect
+        them all.
+        """
         unknown = [position for position in contributors if not 0 <= position < len(self.members)]
         if unknown:
             raise SecureAggregationError(f"the session has no position {unknown[0]}")

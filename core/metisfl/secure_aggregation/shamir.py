@@ -18,7 +18,7 @@ SHARE_BYTES = 66
 
 
 def split(secret: bytes, threshold: int, holders: Collection[int]) -> dict[int, int]:
-    """The share of each holder. `secret` has SECRET_BYTES bytes."""
+    """Split a secret of SECRET_BYTES bytes, and return the share of each holder. Any `threshold` shares restore it."""
     if len(secret) != SECRET_BYTES or not 1 <= threshold <= len(holders):
         raise ValueError(f"cannot share {len(secret)} bytes among {len(holders)} so that {threshold} are enough")
     coefficients = [secrets.randbelow(PRIME) for _ in range(threshold - 1)] + [int.from_bytes(secret)]
@@ -26,7 +26,8 @@ def split(secret: bytes, threshold: int, holders: Collection[int]) -> dict[int, 
 
 
 def combine(shares: Mapping[int, int]) -> bytes | None:
-    """The secret from exactly as many shares as the threshold; None if they are not shares of one secret.
+    """Restore a secret from exactly as many shares as the threshold, or return None if they are not shares of one
+    secret.
 
     With a wrong share among them the result is nearly always None, but may also be a wrong secret.
     """

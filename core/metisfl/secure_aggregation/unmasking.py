@@ -20,7 +20,10 @@ class Unmasking:
     """
 
     def __init__(self, roster: Roster, shared: Collection[int], contributors: Collection[int]) -> None:
-        """`shared`: who has shared its secrets, and so is in the others' masks. `contributors`: who is in the sum.
+        """Start unmasking a sum.
+
+        `shared` has the learners that have shared their secrets, and so are in the others' masks. `contributors`: who
+        is in the sum.
 
         Raises SecureAggregationError if this sum must not or cannot be unmasked.
         """
@@ -56,8 +59,9 @@ class Unmasking:
         return all(len(shares) >= self.roster.graph.threshold for shares in self._shares.values())
 
     def masks(self) -> list[Mask]:
-        """What to apply to the sum: the inverse of all masks in it. One for each contributor, and for each lost learner
-        one for each of its neighbours that contributed.
+        """Return the masks that cancel those which are left in the sum.
+
+        One for each contributor, and for each lost learner one for each of its neighbours that contributed.
 
         Raises SecureAggregationError if shares are missing, or do not give the secrets that the learners announced.
         """
@@ -76,8 +80,10 @@ class Unmasking:
         return masks
 
     def _open(self, owner: int, publish: Callable[[bytes], bytes], published: bytes) -> bytes:
-        """The secret of `owner` that `publish` turns into what it has `published`. One wrong share does no harm if
-        there is another to take its place."""
+        """Restore a secret of `owner` from its shares, and verify it: `publish(secret)` must equal `published`.
+
+        One wrong share is tolerated if there is another to take its place. Raises SecureAggregationError otherwise.
+        """
         threshold = self.roster.graph.threshold
         shares = {holder: share for holder, share in sorted(self._shares[owner].items()) if holder not in self.wrong}
         if len(shares) < threshold:

@@ -10,7 +10,7 @@ from metisfl.secure_aggregation.errors import SecureAggregationError
 
 
 def relative_weight(examples: int, largest: int) -> float:
-    """Above 0 and up to 1: updates are weighted by their number of examples, and `largest` examples have weight 1.
+    """Return the weight of an update, above 0 and up to 1: its `examples` as a fraction of `largest`.
 
     Raises SecureAggregationError without examples, because an update with weight 0 does not help to hide the others in
     the sum.

@@ -40,8 +40,10 @@ class Account:
     order: float
     divergences: Divergences
     person: str | None = None
-    """If all of it was spent with unit Person: the column that identified the persons, or empty if the learner's code
-    did. None if it only bounds the loss of a row."""
+    """The column that identified persons, if all of this was spent with unit Person.
+
+    It is empty if the learner's code identified them, and None if the account only bounds the privacy loss of a row.
+    """
 
     @property
     def key(self) -> tuple[str, str]:
@@ -49,7 +51,10 @@ class Account:
 
 
 def bounds_persons(accounts: Iterable[Account], column: str) -> bool:
-    """Whether these accounts bound the loss of a person. `column`: as `Account.person`; the site's own for persons."""
+    """Return whether all these accounts bound the privacy loss of a person.
+
+    `column` is the column by which the site identifies persons; see `Account.person`.
+    """
     return all(each.person in ("", column) for each in accounts)
 
 
@@ -82,7 +87,7 @@ class BudgetFile:
         """Add accounts or replace their earlier states. Call it while the file is `locked`."""
         accounts = {each.key: each for each in self.read()}
         for account in changed:
-            # It includes what was spent before, which may have been for other units.
+            # An account includes its earlier spending. If that had another unit, it only bounds the loss of a row.
             is_mixed = accounts.get(account.key, account).person != account.person
             accounts[account.key] = replace(account, person=None) if is_mixed else account
         write_checked(self.path, "accounts", [_stored(each) for each in accounts.values()])
@@ -97,7 +102,7 @@ class BudgetFile:
 
     @contextmanager
     def locked(self) -> Iterator[list[Account]]:
-        """The accounts, which no other thread or process changes until the block ends."""
+        """Lock the file and yield its accounts. No other thread or process changes them until the block ends."""
         try:
             with record_files.locked(self.path.with_suffix(".lock")):
                 yield self.read()
@@ -129,7 +134,10 @@ def read_checked(path: Path, name: str, parse: Callable[[Any], T]) -> T | None:
 
 
 def checked(content: bytes, name: str) -> Any:
-    """What is stored in a file of `write_checked`. Raises ValueError, TypeError and KeyError."""
+    """Parse the content of a file from `write_checked`, verify its checksum, and return the value stored under `name`.
+
+    Raises ValueError, TypeError and KeyError.
+    """
     stored = json.loads(content)
     if stored["sha256"] != _digest(stored[name]):
         raise ValueError("it does not match its checksum")

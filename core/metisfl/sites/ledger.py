@@ -34,7 +34,10 @@ class LedgerError(ValueError):
 
 
 def protected_file(state_dir: Path) -> Path:
-    """Where a site's service keeps the ledger of a confined study, which can change all of its state directory."""
+    """Return the path at which a site's service keeps the ledger of a confined study.
+
+    It is beside the state directory, because the study can change everything inside of that.
+    """
     return Path(f"{os.path.abspath(state_dir)}.{FILE}")  # noqa: PTH100 - links must not be followed
 
 
@@ -45,7 +48,7 @@ def file_of(state_dir: Path) -> Path:
 
 
 def has_answered(state_dir: Path) -> bool:
-    """Whether the learner has sent a result of its rows. That is assumed if its ledger is damaged."""
+    """Return whether the learner has sent anything computed from its rows. A damaged ledger counts as True."""
     file = file_of(state_dir)
     try:
         regular_file(file).close()

@@ -197,7 +197,10 @@ class PolicySpec(SpecModel):
 
     @property
     def protected_person(self) -> str | None:
-        """With a budget for persons: their column in its comparable form, or empty if there is none. Otherwise None."""
+        """The column that identifies the persons whom the privacy budget protects, in its comparable form.
+
+        It is empty if the policy names no such column, and None unless the policy has a budget with unit Person.
+        """
         if self.differential_privacy is None or self.differential_privacy.unit != "Person":
             return None
         return comparable((self.table and self.table.person) or "")

@@ -77,7 +77,9 @@ def records_folder(environment: Mapping[str, str], state_dir: Path | None) -> Pa
 
 @dataclass(frozen=True)
 class Link:
-    """The record in which a state directory's learner counts, and the limits at its last start."""
+    """Links a state directory to the record in which its learner's spending is counted, with the limits at its last
+    start.
+    """
 
     id: str
     """Identifies the state directory in records, also after it was moved."""
@@ -158,7 +160,10 @@ class Record:
                 BudgetFile(own).merge(BudgetFile(added).read())
 
     def count(self, kind: Counted, most: int | None, source: str) -> bool:
-        """Count one more for the state directory with the id `source`, unless there are `most` already."""
+        """Count one more task of this kind for the state directory with the ID `source`, and return True.
+
+        If the data set has already used `most` of them, nothing is counted, and the result is False.
+        """
         with self.budget.locked():
             counts = self._counts()
             if most is not None and sum(each[kind] for each in counts.values()) >= most:
@@ -168,7 +173,9 @@ class Record:
         return True
 
     def attach(self, state_dir: Path, limits: Mapping[str, Any], *, member: bool = False) -> str:
-        """Add what a state directory has recorded, and link it to this record. Returns its id.
+        """Add what a state directory has spent to this record, link the directory to it, and return the directory's ID.
+
+        Returns its id.
 
         `member`: its learner is behind the site's aggregator, which counts the tasks.
         """
@@ -201,7 +208,9 @@ class Record:
                 self._add(source, counts, _accounts(state_dir, OWN_BUDGET) + self._unpaid(state_dir, source))
 
     def _unpaid(self, state_dir: Path, source: str) -> list[Account]:
-        """What was spent in federations that no site's budget has paid for, because no policy had one at the time."""
+        """Return the state directory's accounts that no site budget has counted, because no policy had a budget at
+        the time.
+        """
         own = {account.federation for account in _accounts(state_dir, OWN_BUDGET)}
         unpaid = [account for account in _accounts(state_dir, budget_file.FILE) if account.federation not in own]
         for budget in (self.budget, *self._named_budgets()):
@@ -226,7 +235,7 @@ class Record:
         return payers or {None}
 
     def _add(self, source: str, counts: Counter[str], spent: Iterable[Account]) -> None:
-        """Raise what is recorded for the state directory `source` to at least these counts and accounts."""
+        """Increase what is recorded for the state directory `source` to at least these counts and accounts."""
         with self.budget.locked() as accounts:
             known = {account.key: account.divergences for account in accounts}
             for account in spent:

@@ -51,14 +51,14 @@ def write(path: Path, content: bytes) -> None:
 
 
 def make_folder(path: Path) -> None:
-    """Create a folder, unless the record server keeps it. That creates folders when it writes."""
+    """Create a folder, unless the record server manages it. The server creates folders itself when it writes."""
     if not _is_kept(path):
         make_directory(path)
 
 
 @contextmanager
 def locked(path: Path) -> Iterator[None]:
-    """No other thread or process holds this lock until the block ends."""
+    """Hold the lock at `path` for the block. Raises TimeoutError if another holder keeps it for LOCK_SECONDS."""
     if _is_kept(path):
         with _asking(Request.LOCK, path):
             yield

@@ -48,7 +48,7 @@ class RecordedSet:
     snapshot: str
     bitmap: str
     columns: tuple[str, ...] = ()
-    """The columns that are summed over exactly these rows, and then those from which they are derived."""
+    """The columns that are summed over exactly these rows, followed by the columns from which those are derived."""
 
     is_part: bool = False
     """Whether these are the rows of one column, which are fewer than those of its analysis."""
@@ -60,8 +60,12 @@ class RecordedSet:
         object.__setattr__(self, "columns", tuple(self.columns))  # JSON gives a list.
 
     def is_compared_with(self, other: RecordedSet) -> bool:
-        """Whether sums over the two sets could be subtracted from each other. The rows of one column can only be
-        subtracted from another sum of that column, and an analysis uses only one of its variants."""
+        """Return whether this set must be compared with `other`, because sums over them could be subtracted from each
+        other.
+
+        The rows of one column can only be subtracted from another sum of that column, and an analysis uses only one of
+        its variants.
+        """
         if self.condition or other.condition:
             return not (self.is_part or other.is_part)
         if self.is_part or other.is_part:
@@ -87,7 +91,7 @@ class RowHistory:
     folder: Path | None = None
     key: str = field(default_factory=lambda: secrets.token_hex(KEY_BYTES), repr=False)
     earlier_sums: int = 0
-    """The number of sums that the record had before it had this part. Their rows are not known."""
+    """The number of sums that the record had counted before it kept a history of rows. Their rows are not known."""
 
     sets: list[RecordedSet] = field(default_factory=list)
     notices: list[Notice] = field(default_factory=list)
@@ -114,7 +118,10 @@ class RowHistory:
     @classmethod
     @contextmanager
     def locked(cls, record: Record) -> Iterator[RowHistory]:
-        """The history, which no other thread or process changes until the block ends. Call `save` before that."""
+        """Lock the record, and yield its history, which is created if there is none.
+
+        Call `save` before the block ends.
+        """
         with record.budget.locked():
             history = cls.read(record)
             if history is None:

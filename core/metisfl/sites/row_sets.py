@@ -95,7 +95,7 @@ class Snapshot:
         return self.ids if self.persons is None else self.persons
 
     def count(self, rows: RowSet, enough: int) -> int:
-        """The persons in a set. The number need not be exact from `enough` on."""
+        """Count the persons in a set of rows. Counting may stop once it has reached `enough`."""
         return _count(self.owners[rows], enough)
 
 
@@ -125,7 +125,9 @@ class Comparison:
         self._in_later[at[self._in_earlier]] = True
 
     def small_difference(self, earlier: RowSet, later: RowSet, min_count: int) -> Difference | None:
-        """By how many persons two sets differ; None if they are equal, or differ by `min_count` persons or more."""
+        """Return by how many persons two sets differ, or None if they are equal or differ by `min_count` persons or
+        more.
+        """
         # Both snapshots are sorted, so their common rows are in the same order.
         differs = earlier[self._in_later] != later[self._in_earlier]
         gone = earlier & ~self._in_later
@@ -149,11 +151,14 @@ class Comparison:
         return Difference(least, is_certain=False) if least < min_count else None
 
     def _at_least(self, changed: Ids, one: Ids, other: Ids) -> int:
-        """The persons that differ if as many unmatched rows as possible are edits of each other. `changed`: the owners
-        of common rows that differ. `one`, `other`: those of the unmatched rows of each set."""
+        """Return a lower bound on the persons who differ, by assuming that as many unmatched rows as possible are
+        edits.
+
+        `changed`: the owners of common rows that differ. `one`, `other`: those of the unmatched rows of each set.
+        """
         if not self._have_same_persons:
             few, many = sorted((one, other), key=len)
-            # The surplus of rows may belong to the persons who have most.
+            # Assume that the surplus rows belong to the persons with the most rows, which gives the fewest persons.
             _, rows_per_person = np.unique(many, return_counts=True)
             rows = np.sort(rows_per_person)[::-1]
             surplus = np.count_nonzero(np.cumsum(rows) - rows < len(many) - len(few))
@@ -172,7 +177,7 @@ class Comparison:
 
 
 def _count(owners: Ids, enough: int) -> int:
-    """The number of different owners, which need not be exact from `enough` on."""
+    """Count the distinct owners. If the first rows already have `enough` of them, the others are not counted."""
     found = len(np.unique(owners[: max(enough, _SAMPLE_ROWS)]))
     return found if found >= enough else len(np.unique(owners))
 

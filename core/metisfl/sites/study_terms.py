@@ -24,7 +24,10 @@ from metisfl.spec.training import TrainingSpec
 
 _SPARE_TASKS = 5
 _HIDDEN_LEARNERS = "HiddenLearners"
-"""How stored terms spell scheme Clear if the controller adds the noise. The digests of approved offers include it."""
+"""The name under which terms store scheme Clear if the controller adds the noise.
+
+It must not change, because the digests of approved offers include it.
+"""
 
 
 class Script(SpecModel):
@@ -39,8 +42,11 @@ class Script(SpecModel):
 
     @classmethod
     def of(cls, command: Sequence[str]) -> Self | None:
-        """The first Python file and what follows it. None if there is none, or if a variable or a shell's command
-        precedes it, without which the script would do something else."""
+        """Return the script in a command: the first Python file, and the arguments after it.
+
+        Returns None if there is no such file, or if a variable assignment or `-c` precedes it, because the script alone
+        would then do something else.
+        """
         for index, word in enumerate(command):
             if re.match(r"\w+=", word) or word == "-c":
                 break
@@ -138,7 +144,7 @@ class StudyTerms(SpecModel):
 
     @property
     def kind(self) -> Kind:
-        """The kind for this site. An evaluator is not told whether other sites train."""
+        """The kind of the federation as this site sees it. An evaluator is not told whether other sites train."""
         statistics = self.table.statistics if self.table else None
         return kind_of(self.analyses, statistics, evaluates_only=self.evaluator)
 

@@ -256,7 +256,10 @@ class AnalysisSpec(SpecModel):
         return [name for name in named if name is not None] + self.variables(table)
 
     def problems(self, table: TableSpec) -> list[str]:
-        """Why the analysis cannot run on this table. As CEL rules, these would exceed the API server's cost limit."""
+        """Return the reasons why the analysis cannot run on this table.
+
+        They are checked here, because CEL rules for them would exceed the API server's cost limit.
+        """
         spec = {"analyses": [as_document(self)]}
         found = [rule.message for rule in CONSTRAINTS if not rule.holds(spec)]
         if not found:

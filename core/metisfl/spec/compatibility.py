@@ -18,6 +18,7 @@ _BUFFERED = above("protocol.asynchronous.bufferSize", 1)
 
 
 def _with_control_variates(rule: str) -> tuple[Constraint, ...]:
+    """Return the constraints for an aggregation rule that uses control variates, such as Scaffold."""
     chosen = equals("aggregation.rule", rule)
     return (
         require(

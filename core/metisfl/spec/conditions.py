@@ -116,7 +116,10 @@ def below(path: str, bound: int) -> Condition:
 
 
 def twins(holds: Callable[[Json], bool], cel: str) -> Condition:
-    """A condition that the functions above cannot express, such as one on the items of a list, in both forms."""
+    """Build a condition from a Python predicate and the equivalent CEL expression.
+
+    Use it for conditions that the functions above cannot express, such as one on the items of a list.
+    """
     return Condition(holds, lambda _: _operand(cel))
 
 

@@ -15,9 +15,10 @@ from metisfl.spec.conditions import Condition, Json, Place
 
 @dataclass(frozen=True)
 class Constraint:
-    """`holds` checks the object at `path` as plain JSON with defaults. `cel` is the same condition for Kubernetes.
+    """A rule that the object at `path` must satisfy, with the message for a violation.
 
-    An empty `cel` means that the API server enforces the constraint in another way.
+    `holds` checks the object as plain JSON with defaults, and `cel` is the same condition for Kubernetes. An empty
+    `cel` means that the API server enforces the constraint in another way.
     """
 
     path: tuple[str, ...]
@@ -56,9 +57,9 @@ class Fixed:
     path: tuple[str, ...]
     field: str
     presence: bool = False
-    """The field can be added and changed, but not removed."""
+    """Whether only the field's presence is fixed, so that it can be added and changed, but not removed."""
     members: tuple[str, ...] = ()
-    """The field is an object, and only its presence and these members are fixed."""
+    """If the field is an object, the members that are fixed together with its presence. Empty if all of it is fixed."""
 
     def fixed_part(self, value: Any) -> Any:
         """The part of the field's value that must not change."""
@@ -89,7 +90,10 @@ class Fixed:
 
 
 def _unchanged(new: str, old: str, equal: str = "") -> str:
-    """CEL that an optional field has not changed. `equal`: how its values are compared, if not as a whole."""
+    """Return the CEL expression that holds if an optional field has not changed.
+
+    `equal` is the expression that compares its old and new values, if they are not compared as a whole.
+    """
     comparison = equal or f"{new} == {old}"
     return f"has({new}) == has({old}) && (!has({new}) || {comparison})"
 

@@ -100,7 +100,7 @@ def immutable_changes(before: Federation, after: Federation) -> list[str]:
 
 
 def _both(old: Json, new: Json, path: tuple[str, ...]) -> Iterator[tuple[Json, Json]]:
-    """The values at the path before and after the change. For a list, the objects that are in both, by name."""
+    """Yield the old and the new value at a path. For a list, yield a pair for each named object that is in both."""
     if not path:
         yield old, new
         return

@@ -1,4 +1,4 @@
-"""`spec.derived` and `spec.where`, and the table that they make of the columns in the sites' files.
+"""`spec.derived` and `spec.where`, which turn the columns in the sites' files into the table that a federation uses.
 
 Statistics, analyses and models see only that table, a `DerivedTable`. Its `recipe` is for the code that reads files,
 and for a site's policy.
@@ -132,7 +132,7 @@ class Recipe(SpecModel):
         return [] if where is None else parse_criteria(where, types)
 
     def behind(self, names: Iterable[str]) -> set[str]:
-        """These columns, and all from which they are derived."""
+        """Return these columns together with all columns from which they are derived, directly or indirectly."""
         found = set(names)
         for name, formula in reversed(self.formulas.items()):
             if name in found:
@@ -145,7 +145,10 @@ class Recipe(SpecModel):
         return {name: sorted(self.behind([name]) - {name}) for name in self.formulas}
 
     def stretch(self, name: str) -> float:
-        """The most by which a column changes if one column of the file changes by 1, apart from jumps at conditions."""
+        """Return the most by which the column `name` changes if one column of the file changes by 1.
+
+        Jumps at conditions are not counted.
+        """
         known: dict[str, dict[str, float]] = {}
         for each, formula in self.formulas.items():
             known[each] = _slopes(formula, known)
@@ -194,7 +197,11 @@ class Recipe(SpecModel):
         return outcome in known
 
     def against_noise(self) -> Iterator[str]:
-        """Why learners cannot promise differential privacy. Their numbers of examples are exact, and cost no budget."""
+        """Yield the reasons why this recipe cannot be used with differential privacy at learners.
+
+        Learners report their exact numbers of examples without spending budget, so these must not depend on the values
+        of rows.
+        """
         reason = "the exact number of examples would count the rows that meet a condition"
         if self.where is not None:
             yield f"where cannot be combined with differential privacy at learners: {reason}; sites must select rows"

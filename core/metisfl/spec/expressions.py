@@ -281,6 +281,7 @@ class _Parser:
         return self._node(at, "recode", Type(Kind.CATEGORY, values), node, constants=indices)
 
     def _any(self, at: ast.expr) -> Node:
+        """Convert any part of the syntax tree to a node. Raises ExpressionError for a construct that is not allowed."""
         match at:
             case ast.Name():
                 return self._column(at)
@@ -395,6 +396,7 @@ class _Parser:
         return self._node(at, "in", Kind.CONDITION, node, constants=constants)
 
     def _comparison(self, at: ast.expr, operator: ast.cmpop, left: ast.expr, right: ast.expr) -> Node:
+        """Convert one comparison to a node. A constant is read in the type of the column with which it is compared."""
         if isinstance(operator, ast.In):
             return self._membership(at, left, right)
         if isinstance(operator, ast.NotIn):
@@ -418,6 +420,7 @@ class _Parser:
         return self._node(at, operation, Kind.CONDITION, *sides)
 
     def _call(self, at: ast.expr, name: str, arguments: Sequence[ast.expr]) -> Node:
+        """Check the name and the arguments of a function call, and convert it to a node."""
         if name not in _FUNCTIONS:
             self._refuse(at, f"there is no such function; there are {', '.join(_FUNCTIONS)}")
         if name == "cut":
@@ -438,7 +441,9 @@ class _Parser:
 
 
 def _ruled_out(condition: Node, *, holds: bool) -> _Values:
-    """The values that a row cannot have if the condition holds, or if it does not."""
+    """Return the category values that a row cannot have if the condition is true, or with `holds` false, if it is
+    false.
+    """
     operation = condition.operation
     arguments = condition.arguments
     if operation == "not":

@@ -185,8 +185,11 @@ class FederationSpec(SpecModel):
 
     @property
     def secure_aggregation(self) -> SecureAggregationSpec | None:
-        """The settings that apply at this controller. Behind aggregators, learners mask their updates for the group's
-        controller, and the means of groups are not masked."""
+        """The settings of secure aggregation that apply at this controller, or None.
+
+        It is None in a federation with aggregators, whose learners mask their updates for their group's controller. The
+        groups' means are not masked.
+        """
         if self.privacy is None or any(group.aggregator for group in self.learner_groups):
             return None
         return self.privacy.secure_aggregation

@@ -17,7 +17,9 @@ _SECRET = re.compile(
 
 
 def flat_fields(spec: FederationSpec) -> dict[str, str]:
-    """Values as text by their path, such as `learnerGroups.north.replicas`, with defaults."""
+    """Return every field of the spec, including defaults, as text by its path, such as
+    `learnerGroups.north.replicas`.
+    """
     return dict(_leaves("", as_document(spec)))
 
 

@@ -13,13 +13,16 @@ class Facts:
     """Learners train in rounds, so `protocol`, `aggregation` and `termination.maxRounds` apply."""
     has_model: bool = False
     goal: str = ""
-    """Without rounds: what the federation does, for a summary. It may name the `analyses`."""
+    """For a kind without rounds, what the federation does, as a phrase for a summary. It may contain `{analyses}`."""
     result: str = ""
-    """Without a model: what the coordinator gets, for an offer."""
+    """For a kind without a model, what the coordinator gets, as a phrase for an offer."""
     reason: str = ""
-    """Without rounds: the RunReason with which the federation is complete. No edit of `termination` continues it."""
+    """For a kind without rounds, the RunReason with which the federation completes.
+
+    No edit of `termination` continues it.
+    """
     advice: str = ""
-    """What to do instead, after the words "to continue it"."""
+    """The advice for a user who wants to continue such a federation. It follows the words "to continue it"."""
 
 
 class Kind(Enum):

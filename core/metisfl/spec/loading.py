@@ -28,7 +28,10 @@ def load_federation(path: Path, overrides: Iterable[str] = ()) -> Federation:
 
 
 def load_source(path: Path, config_map: str) -> dict[str, str]:
-    """Like `FederationFile.source`. Also raises OSError if the file cannot be read."""
+    """Return the files in the ConfigMap of this name in a YAML file.
+
+    Raises SpecError, and OSError if it cannot be read.
+    """
     return FederationFile.read(path).source(config_map)
 
 
@@ -67,7 +70,10 @@ class FederationFile:
         return validate(Federation, self._document(overrides, Loader), needs_quotes=False)
 
     def checked(self) -> Federation:
-        """Like `federation`, but also raises SpecError for what only works on one machine."""
+        """Return the Federation after checking it for a cluster.
+
+        Raises SpecError, also for what only works on one machine.
+        """
         federation = self.federation()
         problems = [*self.misread_keys(), *cluster_problems(federation)]
         entrypoint = federation.spec.learner.entrypoint
@@ -83,7 +89,9 @@ class FederationFile:
         return tuple(misread_keys(self._document((), KubectlLoader)))
 
     def kubectl_problems(self) -> tuple[str, ...]:
-        """The values that `kubectl apply` would refuse, such as numbers without quotes."""
+        """Return a problem for each value that `kubectl apply` would refuse, such as a decimal number without
+        quotes.
+        """
         try:
             parse_federation(self._document((), KubectlLoader))
         except SpecError as error:

@@ -18,7 +18,10 @@ def only_for(
     selector: str = "type",
     required: bool = False,
 ) -> Constraint:
-    """Each of `members` of the object at `path` may only be set if the member `selector` has one of the given values.
+    """Return the constraint that each of `members` may only be set if the member `selector` has one of its given
+    values.
+
+    The members belong to the object at `path`.
 
     With `required`, the member must then be set.
     """

@@ -36,7 +36,10 @@ Factors: TypeAlias = tuple[Factor, ...]
 
 
 def factors_of(term: str, names: Collection[str]) -> Factors:
-    """Parse a term. One that is among the declared `names`, or that has another form, is the name of one column."""
+    """Split a term into its factors.
+
+    A term that is a declared column's name, or that cannot be parsed, is one column.
+    """
     if term in names:
         return (Factor(term),)
     factors = []

@@ -9,11 +9,11 @@ from metisfl.spec.privacy import DifferentialPrivacySpec, PrivacyUnit
 @dataclass(frozen=True)
 class Facts:
     summary: str
-    """What an offer tells a site. It may name the `unit` and the `budget`."""
+    """The sentence that an offer shows to a site. It may contain `{unit}`, `{budget}` and `{colluders}`."""
     at_learners: bool = False
     """Each learner adds noise to its update, enforces its own budget, and reports what it has spent."""
     shared: bool = False
-    """That noise is only a share, and suffices in a masked sum."""
+    """Each learner adds only a share of the noise, so that only the masked sum has all of it."""
     at_controller: bool = False
     """The controller reads and clips the updates, and adds noise to their sum."""
     secret_participants: bool = False

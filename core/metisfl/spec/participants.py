@@ -24,7 +24,7 @@ SUFFICE = " && ".join(
         *(f"(!has(self.selection.{member}) || self.selection.{member}.learners >= needed)" for member in _COUNTED),
     )
 )
-"""The same condition as CEL on `spec`, for a variable `needed`."""
+"""The condition of `suffice` as CEL on `spec`, for a variable `needed`."""
 
 
 def per_group_suffices(spec: Json, needed: int) -> bool:
@@ -44,4 +44,4 @@ PER_GROUP_SUFFICES = (
     "(has(self.protocol.synchronous) && has(self.protocol.synchronous.overSelect) ? "
     "self.protocol.synchronous.overSelect : 0) >= needed)"
 )
-"""The same condition as CEL on `spec`, for a variable `needed`."""
+"""The condition of `per_group_suffices` as CEL on `spec`, for a variable `needed`."""

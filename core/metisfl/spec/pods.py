@@ -149,7 +149,10 @@ def _names_differ(spec: Json) -> bool:
 
 
 def _for_all_pods(field: str, holds: str) -> str:
-    """A rule about one field, `{}` in `holds`, for all groups and the controller, where the field is set."""
+    """Return a CEL rule that checks `field` in every learner group and in the controller, wherever it is set.
+
+    `holds` is the condition, with `{}` in place of the field's path.
+    """
 
     def rule(owner: str) -> str:
         path = f"{owner}.{field}"

@@ -104,6 +104,7 @@ def closest(word: str, candidates: Iterable[str]) -> str | None:
 
 
 def _lines(detail: ErrorDetails, root: type[Any], document: object) -> list[str]:
+    """Translate one of pydantic's errors into lines that name the field, say what is wrong, and say what is allowed."""
     kind = detail["type"]
     context = detail.get("ctx", {})
     value = detail["input"]

@@ -100,7 +100,7 @@ def _participants_suffice(spec: Json) -> bool:
 
 
 def _learners_needed() -> str:
-    """The text "Krum and MultiKrum need 2·byzantine + 3 learners in each round, and Bulyan 4·byzantine + 3"."""
+    """Return the sentence that says how many learners the robust rules need in each round, for an error message."""
     by_factor: dict[int, list[str]] = {}
     for rule, (_, factor) in _PER_ATTACKER.items():
         by_factor.setdefault(factor, []).append(rule)

@@ -102,7 +102,10 @@ class TlsSpec(SpecModel):
         return given or server_name(uid)
 
     def server_names(self, uid: str) -> list[str]:
-        """All names for which that controller has a certificate: learners with an older bundle use the default name."""
+        """Return all DNS names in the controller's certificate.
+
+        They include the default name even if the spec sets another, because learners with an older bundle still use it.
+        """
         names = [self.server_name(uid)]
         if self.host_name:
             names.append(server_name(uid))

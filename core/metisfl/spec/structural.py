@@ -92,6 +92,10 @@ class _Rewriter:
         return result
 
     def _keyword(self, result: Schema, keyword: str, value: Any, where: str) -> None:
+        """Write the structural equivalent of one JSON Schema keyword into `result`.
+
+        Raises UnsupportedSchemaError if there is none.
+        """
         match keyword:
             case "properties":
                 result["properties"] = {name: self.rewrite(child, f"{where}.{name}") for name, child in value.items()}
@@ -139,7 +143,9 @@ class _Rewriter:
         return self.rewrite({**members[0], **beside}, where)
 
     def _map(self, node: Schema, where: str) -> Schema:
-        """An object without fixed keys: a mapping from strings to values of one type, or to anything."""
+        """Rewrite the schema of an object without fixed keys, which maps strings to values of one type, or to
+        anything.
+        """
         node = dict(node)
         patterns = node.pop("patternProperties", None)
         values = node.pop("additionalProperties", True)

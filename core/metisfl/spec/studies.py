@@ -18,8 +18,10 @@ from metisfl.spec.table import TableSpec
 from metisfl.spec.topology import SWARM
 
 ENTRYPOINT = "metisfl_learner.adapters.statistics:StatisticsLearner"
-"""The class of learners in a federation with analyses. Release 0.2 has it too, so its learners get as far as Join, and
-are told there what they lack."""
+"""The entrypoint of learners in a federation with analyses.
+
+Release 0.2 has this class too, so its learners can start and call Join, which tells them what they lack.
+"""
 
 Analyses = Annotated[
     list[AnalysisSpec],
@@ -87,8 +89,10 @@ def weights_problems(entry: AnalysisSpec, analyses: Sequence[AnalysisSpec], *, m
 
 
 def unequal_times(analyses: Sequence[AnalysisSpec], table: TableSpec) -> Iterator[str]:
-    """Yield a problem for survival curves of one column at different times. Each result keeps its own times `minCount`
-    events apart, but not from those of another result."""
+    """Yield a problem if two survival analyses of the same time column report at different `times`.
+
+    Each result keeps `minCount` events between its own times, but comparing two results could reveal fewer.
+    """
     first: dict[str | None, AnalysisSpec] = {}
     for entry in analyses:
         if entry.type is AnalysisType.KAPLAN_MEIER and table.min_count > 1:

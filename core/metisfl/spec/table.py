@@ -26,8 +26,9 @@ _INVISIBLE = dict.fromkeys(map(ord, "\ufeff\u200b\u200e\u200f\u00ad"))
 
 
 def comparable(name: str) -> str:
-    """The form in which names are compared: without case, invisible characters and additional spaces, and with
-    spaces for underscores."""
+    """Normalise a name for comparison: ignore case, invisible characters and extra spaces, and treat underscores as
+    spaces.
+    """
     if not name.isascii():
         name = unicodedata.normalize("NFKC", name).translate(_INVISIBLE)
     return " ".join(name.casefold().replace("_", " ").split())
@@ -101,7 +102,7 @@ class ColumnSpec(SpecModel):
 
     @property
     def is_hidden(self) -> bool:
-        """Whether only expressions read it."""
+        """Whether only expressions read this column, because it is auxiliary or a date."""
         return bool(self.auxiliary) or self.type is ColumnType.DATE
 
     @property

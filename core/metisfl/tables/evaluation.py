@@ -31,8 +31,11 @@ _MOST_ROUNDING = 1e-6
 
 _FEW = 10
 _NEARLY_ALL = 0.95
-"""A number singles out up to one person in `_FEW` if they have this share of its spread, and are at most `_FEW`, or
-fewer than `minCount`."""
+"""The thresholds at which a computed number singles out a few persons.
+
+It does so if at most one person in `_FEW` accounts for the share `_NEARLY_ALL` of its spread. These persons must also
+number at most `_FEW`, or fewer than `minCount`.
+"""
 
 _EXTREME = "extreme values"
 
@@ -67,17 +70,25 @@ class Place(NamedTuple):
 
 @dataclass
 class Trace:
-    """What happened in the rows for which an expression was computed, also within the derived columns that it reads."""
+    """Records the invalid values and the conditions that computing an expression has met, with the rows of each.
+
+    It includes those of the derived columns that the expression reads.
+    """
 
     faults: dict[Place, Mask] = field(default_factory=dict)
-    """The rows that have no valid value, such as the logarithm of 0. The part says why. They are missing, and matter
-    only if no criterion excludes them."""
+    """The rows in which a value is invalid, such as the logarithm of 0.
+
+    The `part` of each key says why. Such values become missing, and matter only if no criterion excludes their rows.
+    """
 
     conditions: dict[Place, Mask] = field(default_factory=dict)
     """Each set of rows that the expression treats differently from the others."""
 
     persons: NDArray[np.intp] | None = None
-    """Each row's person as an index, if `conditions` also gets the sets of `Evaluation.extremes`."""
+    """The index of each row's person.
+
+    It is only set if `conditions` should also get the sets of `Evaluation.extremes`.
+    """
 
     def include(self, other: Trace, rows: Mask) -> None:
         for own, theirs in ((self.faults, other.faults), (self.conditions, other.conditions)):
@@ -86,7 +97,7 @@ class Trace:
 
 
 class Selection(NamedTuple):
-    """The result of some criteria."""
+    """The rows that a list of criteria keeps, and those that it excludes."""
 
     kept: Mask
     excluded: list[Mask]
@@ -128,9 +139,10 @@ class Evaluation:
         return trace
 
     def extremes(self, names: Iterable[str], rows: Mask, persons: NDArray[Any] | None = None) -> Trace:
-        """Return the `trace`, together with the few persons that arithmetic singles out among `rows`, as in exp(age).
+        """Return the `trace` of these columns, with added conditions for the few persons that arithmetic singles out.
 
-        Each operation is judged, because adding another column would hide them. Without `persons`, each row is one.
+        For example, exp(age) singles out the oldest. Each operation is checked separately, because adding another
+        column could hide the effect. Without `persons`, each row is one person.
         """
         names = list(names)
         needed = self.recipe.behind(names) & self.recipe.formulas.keys()
@@ -172,6 +184,10 @@ class Evaluation:
         return self._derived[name][0]
 
     def _derive(self, name: str) -> tuple[Floats, Trace]:
+        """Compute a derived column for all rows, and return its values and its trace.
+
+        Values beyond its bounds are recorded as faults, and are clipped or become missing.
+        """
         formula = self.recipe.formulas[name]
         declared = self.recipe.columns[name]
         trace = Trace()
@@ -203,6 +219,10 @@ class Evaluation:
         return values
 
     def _operate(self, node: Node, rows: Mask, trace: Trace) -> Floats:
+        """Compute one operation for `rows`.
+
+        The arguments of `if`, `and` and `or` are only traced in the rows that they decide.
+        """
         match node.operation:
             case "constant":
                 return np.full(self.size, node.constants[0], np.float64)
@@ -270,7 +290,7 @@ def _apply(node: Node, arguments: list[Floats], rows: Mask, trace: Trace) -> Flo
 
 
 def _reshapes(node: Node) -> bool:
-    """Whether the operation does more with a number than to shift or scale it."""
+    """Return whether the operation does more to a number than shifting or scaling it by a constant."""
     varying = [each for each in node.arguments if each.columns]
     if node.operation in ("+", "-", "*", "negative", "same"):
         return len(varying) > 1
@@ -282,7 +302,10 @@ def _reshapes(node: Node) -> bool:
 
 
 def _extreme(values: Floats, rows: Mask, persons: NDArray[np.intp], most: int) -> Mask:
-    """Among `rows`, those of the few persons who have nearly all of the distances from the median, if there are any."""
+    """Return a mask of the rows of the few persons who account for nearly all of the distance from the median.
+
+    Only `rows` are considered, and at most `most` persons. The mask is empty if there are no such persons.
+    """
     rows = rows & ~np.isnan(values)
     if not rows.any():
         return rows
@@ -301,7 +324,7 @@ def _extreme(values: Floats, rows: Mask, persons: NDArray[np.intp], most: int) -
 
 
 def _snapped(values: Floats, targets: Floats) -> Floats:
-    """A value that differs from the target of its row only by rounding becomes the target."""
+    """Replace each value that differs from its row's target only by a rounding error with that target."""
     tolerances = np.minimum(_ROUNDING * np.abs(targets), _MOST_ROUNDING)
     return np.where(np.abs(values - targets) <= tolerances, targets, values)
 

@@ -71,8 +71,10 @@ class Preparation(BaseModel):
 
     @classmethod
     def for_model(cls, table: TableSpec, stored: str) -> Self:
-        """How to prepare `table` for a model that was trained elsewhere. `stored`: the preparation in the model's file,
-        as JSON; empty if it has none. Raises ValueError."""
+        """Return the preparation of `table` for a model that was trained elsewhere.
+
+        `stored`: the preparation in the model's file, as JSON; empty if it has none. Raises ValueError.
+        """
         if not stored:
             if table.has_statistics:
                 raise ValueError(
@@ -162,7 +164,10 @@ class Preparation(BaseModel):
 
 
 def change_of(trained: str, now: str) -> str | None:
-    """What a model must adapt to if it is trained further. Both are preparations in JSON. Raises ValueError."""
+    """Describe how the preparation `now` differs from the one with which a model was `trained`, or return None.
+
+    Both are JSON. Small changes of scaling are ignored. Raises ValueError.
+    """
     if formula := Preparation.model_validate_json(trained).other_formula(Preparation.model_validate_json(now).table):
         return f"was trained with {formula}, and has to adapt to another expression"
     if not is_similar(trained, now):
@@ -190,6 +195,10 @@ def _of_target(column: ColumnSpec | None, statistics: ColumnStatistics | None) -
 
 
 def _of_number(column: ColumnSpec, table: TableSpec, statistics: ColumnStatistics | None) -> NumberPreparation:
+    """Return the offset, scale and fill value of a numeric input.
+
+    Raises ValueError if standard scaling lacks statistics.
+    """
     mean = statistics.mean if statistics else None
     if table.scaling is Scaling.STANDARD:
         if statistics is None or mean is None:

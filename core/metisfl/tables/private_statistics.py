@@ -30,10 +30,10 @@ _NORMAL = math.sqrt(math.pi / 2)
 """The standard deviation of a normal distribution, as a multiple of its mean absolute deviation."""
 
 _SIGNIFICANT = 3.0
-"""A count below so many deviations of its noise may well be 0."""
+"""A count below this many standard deviations of its noise cannot be distinguished from 0."""
 
 _LEAST_SCALE = 2.0
-"""The smallest scale of a column, in errors of its mean. A smaller one would magnify that error."""
+"""The smallest scale of a column, as a multiple of the error of its mean. A smaller scale would magnify that error."""
 
 _Positive = Annotated[int, Field(ge=1, lt=2**32)]
 
@@ -49,7 +49,7 @@ class Units:
     persons: NDArray[Any] | None = None
 
     def shares(self) -> tuple[int, NDArray[np.int64]]:
-        """See `shares_of`."""
+        """Return the number of units, and each row's share of its unit as a multiple of 1 / SCALE."""
         return shares_of(len(self.rows), None if self.persons is None else self.persons[self.rows])
 
 
@@ -90,7 +90,7 @@ class PrivateQuestion(BaseModel):
 
     @abstractmethod
     def sensitivity(self, table: TableSpec) -> float:
-        """The largest L2 norm of what one unit adds to the values, which are multiples of 1 / SCALE of it."""
+        """Return the largest L2 norm of what one unit can add to the values, before they are multiplied by SCALE."""
 
     @abstractmethod
     def _size(self, table: TableSpec) -> int: ...
@@ -180,7 +180,7 @@ class NoisyMeans:
         return cls(table=table, learners=learners, units=total.wide[0], error=error, values=values)
 
     def deviations(self, plan: TrainingPlan) -> PrivateDeviations:
-        """The second question."""
+        """Return the second question, which asks for each numeric column's distances from its estimated mean."""
         numbers = (column.name for column in _described(self.table) if column.is_number)
         return PrivateDeviations(plan=plan, centres={name: self._centre(name) for name in numbers})
 
@@ -224,7 +224,10 @@ class NoisyMeans:
         return min(max(round(noisy), 0), self.units)
 
     def _missing(self, name: str) -> int:
-        """Return the count of missing values, or 0 if it may be noise, which would add to that of the column's mean."""
+        """Return the count of missing values, or 0 if it may be only noise.
+
+        That noise would make the column's mean noisier.
+        """
         noisy = self.values[name][0]
         return self._count(noisy) if noisy > _SIGNIFICANT * self.error else 0
 

@@ -31,7 +31,11 @@ class Shared:
 
 @dataclass(frozen=True)
 class Place:
-    """The range from `lower` to below `upper` has `count` values, and the quantile is number `rank`, from 1."""
+    """The range in which a quantile lies.
+
+    It has `count` values, from `lower` to below `upper`. The quantile is the one with the rank `rank` among them,
+    counted from 1.
+    """
 
     lower: float
     upper: float
@@ -52,7 +56,7 @@ class Place:
 
     @property
     def estimate(self) -> float:
-        """A number with few digits near the middle. The digits of an interpolation would reveal the counts."""
+        """An estimate of the quantile: the middle of the range, rounded. An interpolation would reveal the counts."""
         middle = (self.lower + self.upper) / 2
         width = self.upper - self.lower
         if width < 1 and self.count > 1 and self.lower <= round(middle) < self.upper:
@@ -123,8 +127,11 @@ class QuantileSearch:
                 self._follow(name, percent, Place.of(place.rank, found.edges, found.counts))
 
     def narrower(self, histograms: Histograms) -> Histograms:
-        """After the search: grids around the quartiles, for the columns whose deviation is that of extreme values. Most
-        of their rows share a few cells of `histograms`."""
+        """Return the question for narrower histograms of the columns whose deviation is dominated by extreme values.
+
+        Most rows of such a column fall into a few cells of `histograms`, so the new grid is centred on its quartiles.
+        Call this after the search has ended.
+        """
         grids = {}
         for name, middles in self._middles.items():
             found = middles | {percent: each.value for percent, each in self.shared.get(name, {}).items()}

@@ -65,7 +65,7 @@ class Totals:
     columns: dict[str, ColumnTotals]
 
     def with_at_least(self, learners: int) -> Totals:
-        """Return the totals in which the columns of fewer learners are empty."""
+        """Return the totals with every column emptied to which fewer than `learners` learners have contributed."""
         columns = dict(self.columns)
         for name, column in self.columns.items():
             if column.learners < learners:
@@ -81,7 +81,7 @@ class _Question(BaseModel):
         return self.contributors is None or column in self.contributors
 
     def among(self, contributors: Mapping[str, int]) -> Self:
-        """The same question about no other columns than these."""
+        """Return a copy of the question that asks only about those of its columns that are in `contributors`."""
         return self.model_copy(
             update={"contributors": {name: n for name, n in contributors.items() if self.asks(name)}}
         )
@@ -141,8 +141,11 @@ class ValuePresence(_Question):
         return Summands(answer.wide, sites.consenting(answer.counts.reshape(2, -1)).ravel())
 
     def of_few_sites(self, table: TableSpec, total: Summands, minimum: int) -> dict[str, list[bool]]:
-        """For each category that has such values, which of its values must not be shown alone. [True] for a number
-        that varies at too few sites."""
+        """Return, by column, a flag for each value that too few sites have, and that must therefore not be shown alone.
+
+        A numeric column has a single flag, which is set if it varies at too few sites. Columns without a set flag are
+        left out.
+        """
         few = iter(sites.are_few(total.counts.reshape(2, -1), minimum).tolist())
         found = {column.name: list(islice(few, _width(column))) for column in table.columns}
         return {name: each for name, each in found.items() if any(each)}
@@ -362,8 +365,11 @@ def _check_numbers(table: TableSpec, names: Iterable[str]) -> None:
 
 
 def _power_sums(values: NDArray[np.float64]) -> list[int]:
-    """Σx and Σx². They are taken around the mean and moved with exact fractions: squares of large values, such as
-    timestamps, would lose the deviation in float64."""
+    """Return Σx and Σx² as multiples of 1 / _UNIT.
+
+    The sums are computed around the mean, and then shifted with exact fractions. In float64, the squares of large
+    values, such as timestamps, would lose the deviation.
+    """
     if not len(values):
         return [0, 0]
     centre = values.mean()

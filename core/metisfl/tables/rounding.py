@@ -11,13 +11,15 @@ from numpy.typing import NDArray
 from metisfl.tables.questions import ColumnTotals
 
 _FREE_VALUES = 4
-"""With so many more distinct values than bins, the bins do not show the sum of the values."""
+"""How many more distinct values than bins a column needs so that its bins do not reveal the sum of its values."""
 
 
 def hiding_missing(
     totals: ColumnTotals, edges: NDArray[np.float64], counts: NDArray[np.int64], bins: int, min_count: int
 ) -> tuple[float, float]:
-    """Mean and deviation of a column with a few missing values. `edges`, `counts`: its fine histogram.
+    """Return the mean and deviation of a column with a few missing values, rounded so that they hide that count.
+
+    `edges`, `counts`: its fine histogram.
 
     Values are often multiples of a unit, and then only the true count makes the exact mean a possible one. The steps
     are so wide that every count gives a possible mean.
@@ -38,11 +40,13 @@ def hiding_missing(
 
 
 def hiding_exceptions(totals: ColumnTotals, usual: float, exceptions: int, min_count: int) -> tuple[float, float]:
-    """Mean and deviation of a column in which all but a few rows are at or near the `usual` value, such as zeros with
-    three ones, or costs with one typo.
+    """Return a mean and a deviation that hide a few exceptions in a column whose other rows are near the `usual` value.
 
-    They would reveal the number of exceptions, or the value of a single one. So the mean is the usual value, and the
-    deviation has the magnitude that it would have with `min_count` exceptions.
+    Examples are zeros with three ones, or costs with one typo. The exact moments would reveal the number of exceptions,
+    or the value of a single one.
+
+    The mean is therefore the usual value, and the deviation is the power of ten that it would have with `min_count`
+    exceptions.
     """
     assert totals.mean is not None
     assert totals.deviation
@@ -51,7 +55,9 @@ def hiding_exceptions(totals: ColumnTotals, usual: float, exceptions: int, min_c
 
 
 def hiding_rare_value(totals: ColumnTotals) -> tuple[float, float]:
-    """Mean and deviation of a column with so few values that their digits would give the rare one, or its count."""
+    """Return the rounded mean and deviation of a column with so few distinct values that exact ones would reveal a
+    rare one.
+    """
     assert totals.mean is not None
     assert totals.deviation
     step = _usual(totals.deviation / 4)
@@ -59,15 +65,17 @@ def hiding_rare_value(totals: ColumnTotals) -> tuple[float, float]:
 
 
 def hiding_sites(totals: ColumnTotals) -> tuple[float, float]:
-    """Mean and deviation of a column that varies at too few sites, whose sums they would give. Only the magnitude
-    remains, which is enough to scale the column."""
+    """Return a coarse mean and deviation for a column that varies at too few sites, whose sums exact ones would reveal.
+
+    Only the order of magnitude remains, which is enough to scale the column.
+    """
     assert totals.mean is not None
     assert totals.deviation
     return _rounded(totals.mean, _usual(2 * totals.deviation)), _magnitude(totals.deviation)
 
 
 def _usual(step: float) -> Decimal:
-    """The next step of 1, 2 or 5 times a power of ten."""
+    """Round a step up to 1, 2 or 5 times a power of ten."""
     power = Decimal(10) ** math.floor(math.log10(step))
     return next(factor * power for factor in (1, 2, 5, 10, 20) if factor * power >= Decimal(step))
 

@@ -23,7 +23,9 @@ from metisfl.wire.sums import Summands
 _MAX_BINS = 20
 
 _FAR = 3
-"""Bins of equal width end at most so many times the distance between the 5 % and the 95 % quantile beyond these."""
+"""How far bins of equal width may reach beyond the 5 % and 95 % quantiles, in multiples of the distance between
+them.
+"""
 
 
 class Cells(NamedTuple):
@@ -86,7 +88,11 @@ def _distribution(
     shared: Mapping[int, Shared],
     table: TableSpec,
 ) -> dict[str, Any]:
-    """The fields of a number that has a fine histogram. `wide` resolves its extreme values, and `narrow` the others."""
+    """Return the quantiles and the histogram of a numeric column, and rounded moments if exact ones would reveal too
+    much.
+
+    `wide` is the fine histogram that resolves its extreme values, and `narrow` the one that resolves the others.
+    """
     (edges, counts) = wide
     min_count = table.min_count
     places = places_of(*wide) | places_of(*narrow)
@@ -161,7 +167,10 @@ def _categories(
 
 
 def _bins(edges: NDArray[np.float64], counts: NDArray[np.int64], missing: int, min_count: int) -> list[Bin]:
-    """Bins of about equal width. `missing`: as in `_categories`."""
+    """Join the cells of a fine histogram into bins of about equal width, none of which has a small count.
+
+    `missing` is a number of missing values that must be hidden, or 0. It is added to the largest bin.
+    """
     total = int(counts.sum())
     tail = min(max(min_count, total // 100), (total + 1) // 2)
     bounds = np.concatenate([edges[:1], edges, edges[-1:]])

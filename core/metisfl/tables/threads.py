@@ -35,7 +35,10 @@ def _threads() -> int:
 
 
 def in_threads(function: Callable[[T], R], items: Iterable[T], rows: int) -> Generator[R, None, None]:
-    """Like `map`: results and exceptions come in the order of the items. `rows`: the size of the table."""
+    """Apply `function` to the items like `map`, in threads if the table has enough `rows`.
+
+    Results and exceptions come in the order of the items.
+    """
     threads = _threads() if rows >= LEAST_ROWS else 1
     if threads == 1:
         yield from map(function, items)

@@ -44,7 +44,7 @@ def new_key() -> ec.EllipticCurvePrivateKey:
 
 
 def make_root(federation: str, lifetime: timedelta, now: datetime) -> Authority:
-    """The root certificate of a federation, by UID. It allows one level of authorities below it."""
+    """Create the root authority of the federation with this UID. It allows one level of authorities below it."""
     key = new_key()
     name = _name(f"metisfl root {federation}")
     builder = _builder(name, key.public_key(), lifetime, now)
@@ -53,7 +53,7 @@ def make_root(federation: str, lifetime: timedelta, now: datetime) -> Authority:
 
 
 def make_client_issuer(root: Authority, federation: str, lifetime: timedelta, now: datetime) -> Authority:
-    """An authority that can only sign client certificates: neither servers nor other authorities."""
+    """Create an authority that can sign only client certificates, and neither servers nor other authorities."""
     key = new_key()
     builder = _builder(_name(f"metisfl clients {federation}"), key.public_key(), lifetime, now, root)
     builder = _authority(builder, path_length=0)
@@ -70,7 +70,10 @@ def issue_server(
     now: datetime,
     further_names: Iterable[str] = (),
 ) -> x509.Certificate:
-    """The controller's certificate, for the federation's server name and `further_names`. Raises IdentityError."""
+    """Issue the controller's certificate, for the federation's server name and `further_names`.
+
+    Raises IdentityError.
+    """
     names = dict.fromkeys([server_name(federation), *further_names])
     builder = _builder(_name("metisfl controller"), key, lifetime, now, root)
     builder = _leaf(builder, ExtendedKeyUsageOID.SERVER_AUTH)
@@ -81,7 +84,7 @@ def issue_server(
 def issue_client(
     issuer: Authority, identity: Identity, key: PublicKey, lifetime: timedelta, now: datetime
 ) -> x509.Certificate:
-    """The certificate of a learner, or the bootstrap certificate of a group."""
+    """Issue the certificate of a learner, or the bootstrap certificate of a group."""
     name = identity.learner if isinstance(identity, LearnerIdentity) else f"{identity.group} bootstrap"
     builder = _builder(_name(name), key, lifetime, now, issuer)
     builder = _leaf(builder, ExtendedKeyUsageOID.CLIENT_AUTH)

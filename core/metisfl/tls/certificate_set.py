@@ -54,8 +54,9 @@ def renewed(
     now: datetime,
     server_names: Iterable[str] = (),
 ) -> CompleteCertificateSet:
-    """The existing certificates, with missing, damaged and expiring ones replaced. The server's certificate is also
-    valid for `server_names`.
+    """Return the federation's certificates, keeping the `held` ones and replacing missing, damaged and expiring ones.
+
+    The server's certificate is also valid for `server_names`.
 
     A certificate that its issuer in the set has not signed counts as damaged. The root is kept until it expires,
     because a new one would cut off every learner that has the old one. For the same reason, this raises PemError if the

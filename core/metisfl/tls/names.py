@@ -16,7 +16,7 @@ _BOOTSTRAP = re.compile(rf"metisfl://({_UID})/bootstrap/({_GROUP})")
 
 
 class IdentityError(ValueError):
-    """Not a name that a certificate of a federation can have."""
+    """A name is not one that a certificate of a federation can have."""
 
 
 @dataclass(frozen=True)

@@ -27,7 +27,7 @@ ISSUER_KEY_FILE = "issuer.key"
 
 
 class PemError(ValueError):
-    """Not valid PEM, not a supported kind of key, or a key that does not belong to the certificate."""
+    """Data is not valid PEM, a key is of an unsupported kind, or a key does not belong to its certificate."""
 
 
 @dataclass(frozen=True)

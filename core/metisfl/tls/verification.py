@@ -84,7 +84,7 @@ def _time_flaw(chain: Sequence[x509.Certificate], now: datetime) -> str | None:
 
 
 def _context(protocol: int, shown: KeyPair) -> ssl.SSLContext:
-    """A context that trusts no authority yet, and does not check host names."""
+    """Create a TLS context that presents `shown`, trusts no authority yet, and does not check host names."""
     context = ssl.SSLContext(protocol)
     context.check_hostname = False
     context.verify_mode = ssl.CERT_NONE
@@ -112,8 +112,10 @@ def _handshake(verifier: ssl.SSLContext, presenter: ssl.SSLContext, *, verifier_
 
 @contextmanager
 def _path_of(content: bytes) -> Iterator[str]:
-    """A file with this content, because `ssl` only reads keys from files. It is in memory if the system supports
-    that."""
+    """Yield the path of a temporary file with this content, because `ssl` only reads keys from files.
+
+    The file is in memory if the system supports that.
+    """
     if hasattr(os, "memfd_create"):
         descriptor = os.memfd_create("certificate")
         try:

@@ -23,7 +23,7 @@ from metisfl.proto.v1 import controller_pb2 as pb
 
 @dataclass(frozen=True)
 class Capability:
-    """A row of the table `KNOWN`."""
+    """An optional feature of the protocol. `KNOWN` lists all of them."""
 
     number: pb.Capability.ValueType
     """The capability's number in messages."""

@@ -93,5 +93,6 @@ def add(total: Words, words: Words) -> None:
     for at in range(0, len(total), _BLOCK):
         block = total[at : at + _BLOCK]
         block += words[at : at + _BLOCK]
-        # Below the modulus, the difference wraps around and is the larger number.
+        # Subtract the modulus where the sum has reached it. Below the modulus, the unsigned difference wraps around, so
+        # the minimum keeps the sum.
         np.minimum(block, np.subtract(block, _MODULUS, out=reduced[: len(block)]), out=block)

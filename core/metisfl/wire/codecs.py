@@ -133,7 +133,9 @@ class Encoding:
         return last.offset + last.nbytes
 
     def encode(self, model: Buffer, into: Buffer | None = None, base: Buffer | None = None) -> Buffer:
-        """The section for a model, or, with `base`, for the update model − base (whole values where none `differs`).
+        """Encode a model as a section, or with `base`, the update model − base.
+
+        Segments for which `differs` is false keep their whole values.
 
         `model` and `base` are flat buffers of the layout; `into` has at least `nbytes` bytes, and its padding is left
         as it is. Without `into`, Float32 returns a `model` itself; all else is a new buffer. With Float32, `into` may
@@ -162,7 +164,7 @@ class Encoding:
         return into
 
     def decode(self, content: Buffer, into: Buffer | None = None) -> Buffer:
-        """The model, or update, that a section holds, as a flat buffer of the layout.
+        """Decode a section, and return the model or update as a flat buffer of the layout.
 
         Without `into`, Float32 returns `content` itself and every other codec a new buffer. Indices of TopK must have
         been checked with `flaw`.
@@ -226,7 +228,10 @@ class Encoding:
         return None
 
     def _not_finite(self, encoded: EncodedSegment, content: Buffer) -> int | None:
-        """The first element that is not finite."""
+        """Return the index of the segment's first element that is not finite, or None.
+
+        For Int8 and Int4, it is the start of the block.
+        """
         match encoded.form:
             case Form.RAW if is_float(encoded.segment.dtype):
                 return narrowing.first_not_finite(encoded.raw(content))

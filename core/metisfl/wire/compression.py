@@ -25,7 +25,7 @@ class Compression(StrEnum):
 
 
 class CompressionError(ValueError):
-    """Not a valid compressed chunk."""
+    """The data is not a valid compressed chunk."""
 
 
 @dataclass(frozen=True)

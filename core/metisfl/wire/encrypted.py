@@ -50,7 +50,10 @@ def _layout_of_bytes(count: int) -> Layout:
 
 @dataclass(frozen=True)
 class EncryptedModel:
-    """What a file says about its encrypted tensor. `ties`: from additional names to tensors of `layout`."""
+    """Describes the encrypted tensor of a file: its scheme, its key, and the layout of the model that it holds.
+
+    `ties` maps additional names to tensors of `layout`.
+    """
 
     scheme: Scheme
     key_fingerprint: str

@@ -64,7 +64,7 @@ loop in Python busy."""
 
 
 class FrameError(ValueError):
-    """Invalid bytes, or a chunk whose checksum does not match its data.
+    """A message has invalid bytes, or a chunk's checksum does not match its data.
 
     A decoder *returns* this error, because both sides would only see an exception in a deserialiser as "internal".
     """
@@ -84,7 +84,10 @@ class ChunkFrame:
     """False if the decoder has left it to the receiver to call `verify`."""
 
     def verify(self) -> None:
-        """Raises FrameError if the data do not match the checksum."""
+        """Check the data against the checksum, unless the decoder has done so.
+
+        Raises FrameError if they do not match.
+        """
         if not self.verified and checksum(self.data) != self.checksum:
             raise FrameError(f"the chunk at offset {self.offset} of section {self.section} does not match its checksum")
 
@@ -142,7 +145,7 @@ def is_border(offset: int, nbytes: int) -> bool:
 
 
 def encode_chunk(section: int, offset: int, data: memoryview, packer: Zstd | None = None) -> bytes:
-    """The complete stream message for one chunk. This is the only copy of the payload."""
+    """Return the complete stream message for one chunk. Building it is the only time that the payload is copied."""
     packed = packer.pack(data) if packer is not None else None
     payload = data if packed is None else packed
     head = chunk_head(section, offset, checksum(data), len(payload), packed=packed is not None)

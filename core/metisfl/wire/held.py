@@ -28,7 +28,10 @@ from metisfl.wire.segments import EncodedSegment, Form
 
 
 def difference_sections(whole: Sections) -> Sections:
-    """The sections of a difference. `whole`: those of a whole model."""
+    """Return the sections in which a difference to the held model is sent.
+
+    `whole` are the sections of a whole model.
+    """
     return Sections.of(Encoding(whole.model.layout, Codec.INT4, updates=True), whole.control)
 
 
@@ -41,7 +44,10 @@ def add_difference(encoding: Encoding, content: Buffer, held: Buffer, into: Buff
 
 
 def add_range(encoded: EncodedSegment, content: Buffer, held: Buffer, into: Buffer, start: int, stop: int) -> None:
-    """`add_difference` for the elements `start` … `stop` of one segment. `start` is a multiple of 64."""
+    """Add the difference to the held model for the elements `start` to `stop` of one segment, as `add_difference` does.
+
+    `start` must be a multiple of 64.
+    """
     out = encoded.segment.of(into)[start:stop]
     if encoded.form is Form.INT4:
         narrowing.from_int4(*planes_of(encoded, content, start, stop), out, encoded.segment.of(held)[start:stop])

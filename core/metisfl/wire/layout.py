@@ -279,6 +279,10 @@ def aligned(offset: int) -> int:
 
 
 def _check_tensors(tensors: Iterable[TensorSpec]) -> None:
+    """Check the tensors of a layout.
+
+    Raises LayoutError if there are none, or for an invalid name, dtype, shape or size.
+    """
     seen: set[str] = set()
     total = 0
     for tensor in tensors:

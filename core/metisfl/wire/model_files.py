@@ -20,7 +20,10 @@ _INPUT_NAMES = "metisfl.input_names"
 _PREPARATION = "metisfl.preparation"
 _MOCK = "metisfl.dev/mock"
 _ORDER = "metisfl.order"
-"""The names of the tensors in the model's order, if the file has another: it sorts them by the size of their dtype."""
+"""The metadata key with the names of the tensors in the model's order.
+
+It is only set if the file has another order, because files sort tensors by the size of their dtype.
+"""
 
 PREPARATION_FILE = "metisfl-preparation.json"
 """The file with the preparation of tables in the folder of an export, whose model has no place for metadata."""
@@ -96,7 +99,9 @@ def preparation_in(metadata: Mapping[str, str]) -> str:
 
 
 def is_trained_version(metadata: Mapping[str, str]) -> bool:
-    """Whether a file's metadata shows that a federation has published it, unless as its version 0."""
+    """Return whether a file's metadata shows that a federation has published it after training, and not as version
+    0.
+    """
     return any(key.startswith("metisfl.") for key in metadata) and metadata.get(_VERSION) != "0"
 
 

@@ -58,13 +58,16 @@ class Floats:
         return self.model.size
 
     def tiles(self) -> Iterator[tuple[slice, NDArray[np.float32]]]:
-        """Ranges with their values, rounded once to float32. They must not be modified."""
+        """Yield each tile's slice with its values, rounded once to float32. The values must not be modified."""
         for tile, values in self.wide_tiles():
             with np.errstate(over="ignore"):
                 yield tile, values.astype(np.float32, copy=False)
 
     def wide_tiles(self) -> Iterator[tuple[slice, Array]]:
-        """Ranges with their values, in float64 if they are float64 and else in float32. They must not be modified."""
+        """Yield each tile's slice with its values, in float64 if they are float64 and else in float32.
+
+        The values must not be modified.
+        """
         # At least float32, so that differences of 16-bit floats are only rounded once.
         wide = np.float64 if self.model.dtype == np.float64 else np.float32
         for tile in tiles(self.size):
@@ -136,7 +139,9 @@ def from_float16(halves: NDArray[np.uint16], out: Array) -> None:
 
 
 def to_int8(source: Floats, codes: NDArray[np.int8], scales: NDArray[np.float32]) -> None:
-    """codes = round(x / scale) to nearest even, scale = max|x| / 127 of each block, all in float32.
+    """Encode values as Int8: codes = round(x / scale) to nearest even, with scale = max|x| / 127 of each block.
+
+    All arithmetic is in float32.
 
     A block with NaN or infinity gets the scale NaN and codes 0. A block whose values are too small gets scale 0 and
     codes 0.
@@ -188,8 +193,10 @@ def from_int8(codes: NDArray[np.int8], scales: NDArray[np.float32], out: Array) 
 
 
 def to_int4(source: Floats, pairs: NDArray[np.uint8], scales: NDArray[np.float32]) -> None:
-    """codes = round(x / scale) to nearest even, scale = max|x| / 7 of each block, all in float32. `pairs`, shape
-    (ceil(n / 2),), gets two codes in each byte, in two's complement, with the first in the low bits.
+    """Encode values as Int4: codes = round(x / scale) to nearest even, with scale = max|x| / 7 of each block.
+
+    All arithmetic is in float32. `pairs`, shape (ceil(n / 2),), gets two codes in each byte, in two's complement, with
+    the first in the low bits.
 
     A block with NaN, infinity or a scale above LARGEST_INT4_SCALE gets the scale NaN and codes 0. A block whose values
     are too small gets scale 0 and codes 0.
@@ -203,8 +210,11 @@ def to_int4(source: Floats, pairs: NDArray[np.uint8], scales: NDArray[np.float32
 
 
 def from_int4(pairs: NDArray[np.uint8], scales: NDArray[np.float32], out: Array, base: Array | None = None) -> None:
-    """x = code · scale, in float32. With `base`, which has the dtype and shape of `out`: base + x, in float64 if that
-    is the dtype, and otherwise in float32 and then rounded to the dtype."""
+    """Decode Int4 into `out`: x = code · scale, in float32.
+
+    With `base`, which has the dtype and shape of `out`, the result is base + x. That sum is computed in float64 if that
+    is the dtype, and otherwise in float32 and then rounded to the dtype.
+    """
     for tile in tiles(out.size):
         scale = scales[tile.start // BLOCK : ceil_div(tile.stop, BLOCK)]
         two = np.zeros(scale.size * BLOCK // 2, np.uint16)
@@ -224,8 +234,11 @@ def from_int4(pairs: NDArray[np.uint8], scales: NDArray[np.float32], out: Array,
 
 
 def to_topk(source: Floats, indices: NDArray[np.uint32], values: NDArray[np.float32]) -> None:
-    """The `indices.size` elements with the largest magnitudes, in increasing order of index. NaN counts as infinite. Of
-    equal magnitudes, the first elements are used. Needs 4 bytes of temporary memory per element."""
+    """Write the `indices.size` elements with the largest magnitudes to `indices` and `values`, in order of index.
+
+    NaN counts as infinite. Of equal magnitudes, the first elements are used. Needs 4 bytes of temporary memory per
+    element.
+    """
     kept = indices.size
     if not kept:
         return

@@ -10,7 +10,10 @@ from metisfl.wire.limits import CHUNK_BYTES
 
 
 class Reassembly:
-    """Chunks of sections with `sizes` bytes arrive in order: all of the first section, then those of the next."""
+    """Tracks which bytes of a transfer have arrived, and verifies its checksums.
+
+    The sections have `sizes` bytes. Chunks must arrive in order: all of the first section, then those of the next.
+    """
 
     def __init__(self, *sizes: int) -> None:
         self.sizes = sizes

@@ -114,8 +114,11 @@ class Method:
         return opener(self.path, request_serializer=self.encode_request, response_deserializer=self.decode_response)
 
     def handler(self, behaviour: Callable[..., Any]) -> grpc.RpcMethodHandler:
-        """The handler for servers. `behaviour` always gets a stream of requests. Otherwise, gRPC would read the only
-        request of a unary call before the caller has been checked."""
+        """Return the server's handler for this call.
+
+        `behaviour` always gets a stream of requests, even for a unary call, because gRPC would otherwise read the
+        request before the caller has been checked.
+        """
         return grpc.stream_stream_rpc_method_handler(behaviour, self.decode_request, self.encode_response)
 
 

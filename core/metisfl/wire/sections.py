@@ -44,7 +44,7 @@ class Sections:
         return dict(self.encodings).get(CONTROL_SECTION)
 
     def unrounded(self) -> Sections:
-        """The model alone, in full precision."""
+        """Return the sections for sending only the model, in full precision."""
         return Sections.of(Encoding(self.model.layout, Codec.FLOAT32))
 
     @property

@@ -74,7 +74,9 @@ class Header:
 
 
 def content(tensors: Mapping[str, NDArray[Any]], metadata: Mapping[str, str]) -> Iterator[Buffer]:
-    """A file with these contiguous arrays, in pieces: its header, then views of the arrays."""
+    """Yield the bytes of a safetensors file with these contiguous arrays: first its header, and then views of the
+    arrays.
+    """
     specs = [TensorSpec(name, array.dtype.name, array.shape) for name, array in tensors.items()]
     ordered = widest_first(specs)
     yield np.frombuffer(header(ordered, metadata), np.uint8)
@@ -121,6 +123,11 @@ def read_header(file: BinaryIO) -> Header:
 
 
 def _read_json(file: BinaryIO) -> Any:
+    """Read and parse a file's JSON header.
+
+    Raises ValueError if it is too large or invalid, with advice if the file is of a kind that is often mistaken for a
+    model.
+    """
     file.seek(0)
     start = file.read(8)
     length = int.from_bytes(start, "little")
@@ -154,7 +161,7 @@ def mapped(file: BinaryIO, only: Container[str] | None = None) -> dict[str, NDAr
         part = whole[location.start : location.start + location.nbytes]
         if part.size != location.nbytes:
             raise ValueError(f"the file ends within tensor '{name}'")
-        # Copied only if the dtype needs an alignment that the file does not have.
+        # This is a view and never a copy, so it may be unaligned if the file does not align its tensors.
         tensors[name] = np.asarray(part).view(numpy_dtype(location.tensor.dtype)).reshape(location.tensor.shape)
     return tensors
 

@@ -16,7 +16,10 @@ from metisfl.proto.v1 import controller_pb2 as pb
 
 @dataclass(frozen=True, kw_only=True)
 class TrainingSettings:
-    """The fields have the meaning of those of `pb.Training`. The defaults are protobuf's: they mean "not set"."""
+    """The settings of one training task.
+
+    The fields mean the same as those of `pb.Training`. Their defaults are protobuf's, and mean "not set".
+    """
 
     epochs: int = 0
     steps: int = 0
@@ -32,7 +35,10 @@ class TrainingSettings:
         return cls(**{name: value for name, value in values.items() if value is not None})
 
     def arguments(self, **replaced: object) -> dict[str, Any]:
-        """Keyword arguments for one of these types, except for the values that are `replaced`."""
+        """Return the settings as keyword arguments for `pb.Training`, `TrainingTask` or `RoundRequest`.
+
+        Values in `replaced` take precedence.
+        """
         return vars(self) | replaced
 
     def message(self) -> pb.Training:

@@ -59,7 +59,8 @@ class Transport:
             fraction=fraction,
             compression=known[terms.compression],
             level=terms.compression_level,
-            # Terms with both masks and encryption must be refused, and learners refuse to encrypt differences.
+            # Set this whenever the terms ask for masks. Terms that also ask for encryption are then refused, because
+            # learners do not encrypt differences.
             updates=terms.updates or terms.HasField("secure_aggregation"),
             control=terms.control,
             clip_norm=terms.secure_aggregation.clip_norm,

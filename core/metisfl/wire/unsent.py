@@ -44,8 +44,11 @@ class UnsentTensors:
         return self.frozen is not None or bool(self.ties)
 
     def agreed(self, layout: Layout, *, without_ties: bool) -> tuple[Layout, UnsentTensors]:
-        """Layout and unsent tensors of the same model, for a `layout` that may still contain the additional names.
-        `without_ties`: whether these are left out. Otherwise, only ties among frozen tensors remain."""
+        """Return the layout and the unsent tensors on which learner and controller agree.
+
+        `layout` may still list tied tensors under their additional names. With `without_ties`, those names are removed
+        from it. Otherwise, they are sent like other tensors, and only the ties among frozen tensors remain.
+        """
         if not self.ties:
             return layout, self
         names = {tensor.name for tensor in layout.tensors}

@@ -1,1 +1,1 @@
-"""Baseline tables. `baseline` leads through `admit`, `fit` and `result`."""
+"""Baseline tables. `baseline` runs the analysis, using `admit`, `fit` and `result` in turn."""

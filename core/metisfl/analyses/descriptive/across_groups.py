@@ -34,9 +34,11 @@ def total_of(line: Characteristic, groups: list[Group]) -> Cell:
 
 
 def standardised_difference(line: Characteristic, groups: list[Group]) -> float | None:
-    """The largest |m₁ - m₂| / √((v₁ + v₂) / 2) of two groups with values, where a share p has the variance p·(1 - p)
-    (Austin, Statistics in Medicine 28:3083, 2009). None if a cell is hidden or rounded, or if groups differ without
-    variance."""
+    """Return the largest standardised difference between two groups, |m₁ - m₂| / √((v₁ + v₂) / 2).
+
+    A share p has the variance p·(1 - p) (Austin, Statistics in Medicine 28:3083, 2009). None if a cell is hidden or
+    rounded, or if groups differ without variance.
+    """
     if any(cell.rounded for cell in line.cells):
         return None
     moments = []

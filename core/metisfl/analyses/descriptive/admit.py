@@ -30,7 +30,9 @@ _HISTOGRAMS = 1200
 """The number of histograms that fit into an answer."""
 
 SHOWN, FEW_ROWS, FEW_SITES = range(3)
-"""What a question's `verdicts` say of each number in each group."""
+"""The values of a question's `verdicts`, which say for each numeric column and group whether its moments may be
+shown.
+"""
 
 
 class Admission(Rules):
@@ -39,7 +41,10 @@ class Admission(Rules):
         self.sums = sums
 
     def check(self, rows: Rows, min_count: int) -> None:
-        """Raises AnalysisError if a site without masks would show a few of its rows."""
+        """Check a site's own rows if its answers are not masked.
+
+        Raises AnalysisError if a group has a small number of rows, or of values in a numeric column.
+        """
         if not self.analysis.masked:
             group = self.analysis.group_of(rows)
             refuse_small(np.bincount(group), min_count, f"rows in a group of '{self.spec.by}'")
@@ -48,7 +53,10 @@ class Admission(Rules):
                 refuse_small(np.bincount(group[present]), min_count, f"values of '{column.name}' in a group")
 
     def survey(self, rows: Rows, question: Question) -> dict[str, ArrayLike]:
-        """Which cells the site adds to, and which of its numbers are suspect."""
+        """Return a site's flags for the first sum: the cells of the table to which it contributes, and its suspects.
+
+        A suspect is a numeric column in a group whose moments might reveal a few rows or sites.
+        """
         counts = self.sums.counts(rows)
         min_count = self.min_count
         parts = [parts_of(column, counts[f"counts{i}"])[:, :-1] for i, column in enumerate(self.analysis.variables)]
@@ -65,7 +73,10 @@ class Admission(Rules):
         }
 
     def surveyed(self, question: Question, totals: Arrays) -> dict[str, ArrayLike]:
-        """Return what the later questions keep of the first total. Its `few` marks the cells of too few sites."""
+        """Return the arrays that later questions carry from the first total: the first verdicts, and the suspects.
+
+        `few` and `few_groups` mark the cells and the groups to which too few sites contribute.
+        """
         groups = len(self.analysis.groups)
         shape = (len(self.sums.numbers), groups)
         width = sum(map(level_count, self.analysis.variables))
@@ -80,13 +91,13 @@ class Admission(Rules):
         }
 
     def wanted(self, question: Question, counts: Mapping[str, Counts]) -> Mask:
-        """The cells whose moments may be summed."""
+        """Return a mask of shape (numeric columns, groups) for the cells whose moments may be summed."""
         verdicts = question["verdicts"]
         allowed = np.array([self._may_describe(counts[each.name]) for each in self.sums.numbers], np.bool_)
         return np.asarray(allowed.reshape(verdicts.shape) & (verdicts == SHOWN))
 
     def review(self, question: Question, moments: Moments) -> Question | None:
-        """The question for the histograms of the suspect cells, if any are left."""
+        """Return the question that asks for histograms of the suspect cells, or None if no suspect is left."""
         suspects = question["suspects"] & moments.wanted & (moments.deviations > 1e-15 * np.abs(moments.means))
         if not suspects.any():
             return None
@@ -95,7 +106,7 @@ class Admission(Rules):
         return question.replace(suspects=suspects, scales=scales, origins=origins)
 
     def histograms(self, rows: Rows, question: Question, stage: Reviewing) -> dict[str, ArrayLike]:
-        """The histograms of the first suspects."""
+        """Return a site's histograms and power sums for as many of the suspect cells as fit into one answer."""
         chosen = np.argwhere(stage.suspects)[:_HISTOGRAMS]
         cells = np.zeros((len(chosen), rules.CELLS), np.int64)
         powers = np.zeros((len(chosen), 2))
@@ -129,7 +140,7 @@ class Admission(Rules):
         return question.replace(suspects=suspects, verdicts=verdicts)
 
     def fine_histograms(self, rows: Rows, question: Question, stage: Ranking) -> dict[str, ArrayLike]:
-        """The histograms of each ranked column in each group, and in all groups together."""
+        """Return a site's histograms for the search for quartiles, for each group and for all groups together."""
         searched = stage.searched
         grids = stage.grids
         shape = stage.searched.shape
@@ -144,7 +155,10 @@ class Admission(Rules):
         return {"cells": cells, **variation(question, cells, varying)}
 
     def search(self, question: Question, totals: Arrays, counts: Mapping[str, Counts]) -> Question:
-        """The next question of the search. At its end, the question has `quartiles`, with NaN for withheld ones."""
+        """Return the next question in the search for quartiles, which refines each grid until it is fine enough.
+
+        The last question has the array `quartiles`, with NaN for those that are withheld.
+        """
         present, missing = np.array([parts_of(each, counts[each.name]) for each in self.sums.ranked]).transpose(2, 0, 1)
         if "searched" not in question:
             few = np.array([self.sums.by_column(question["few"])[each.name][:, 0] for each in self.sums.ranked])
@@ -168,7 +182,10 @@ class Admission(Rules):
         return without(question, "searched", "grids").replace(quartiles=found, ranks_of_few=of_few.any(axis=1))
 
     def _may_describe(self, counts: Counts) -> NDArray[np.bool_]:
-        """The groups whose mean and deviation show no small count. If there are only CODES, they show all of theirs."""
+        """Return a mask of the groups whose mean and standard deviation would not reveal a small count.
+
+        If a column has no other values than CODES, its moments reveal the count of each code.
+        """
         codes = counts[:, :-2]
         others = counts[:, -2:-1]
         present = counts[:, :-1].sum(axis=1, keepdims=True)
@@ -177,5 +194,8 @@ class Admission(Rules):
 
 
 def _with_total(shown: Mask, present: Counts) -> Mask:
-    """Adds a column for all groups together, which would tell of a group that has values and is not shown."""
+    """Append a column for the total of all groups to the mask `shown`.
+
+    The total is only shown if every group with values is, because subtraction would otherwise reveal a hidden group.
+    """
     return np.column_stack([shown, (shown | (present == 0)).all(axis=1) & shown.any(axis=1)])

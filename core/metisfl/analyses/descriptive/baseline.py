@@ -77,7 +77,10 @@ class Table(BuiltIn):
         return self._admission.review(question, moments) or self._results.result(question, totals, moments)
 
     def _surveyed(self, question: Question, totals: Arrays) -> Question:
-        """Adds the verdicts of the first total. A question that release 0.3.0 has stored lacks them at any stage."""
+        """Return the question with the verdicts of the first total, adding them if it has none.
+
+        This is checked at every stage, because a question that release 0.3.0 has stored never has them.
+        """
         if "verdicts" in question:
             return question
         return question.replace(**self._admission.surveyed(question, totals))

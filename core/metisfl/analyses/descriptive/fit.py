@@ -1,4 +1,4 @@
-"""The counts, means and deviations of a baseline table. It knows no thresholds."""
+"""Computes the counts, means and standard deviations of a baseline table. It applies no disclosure thresholds."""
 
 from __future__ import annotations
 
@@ -25,7 +25,10 @@ Mask: TypeAlias = NDArray[np.bool_]
 
 @dataclass(frozen=True)
 class Moments:
-    """Arrays of shape (numeric columns, groups). Only the `wanted` cells have values."""
+    """The means and standard deviations of a table, with the shape (numeric columns, groups).
+
+    Only the `wanted` cells have values.
+    """
 
     wanted: Mask
     means: Floats
@@ -49,7 +52,7 @@ class TableSums:
 
     @cached_property
     def ranked(self) -> list[ColumnSpec]:
-        """The numbers that get quartiles."""
+        """The numeric columns for which the analysis asks for medians and quartiles."""
         return [column for column in self.numbers if column.name in (self.spec.medians or ())]
 
     def counts(self, rows: Rows) -> dict[str, Any]:
@@ -76,7 +79,12 @@ class TableSums:
         return moments * stage.wanted
 
     def moments(self, question: Question, totals: Arrays, wanted: Mask) -> Question | Moments:
-        """The moments, or the question that asks for their sums."""
+        """Return the means and standard deviations of the `wanted` cells, or the next question if sums are still
+        needed.
+
+        If a deviation is too small beside its mean for float64, the sums are requested once more, centred near the
+        means.
+        """
         counts = self.counts_by_column(totals)
         shape = wanted.shape
         if wanted.any() and "wanted" not in question:
@@ -115,5 +123,8 @@ class TableSums:
 
 
 def parts_of(column: ColumnSpec, counts: Counts) -> Counts:
-    """The counts that a table shows, with the missing values last. A number has one for all its values."""
+    """Return a column's counts as the table shows them, with the missing values last.
+
+    A numeric column has a single count for all values that are present.
+    """
     return np.column_stack([counts[:, :-1].sum(axis=1), counts[:, -1]]) if column.is_number else counts

@@ -27,8 +27,10 @@ def histogram(values: Floats, grid: Floats) -> Counts:
 
 
 def finer(counts: Counts, grid: Floats) -> Floats:
-    """A grid with 100 to 1,000 steps between the quartiles, or this one if it is as fine. Sites see the centre, so it
-    has few digits."""
+    """Return a finer grid, with 100 to 1,000 steps between the outer quartiles, or `grid` if it is already that fine.
+
+    The centre is rounded, because sites see it.
+    """
     cells = counts.cumsum().searchsorted(_ranks(counts))
     low, high = _edges(grid)[[cells.min() - 1, cells.max()]]
     # Where the quartiles are equal, the search ends at twelve digits.
@@ -40,8 +42,11 @@ def finer(counts: Counts, grid: Floats) -> Floats:
 
 
 def differ_in_scale(counts: Counts) -> bool:
-    """Whether a positive quartile is so small beside the upper one that their common step leaves it hardly a digit.
-    `counts`: of the first grid. Values that can be negative, such as changes, may well be near 0."""
+    """Return whether a positive quartile is so much smaller than the upper one that rounding leaves it hardly a digit.
+
+    All quartiles are rounded to the same step. `counts` is the histogram on the first, logarithmic grid. The result is
+    False if the lower quartile is negative, because values such as changes may well be near 0.
+    """
     cells = counts.cumsum().searchsorted(_ranks(counts)[:, 0])
     if cells[0] <= _REACH:
         return False
@@ -50,7 +55,7 @@ def differ_in_scale(counts: Counts) -> bool:
 
 
 def of(counts: Counts, grid: Floats, min_count: int, *, shows_count: bool) -> list[float]:
-    """The three quartiles, with NaN for withheld ones, and the largest step to which one is rounded.
+    """Return the three quartiles of a histogram, with NaN for withheld ones, followed by the largest rounding step.
 
     A quartile that falls between two rows is their mean, as in SAS and Stata. That tells of the number of rows, so it
     is the lower one unless the table `shows_count`. A value that few rows have is rounded to at most a tenth of its
@@ -89,7 +94,10 @@ def _edges(grid: Floats) -> Floats:
 
 
 def _ranks(counts: Counts) -> Counts:
-    """Shape (3, 2): the two rows, from 1, between which each quartile lies. They differ if a quarter ends there."""
+    """Return the ranks, from 1, of the two rows between which each quartile lies, with the shape (3, 2).
+
+    Both ranks are equal unless the quartile falls exactly between two rows.
+    """
     quarters = counts.sum() * np.arange(1, 4)
     return np.column_stack([(quarters + 3) // 4, quarters // 4 + 1])
 

@@ -70,7 +70,10 @@ def _cell(line: Characteristic, cell: Cell, rows: int | None) -> Cell:
 
 
 def _moments(line: Characteristic, cell: Cell, rows: int | None) -> _Moments | None:
-    """Return None if the cell is hidden. A share p has the deviation √(p·(1 - p))."""
+    """Return the ranges in which a cell's true mean and standard deviation lie, or None if the cell is hidden.
+
+    For a count, the mean is its share p, and the deviation is √(p·(1 - p)).
+    """
     if not rows:
         return None
     if line.kind != "Number":

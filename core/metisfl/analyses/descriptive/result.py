@@ -36,6 +36,7 @@ class Results(Rules):
         self.sums = sums
 
     def result(self, question: Question, totals: Arrays, found: Moments) -> TableResult:
+        """Build the table from the totals and the moments, hiding the cells that would reveal a few rows or sites."""
         sizes = totals["sizes"]
         counts = self.sums.counts_by_column(totals)
         moments = zip(found.wanted, found.means, found.deviations, strict=True)
@@ -63,7 +64,10 @@ class Results(Rules):
         )
 
     def with_rounded_counts(self, result: TableResult, question: Question, totals: Arrays) -> TableResult:
-        """Adds the large counts that are hidden only to protect a small one, rounded and marked, and the ranges."""
+        """Return the table with rounded counts in place of the large ones that were hidden only to protect a small one.
+
+        The statistics that depend on a rounded count become ranges.
+        """
         counts = self.sums.counts_by_column(totals)
         few = self.sums.by_column(question["few"])
         lines = []
@@ -119,6 +123,10 @@ class Results(Rules):
         means: Floats,
         deviations: Floats,
     ) -> Iterator[Characteristic]:
+        """Yield the table's line for a numeric column, and a line for its missing values if it has any.
+
+        If a cell's count is hidden, its mean and standard deviation are rounded.
+        """
         parts = parts_of(column, counts)
         present, missing = zip(*map(self._cells, parts, few, left_out), strict=True)
         cells = []
@@ -128,8 +136,8 @@ class Results(Rules):
             if not wanted[index]:
                 cells.append(Cell(count=cell.count))
             elif cell.count is None:
-                # Values are often multiples of a unit, and then the exact mean fits only the true count.
-                # `ranges` infers this step from the cell.
+                # Round the moments, because values are often multiples of a unit, and the exact mean would then reveal
+                # the hidden count. `ranges` infers this rounding step from the cell.
                 unit = max(2 * deviation, 1.0 if counts[index, -2] == 0 else 0.0)
                 step = 2 * unit / int(parts[index].sum())
                 cells.append(Cell(mean=rounded(mean, step), deviation=rounded(deviation, step), rounded=True))
@@ -145,7 +153,10 @@ class Results(Rules):
         yield from _missing(column, missing)
 
     def _cells(self, counts: Counts, few: Mask, is_left_out: bool) -> list[Cell]:
-        """The parts of one group, whose size is shown. `few`: the values that too few sites have."""
+        """Return the cells for one column's counts in one group, hiding those that may not be shown.
+
+        `few` marks the values that too few sites have.
+        """
         if is_left_out:
             return [Cell()] * len(counts)
         size = int(counts.sum())
@@ -161,11 +172,12 @@ class Results(Rules):
     def _problems(
         self, question: Question, sizes: Counts, counts: Mapping[str, Counts], lines: list[Characteristic]
     ) -> Iterator[Problem]:
+        """Yield the problems that explain why groups, cells or means of the table are hidden or rounded."""
         yield from self._group_problems(question, sizes)
         limit = self.min_count
         shown = ~(self.analysis.small(sizes) | question["few_groups"])
         verdicts = dict(zip((each.name for each in self.sums.numbers), question["verdicts"], strict=True))
-        # A small count is hidden anyway, and that is the reason given.
+        # Blame too few sites only for cells whose count is not small, because a small count is hidden anyway.
         of_sites = {}
         for column, few in zip(self.analysis.variables, self.sums.by_column(question["few"]).values(), strict=True):
             is_small = self.analysis.small(parts_of(column, counts[column.name])[:, :-1])
@@ -207,6 +219,7 @@ class Results(Rules):
     def _quartile_problems(
         self, question: Question, groups: list[Group], lines: list[Characteristic]
     ) -> Iterator[Problem]:
+        """Yield the problems that explain why medians or quartiles are hidden or coarsely rounded."""
         of_sites = [
             each.name for each, few in zip(self.sums.ranked, question.get("ranks_of_few", ()), strict=True) if few
         ]

@@ -16,14 +16,20 @@ from metisfl.analyses.interface import Question
 
 @dataclass(frozen=True)
 class Counting:
-    """Sites send counts. Those of release 0.3.0 cannot add a survey for the rules on disclosure."""
+    """The stage in which sites send counts.
+
+    With `with_survey`, they add the flags for the disclosure rules, which sites of release 0.3.0 cannot.
+    """
 
     with_survey: bool
 
 
 @dataclass(frozen=True)
 class Ranking:
-    """Sites send histograms for the quartiles of the `searched` cells. The last group is that of all rows."""
+    """The stage in which sites send histograms for the quartiles of the `searched` cells.
+
+    The last group is that of all rows.
+    """
 
     searched: NDArray[np.bool_]
     grids: Floats
@@ -31,7 +37,7 @@ class Ranking:
 
 @dataclass(frozen=True)
 class Summing:
-    """Sites send the moments of the `wanted` cells around their centres."""
+    """The stage in which sites send the moments of the `wanted` cells around their centres."""
 
     wanted: NDArray[np.bool_]
     centres: Floats
@@ -39,7 +45,7 @@ class Summing:
 
 @dataclass(frozen=True)
 class Reviewing:
-    """Sites send histograms of the cells that a few rows or sites may make up."""
+    """The stage in which sites send histograms of the cells that a few rows or sites may dominate."""
 
     suspects: NDArray[np.bool_]
     origins: Floats

@@ -33,6 +33,7 @@ class WeightedTable(Table):
             refuse_small(effective_rows(self._weight_sums(rows, 0, 1)), min_count, "effective rows in a group")
 
     def contribute(self, rows: Rows, question: Question) -> Mapping[str, ArrayLike]:
+        """Return a site's sums for the unweighted table, and also the weighted sums once the question has `weighed`."""
         sums = dict(super().contribute(rows, question))
         if "weighed" not in question:
             return sums
@@ -58,6 +59,7 @@ class WeightedTable(Table):
         return sums | {"weights": self._weight_sums(rows, 0, 1), "weighted_moments": moments, "weighted_cells": cells}
 
     def exact_step(self, question: Question, totals: Arrays) -> Question | TableResult:
+        """Finish the unweighted table, ask for the weighted sums, and then return the table with its weighted cells."""
         result = super().exact_step(question, totals)
         if isinstance(result, Question):
             return result
@@ -86,7 +88,7 @@ class WeightedTable(Table):
         return result.model_copy(update={"groups": groups, "characteristics": lines, "problems": problems})
 
     def _shown_moments(self, result: TableResult) -> Floats:
-        """Return the question's array `weighed`."""
+        """Return the means and standard deviations that the table shows exactly, as the question's array `weighed`."""
         cells = [cell for line in result.characteristics if line.kind == "Number" for cell in line.cells]
         moments = []
         for cell in cells:
@@ -108,6 +110,7 @@ class WeightedTable(Table):
         return found
 
     def _weighted(self, result: TableResult, line: Characteristic, at: int, question: Question, totals: Arrays) -> Cell:
+        """Return the weighted cell of a line in the group with index `at`, or an empty cell if it has to be hidden."""
         column = self.declared[line.column]
         min_count = self.table.min_count
         if column.values:

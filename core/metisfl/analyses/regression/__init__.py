@@ -1,1 +1,1 @@
-"""Glm and Cox. `analysis` leads through `admit`, `fit` and `result`."""
+"""Glm and Cox regression. `analysis` runs them, using `admit`, `fit` and `result` in turn."""

@@ -1,4 +1,7 @@
-"""Decides whether a model may be fitted. A filter on the result would not do, because sites see the coefficients."""
+"""Decides whether a model may be fitted without revealing a few persons or sites.
+
+Filtering the result would not be enough, because sites see the coefficients during the fit.
+"""
 
 from __future__ import annotations
 
@@ -53,7 +56,10 @@ class Admission(Rules):
         self.description = Description(model)
 
     def check(self, rows: Rows, min_count: int) -> None:
-        """Raises AnalysisError if a site without masks would show a few of its rows."""
+        """Apply the disclosure rules to a site's own rows if its answers are not masked.
+
+        Raises AnalysisError if its sums would reveal a few rows.
+        """
         if self.analysis.masked or min_count == 1:
             return
         sums = self.description.counts(rows) | self.description.describe(rows)
@@ -73,7 +79,7 @@ class Admission(Rules):
                 refuse_small(1, min_count, f"{self._units} that dominate {combination}")
 
     def survey(self, rows: Rows, question: Question) -> dict[str, ArrayLike]:
-        """The parts of the first sum that count sites."""
+        """Return the flags with which a site tells, in the first sum, to which outcome groups it contributes."""
         counts = {name: np.asarray(count) for name, count in self.description.counts(rows).items()}
         adds_to_sums = not self.model.is_stratified or self.model.informs(rows)
         return presence(question, outcomes=np.array(self.model.outcome_groups(counts)) * adds_to_sums)
@@ -112,9 +118,11 @@ class Admission(Rules):
         return None
 
     def coding(self, question: Question, totals: Arrays) -> Coding:
-        """Which values are absent, and which are rare and only lose their own coefficient.
+        """Return the coding of the model's columns, which marks their values as common, absent or rare.
 
-        That needs the review, and a column that is in no interaction or spline. Other rare values are an `obstacle`.
+        A rare value can stay in the model, with its coefficient hidden, if all sites can take part in the design review
+        and its column is in no interaction or spline. Any other rare value is reported by `obstacle`, and prevents the
+        fit.
         """
         design = self.model.design
         states = {}
@@ -141,7 +149,7 @@ class Admission(Rules):
         return None
 
     def start_of_review(self, question: Question) -> Mapping[str, int]:
-        """The arrays that begin the review, if a rule needs it and all sites can answer it."""
+        """Return the arrays that start the design review, or none if no rule needs it or a site cannot answer it."""
         if MIN_SITES in question and (counts_sites(question) or self.min_count > 1):
             return design_review.START
         return {}
@@ -164,7 +172,9 @@ class Admission(Rules):
         )
 
     def review(self, stage: Reviewing, totals: Arrays) -> Question | Problem:
-        """The next question of the review or the first of the fit, or why there is no model."""
+        """Advance the design review, and return its next question, the first question of the fit, or why there is no
+        model.
+        """
         question = stage.question
         found = None
         unshown = self._unshown(stage)
@@ -225,8 +235,11 @@ class Admission(Rules):
         return listed(names), names
 
     def _cell_counts(self, design: Floats, outcome: Floats, persons: NDArray[np.intp] | None) -> dict[str, ArrayLike]:
-        """The rows without and with an event in each cell, unless the site alone has more cells than a saturated model.
-        These counts then follow from the sums of the fit anyway."""
+        """Count a site's rows without and with an event in each cell, which is a set of rows with equal terms.
+
+        All counts are 0 if the site alone has more cells than the model has terms, because the model then cannot be
+        saturated. For a saturated model, the counts reveal nothing that the sums of the fit would not.
+        """
         counts, distinct = np.zeros((2, 2, _CELLS), np.int64)
         left = np.arange(len(outcome))
         for _ in range(len(design)):
@@ -285,7 +298,7 @@ class Admission(Rules):
 
     @property
     def _units(self) -> str:
-        """What minCount counts."""
+        """The unit that minCount counts, for messages: "persons" with clustered errors, and otherwise "rows"."""
         return "persons" if self.model.errors is Errors.CLUSTERED else "rows"
 
     def _shows_small_cell(self, totals: Arrays, coding: Coding) -> bool:
@@ -308,8 +321,10 @@ class Admission(Rules):
         return bool(self.analysis.small([events * (self.model.has_events or is_share), others * is_share]).any())
 
     def _rare(self, totals: Arrays, min_count: int) -> Iterator[str]:
-        """Categories with a rare value, and numbers in which all but a few rows have the same code. Also
-        interactions with a rare cell."""
+        """Yield the names of the columns and interactions that have a value or cell with fewer than `min_count` rows.
+
+        A numeric column is included if all but a few of its rows have the same one of CODES.
+        """
         cells = (name.removeprefix("cells of ") for name in totals if name.startswith("cells of "))
         found = [name for name in cells if is_small(totals[f"cells of {name}"], min_count).any()]
         yield from found
@@ -320,7 +335,11 @@ class Admission(Rules):
 
 
 class PiecewiseAdmission(Admission):
-    """Also judges the events and the time at risk in each piece of a shared baseline, which its sums contain."""
+    """Decides whether a Cox model with a shared baseline may be fitted.
+
+    It also checks the events and the persons at risk in each piece of the baseline, because the sums of the fit reveal
+    them.
+    """
 
     model: PiecewiseCox
 
@@ -337,6 +356,7 @@ class PiecewiseAdmission(Admission):
         return super().survey(rows, question) | presence(question, pieces=self.model.piece_counts(rows)[0])
 
     def obstacle(self, question: Question, totals: Arrays, coding: Coding) -> Problem | None:
+        """Return why no model may be fitted, also if a piece of the baseline has too few events, persons or sites."""
         if (problem := super().obstacle(question, totals, coding)) is not None:
             return problem
         lacking = (totals["piece_events"] < self.min_count) | (totals["piece_times"] <= 0)

@@ -110,7 +110,7 @@ class Regression(BuiltIn):
         return result.model_copy(update={"terms": list(compress(result.terms, ~is_needless))})
 
     def _own_part(self, rows: Rows, stage: Fitting) -> dict[str, ArrayLike]:
-        """A site's part of the heterogeneity."""
+        """Fit the model to a site's rows alone, and return the site's sums for the test of heterogeneity."""
         if "own_estimates" not in rows.cache:
             rows.cache["own_estimates"] = self._fitter.alone(rows, stage.coding)[:, self.model.has_intercept :]
         sums = heterogeneity.contribute(rows.cache["own_estimates"], stage.question)

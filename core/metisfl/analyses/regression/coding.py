@@ -32,11 +32,18 @@ class Coding:
     """
 
     def __init__(self, design: Design, states: Mapping[str, NDArray[Any]], *, has_intercept: bool) -> None:
+        """Derive the terms and their masks from `states`, which marks each value of a column as common, absent or
+        rare.
+        """
         self.states = states
         self._design = design
         self._has_intercept = has_intercept
         self.terms = list(design.terms)
-        """The terms of the result. The one that a new reference no longer needs stands for the first declared value."""
+        """The terms of the result.
+
+        If a category has a new reference value, the term of that value is reused for the first declared value, which
+        was the reference before.
+        """
         if has_intercept:
             self.terms.insert(0, Term(name="Intercept"))
         self.dropped = np.zeros(len(self.terms), np.bool_)
@@ -46,7 +53,7 @@ class Coding:
         self.hidden = np.zeros_like(self.dropped)
         """The terms whose coefficients rest on a rare value."""
         self.change = np.eye(len(self.terms))
-        """Turns the coefficients of the declared design into those of `terms`."""
+        """The matrix that turns the coefficients of the declared design into those of `terms`."""
         for name in states:
             if design.columns[name].is_number:
                 self._code_numeric(name)
@@ -64,7 +71,7 @@ class Coding:
 
     @property
     def arrays(self) -> dict[str, NDArray[Any]]:
-        """What a question holds of the coding."""
+        """The arrays that store this coding in a question."""
         return {STATES + name: states for name, states in self.states.items()}
 
     @property
@@ -76,7 +83,10 @@ class Coding:
         return int(np.argmax(self.states[column] == COMMON)) if column in self.states else 0
 
     def rare_combinations(self, centre: Floats, scale: Floats) -> Floats:
-        """For each rare value, the combination of a constant and the scaled terms that is 0 in all other rows."""
+        """Return a linear combination for each rare value that is 0 in all rows without that value.
+
+        Each line of the result has the coefficients of a constant and of the scaled terms.
+        """
         lines = np.eye(len(self._design.terms) + 1)
         constant = lines[0]
         terms = lines[int(not self._has_intercept) :]
@@ -92,7 +102,7 @@ class Coding:
         return np.array(found).reshape(-1, len(lines))
 
     def _places(self, column: str) -> dict[int, int]:
-        """The terms in which a column occurs, each with the index of its value."""
+        """Map the index of each term in which a column occurs to the index of the column's value in that term."""
         parts = enumerate(self._design.parts, self._has_intercept)
         return {at: values[column] for at, values in parts if column in values}
 

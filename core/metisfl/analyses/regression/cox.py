@@ -50,12 +50,16 @@ class _Stratum:
         self.fractions = (np.arange(len(self.events)) - self.starts[self.tie]) / self.sizes[self.tie]
 
     def at_risk(self, values: Floats) -> Floats:
-        """For each event, the sum over the rows at risk, less Efron's fraction of the sum over the tied events."""
+        """Return, for each event, the sum of `values` over the rows at risk, less Efron's fraction of the tied
+        events' sum.
+        """
         tied = np.add.reduceat(values[self.events], self.starts)
         return np.asarray(values.cumsum()[self.ends][self.tie] - self.fractions * tied[self.tie])
 
     def while_at_risk(self, values: Floats) -> Floats:
-        """The transpose of `at_risk`: for each row, the sum over the events for which it is at risk."""
+        """Return, for each row, the sum of `values` over the events for which it is at risk: the transpose of
+        `at_risk`.
+        """
         sums = np.zeros(len(self.weights))
         sums[self.ends] = np.add.reduceat(values, self.starts)
         sums = sums[::-1].cumsum()[::-1]
@@ -66,8 +70,11 @@ class _Stratum:
         return np.asarray((np.add.reduceat(values, self.starts) / self.sizes)[self.tie])
 
     def trend(self, pooled_curve: Callable[[Floats], Floats] | None) -> Floats:
-        """For each event, one half less the Kaplan-Meier estimate just before it. Without a pooled curve, that is the
-        site's own estimate, which says nothing about when events happened."""
+        """Return the time trend for the test of proportional hazards: 0.5 minus the survival just before each event.
+
+        The survival comes from `pooled_curve` if that is given. Otherwise, it is the site's own Kaplan-Meier estimate,
+        which depends only on the order of the times.
+        """
         if pooled_curve is not None:
             return 0.5 - pooled_curve(self.event_times)
         factors = (1 - self.sizes / (self.ends + 1))[::-1]
@@ -76,7 +83,12 @@ class _Stratum:
     def derivatives(
         self, beta: Floats, trend: Floats | None, *, with_meat: bool
     ) -> tuple[float, Floats, Floats, Floats]:
-        """Likelihood, score, information and meat. With a `trend`, those of each term times the trend follow."""
+        """Return the partial log-likelihood at `beta`, its score, its information, and the meat of the sandwich
+        estimator.
+
+        With a `trend`, the arrays also cover a second set of terms: each term multiplied by the trend. The meat is 0
+        unless `with_meat` is true.
+        """
         size = len(beta) * (1 if trend is None else 2)
         meat = np.zeros((size, size))
         if not len(self.events):
@@ -145,7 +157,11 @@ class Hazards(Model):
         return self.reader.times(rows)
 
     def split(self, score: Floats, information: Floats, size: int) -> dict[str, ArrayLike]:
-        """The parts of an answer. The first `size` coefficients are those of the model itself."""
+        """Split a score and an information matrix into the named arrays of an answer.
+
+        The first `size` coefficients are the model's. If there are more, the whole arrays are also sent, for the test
+        of proportional hazards.
+        """
         sums: dict[str, ArrayLike] = {"score": score[:size], "information": triangle(information[:size, :size])}
         if len(score) > size:
             sums |= {"trend_score": score, "trend_information": triangle(information)}

@@ -1,4 +1,4 @@
-"""The counts and moments of a model's columns, which the first query asks for. It knows no thresholds."""
+"""Computes the counts and moments of a model's columns for the first query. It applies no disclosure thresholds."""
 
 from __future__ import annotations
 
@@ -56,7 +56,10 @@ class Description:
         return dict(rows.cache["counts"])
 
     def describe(self, rows: Rows) -> dict[str, ArrayLike]:
-        """A site's part of the first sum. `levels` counts the values of categories, and the CODES of numbers."""
+        """Return a site's counts and moments for the first query.
+
+        `levels` counts each value of the categories, and each of CODES in the numeric columns.
+        """
         columns = [(column, self.reader.values(rows, column.name)) for column in self.described]
         sums: dict[str, ArrayLike] = {
             "levels": np.concatenate([_levels(column, values) for column, values in columns]),
@@ -114,8 +117,11 @@ class Description:
         return sums
 
     def _rarer_outcome(self, rows: Rows) -> list[int]:
-        """The rows, the persons and the effective rows with the outcome that is rarer at this site. A model with site
-        intercepts rests on these: the events of a site that has no other rows add nothing."""
+        """Count the rows, the persons and the effective rows that have the outcome which is rarer at this site.
+
+        These limit what the site adds to a model with site intercepts. For example, a site whose rows all have an event
+        adds nothing.
+        """
         has_event = self.model.outcome(rows) != 0
         weights = self.reader.weights(rows)
         sizes = [

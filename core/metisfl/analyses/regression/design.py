@@ -27,10 +27,10 @@ class Design:
 
         self.columns = {each.column: declared[each.column] for some in self._entries.values() for each in some}
         self.parts = [parts for factors in self._entries.values() for parts in self._parts(factors)]
-        """For each term, its columns with the index of each one's value."""
+        """For each term, a map from the columns that it uses to the index of each column's value."""
 
         self.plain = [declared[factors[0].column] for factors in self._entries.values() if is_plain(factors)]
-        """The columns that are terms as they are."""
+        """The columns that are terms by themselves, without a spline or an interaction."""
 
         self.interactions: dict[str, list[ColumnSpec]] = {}
         for entry, factors in self._entries.items():
@@ -67,8 +67,12 @@ class Design:
                 yield entry, np.asarray(cells), int(np.prod(shape))
 
     def groups(self, values: Callable[[str], Floats]) -> Iterator[tuple[str, Iterator[NDArray[np.bool_]]]]:
-        """For each column and each interaction: its name, and the sets of rows that its terms can set apart. These are
-        the values of a category, the rows in which a number differs from one of CODES, and their intersections."""
+        """Yield the name of each column and interaction, with masks of the groups of rows that its terms can
+        distinguish.
+
+        These are the values of a category, the rows in which a number differs from one of CODES, and their
+        intersections.
+        """
 
         def of_column(column: ColumnSpec) -> list[NDArray[np.bool_]]:
             own = values(column.name)
@@ -115,8 +119,11 @@ class Design:
 
 
 def _spline(x: Floats, knots: Sequence[float]) -> list[Floats]:
-    """The restricted cubic spline in Harrell's basis: x itself, and cubic lines that are linear beyond the outer knots,
-    divided by the square of the distance of these knots."""
+    """Return the lines of a restricted cubic spline of `x` in Harrell's basis.
+
+    The first is `x` itself. The others are cubic between the outer knots and linear beyond them, and are divided by the
+    squared distance between those knots.
+    """
     *inner, before_last, last = knots
     *cubes, of_before_last, of_last = (np.maximum(x - knot, 0) ** 3 for knot in knots)
     lines = (

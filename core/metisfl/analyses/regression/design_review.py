@@ -30,7 +30,10 @@ STATE = ("review", "basis", "sizes", "rows", "suspects", "within")
 
 @dataclass(frozen=True)
 class Finding:
-    """A combination of `columns`, a mask of the design's, that a few rows or a few sites make up."""
+    """A linear combination of columns that a few rows, or with `of_sites` a few sites, dominate.
+
+    `columns` is a mask of the design's columns that take part in it.
+    """
 
     columns: NDArray[np.bool_]
     of_sites: bool
@@ -44,7 +47,10 @@ class Unshown:
     """The columns that are not fitted."""
 
     rare: Floats
-    """Shape (rare values, columns): the combinations that a few rows or sites may make up."""
+    """The combinations of columns that isolate each rare value, with the shape (rare values, columns).
+
+    A few rows or sites may dominate them, because their coefficients are hidden.
+    """
 
     def in_basis(self, question: Question) -> Floats:
         """Return the rare combinations in the question's basis, with the shape (rank, rare values).
@@ -99,8 +105,11 @@ def contribute(
 def advance(
     question: Question, totals: Arrays, min_count: int, min_sites: int, unshown: Unshown, *, stratified: bool = False
 ) -> Question | Finding | None:
-    """The next question, a finding, or None if the model may be fitted. `totals` also has the number of `rows`, and
-    of `persons` if these have several."""
+    """Advance the review by one step.
+
+    Returns the next question, a finding, or None if the model may be fitted. Besides the sums of the step, `totals` has
+    the number of `rows`, and of `persons` if a person can have several rows.
+    """
     step = int(question["review"])
     rows = int(totals.get("persons", totals["rows"]))
     if step == _SITES:
@@ -123,7 +132,8 @@ def advance(
         return question.replace(review=step + 1, suspects=suspects)
     if stratified and "within" not in question:
         return question.replace(review=_GRAM, within=1)
-    # Sites come last, because a few rows are also at a few sites, and no consent would help.
+    # Check the sites last. What a few rows dominate is also at a few sites, and must not be reported as a problem that
+    # these sites' consent could solve.
     return question.replace(review=_SITES) if min_sites > 1 else None
 
 
@@ -137,7 +147,10 @@ def varies_at_few_sites(question: Question, totals: Arrays, min_sites: int, unsh
 def of_own_rows(
     design: Floats, min_count: int, persons: NDArray[np.intp] | None = None, weights: Floats | None = None
 ) -> Finding | None:
-    """The whole review at one site. If no site has a finding, all their rows together have none."""
+    """Run the whole review on one site's rows, and return its finding or None.
+
+    If no site has a finding, all their rows together have none.
+    """
     found: Question | Finding | None = Question(**START)
     nothing = Unshown(np.zeros(len(design), np.bool_), np.zeros((0, len(design))))
     rows = design.shape[1] if persons is None else persons.max() + 1

@@ -34,7 +34,7 @@ _CLUSTERS = "cluster sizes by "
 
 
 def pooling_sums(model: Model, score: Floats, information: Floats, stage: Fitting) -> dict[str, ArrayLike]:
-    """A site's part of `confounding`. The first coefficient is an intercept."""
+    """Return a site's sums for the test in `confounding`. The first coefficient must be an intercept."""
     with_terms = model.is_small_enough_to_diagnose and not stage.is_only_pooled
     return site_effects.pooling_sums(score, information, with_terms=with_terms)
 
@@ -42,7 +42,10 @@ def pooling_sums(model: Model, score: Floats, information: Floats, stage: Fittin
 def confounding(
     model: Model, coding: Coding, totals: Arrays, fit: newton.Fit, dispersion: float, remedy: str
 ) -> list[Problem]:
-    """Whether the sites confound a pooled model. `fit` includes the hidden coefficients."""
+    """Return a problem if differences between the sites confound a pooled model, or else an empty list.
+
+    `fit` includes the hidden coefficients. `remedy` is the advice that the message gives.
+    """
     if "site_excess" not in totals:
         return []
     if "meat" in totals:  # Weights and clusters change the variance of a site's score by about this factor.
@@ -68,11 +71,14 @@ def confounding(
 def collinear(
     model: Model, stage: Fitting, estimates: Estimates, *, is_alone: bool
 ) -> tuple[NDArray[np.bool_], list[Problem]]:
-    """The terms that have no estimate for this reason, and the problem.
+    """Return a mask of the terms that have no estimate because they are collinear, and the problem that says so.
 
-    Without a whole column, the fit is that of the other columns. Without only some values of a category, these
-    would become part of its reference, and the related terms would estimate something else than their names say.
-    At a site alone, no related term estimates what it does at the other sites.
+    If a whole column is dropped, the other terms keep their estimates. If only some values of a category are dropped,
+    they merge with its reference. The related terms would then estimate something other than their names say, so they
+    get no estimate either.
+
+    With `is_alone`, which is for the fit of a single site, no related term gets an estimate, because it would not be
+    comparable with those of the other sites.
     """
     fit = estimates.fit
     relations = newton.relations(fit, estimates.information)
@@ -115,7 +121,7 @@ def faults(model: Model, coding: Coding, fit: newton.Fit, totals: Arrays) -> Ite
 
 
 def cluster_sizes(model: Model, rows: Rows, persons: NDArray[np.intp], weights: Floats) -> dict[str, Floats]:
-    """The `power_sums` of the persons' sums of weights, in all and in each of the design's groups."""
+    """Return the `power_sums` of the persons' total weights, for all rows and for each group of the design."""
 
     def sums(chosen: NDArray[np.bool_] | slice) -> Floats:
         return power_sums(np.bincount(persons[chosen], weights[chosen]).astype(np.float64))

@@ -25,7 +25,7 @@ _STEP_LENGTHS = (2, 1, 1 / 2, 1 / 4, 1 / 16, 1 / 256)
 
 
 def fit(sums_at: Callable[[Floats], Arrays], beta: Floats, kept: NDArray[np.bool_]) -> tuple[Floats, Floats] | None:
-    """The coefficients and their covariance, or None if there is no convergence.
+    """Maximise the penalised likelihood, and return the coefficients and their covariance, or None without convergence.
 
     `sums_at` gives the likelihood, the score and the triangle of the information at some coefficients. The search
     starts at `beta`, and changes only the coefficients that are `kept`.

@@ -1,4 +1,7 @@
-"""Fits a model by Newton's method: a site's sums, and the controller's step. It knows no thresholds."""
+"""Fits a model by Newton's method: computes a site's sums, and the controller's step.
+
+It applies no disclosure thresholds.
+"""
 
 from __future__ import annotations
 
@@ -23,7 +26,10 @@ from metisfl.analyses.regression.stages import (
 _LARGEST_SUM = 1e60
 
 _ROWS_PER_OWN_TERM = 3
-"""With fewer, a site's own standard errors are too uncertain to weight its estimates."""
+"""The fewest rows for each term with which a site fits its own model.
+
+With fewer, its standard errors are too uncertain to weight its estimates.
+"""
 
 
 class Fitter:
@@ -39,7 +45,8 @@ class Fitter:
         """Return a site's sums at the question's coefficients."""
         with np.errstate(all="ignore"):
             sums = self.model.derivatives(self._prepared(rows, stage.scaling), stage)
-        # A site that dropped out would reveal its sums, as the difference of two totals.
+        # On an overflow, answer with zeros and a flag instead of failing. If the site dropped out, the difference of
+        # two totals would reveal its sums.
         overflow = not all((np.abs(each) < _LARGEST_SUM).all() for each in sums.values())
         if overflow:
             sums = {name: np.zeros_like(each) for name, each in sums.items()}
@@ -48,7 +55,10 @@ class Fitter:
         return self.description.counts(rows) | self.model.repeated_counts(rows) | sums | {"overflow": int(overflow)}
 
     def advance(self, stage: Fitting, totals: Arrays) -> Question | newton.Fit | None:
-        """The next question, the fit, or None if it does not converge."""
+        """Take one step of Newton's method, and return the next question, the fit, or None if it does not converge.
+
+        After convergence, one `final` question follows if robust errors or diagnostics need more sums.
+        """
         floor = 0.0
         if self.model.is_stratified:
             floor = 1e-3 * float(totals["events" if self.model.has_events else "rows"])
@@ -92,7 +102,10 @@ class Fitter:
         return own
 
     def _penalised(self, rows: Rows, start: Fitting, fit: newton.Fit) -> Floats:
-        """Fit like `alone`, by Firth's method. The errors are never robust ones, which vanish without events."""
+        """Return a site's own estimates and standard errors by Firth's method, in the same shape as `alone`.
+
+        The errors are always model-based, because robust errors are 0 in a group without events.
+        """
         if rows.weights is not None:  # The information must not count a row several times.
             weights = self.model.reader.weights(rows)
             rows = replace(rows, weights=rows.weights * weights.sum() / (weights @ weights), cache={})
@@ -108,7 +121,7 @@ class Fitter:
         return np.array([units @ beta, np.sqrt((units @ covariance @ units.T).diagonal())])
 
     def _units(self, stage: Fitting) -> Floats:
-        """`Model.units`, for coefficients that begin with the hidden ones."""
+        """Return the matrix `Model.units`, with leading columns of zeros for the hidden coefficients."""
         return np.pad(self.model.units(stage), ((0, 0), (self.model.hidden_coefficients, 0)))
 
     def _own_coding(self, coding: Coding, totals: Arrays) -> Coding:

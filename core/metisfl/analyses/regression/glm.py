@@ -31,10 +31,16 @@ _BLOCK_ROWS = 4096
 """The number of rows that are processed at once, so that their terms fit into the processor's cache."""
 
 _OVERDISPERSED = 1.5
-"""Pearson's χ² for each degree of freedom. Standard errors are then a fifth too small."""
+"""The value of Pearson's χ² per degree of freedom above which counts are overdispersed.
+
+Standard errors are then a fifth too small.
+"""
 
 _ROWS_PER_SITE = 20
-"""With n rows at each site, intercepts inflate the coefficients of a logistic model by about 1 / n."""
+"""The average number of rows per site below which a logistic model with site intercepts reports a problem.
+
+With n rows at each site, the intercepts inflate its coefficients by about 1 / n.
+"""
 
 _LABELS = {
     Family.BINOMIAL: ("Logistic regression", "Odds ratio"),
@@ -138,6 +144,7 @@ class Glm(Model):
         return newton.start(beta)
 
     def prepare(self, rows: Rows, design: Floats) -> _Prepared:
+        """Return the arrays and sums of a site that stay the same in every step of the fit."""
         outcome = self.outcome(rows)
         saturated = 0.0
         if self.family is Family.POISSON:
@@ -160,6 +167,10 @@ class Glm(Model):
         )
 
     def derivatives(self, prepared: _Prepared, stage: Fitting) -> dict[str, ArrayLike]:
+        """Return a site's log-likelihood, score and information at `stage.beta`, and the sums for diagnostics.
+
+        With site intercepts, the site first solves for its own intercept, and eliminates it from the sums.
+        """
         outcome = prepared.outcome
         design = prepared.design
         if self.family is Family.GAUSSIAN:
@@ -202,6 +213,7 @@ class Glm(Model):
         return sums
 
     def estimates(self, stage: Fitting, totals: Arrays, fit: newton.Fit) -> Estimates:
+        """Convert the converged fit to the units of the terms, and return it with its covariance and its problems."""
         rows = int(totals["rows"])
         deviance = max(-2 * float(totals["likelihood"]), 0.0)
         freedom = rows - parameters(totals, fit, self)

@@ -21,7 +21,10 @@ from metisfl.disclosure import sites
 _SITES, _MOMENTS, _RANDOM = range(3)
 
 LEAST_SITES = 4
-"""The sums are six equations, which give the estimates and the errors of three sites."""
+"""The fewest sites whose estimates may be compared.
+
+The sums give six equations, from which the estimates and the standard errors of three sites could be solved.
+"""
 
 
 def contribute(own: Floats, question: Question) -> dict[str, ArrayLike]:

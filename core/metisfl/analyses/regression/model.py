@@ -1,4 +1,4 @@
-"""What a kind of regression defines: its outcome, its likelihood and its estimates. It knows no thresholds."""
+"""The interface of a kind of regression: its outcome, likelihood and estimates. It applies no disclosure thresholds."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ from metisfl.api.analyses import HazardsTest, Problem, Term
 from metisfl.spec.analyses import Errors
 
 MOST_DIAGNOSED = 80
-"""With more terms, the matrices of diagnostics would not fit into an answer."""
+"""The most terms of a model with diagnostics. With more, their matrices would not fit into an answer."""
 
 
 @dataclass(frozen=True)
@@ -40,7 +40,7 @@ class Estimates:
     covariance: Floats
     fit: newton.Fit
     information: Floats
-    """Like `fit`, it belongs to the scaled terms, without the hidden coefficients."""
+    """The information matrix. Like `fit`, it refers to the scaled terms, without the hidden coefficients."""
 
     problems: list[Problem]
     fields: dict[str, Any]
@@ -86,12 +86,15 @@ class Model(ABC):
         """The outcome of the used rows."""
 
     def summed(self, rows: Rows, scaling: Scaling) -> dict[str, Floats]:
-        """By name, the numbers beside the terms whose sums a result shows. They are reviewed with the terms."""
+        """Return the columns other than the terms whose sums the result shows, such as a count outcome, by name.
+
+        The design review checks them together with the terms.
+        """
         return {}
 
     @abstractmethod
     def prepare(self, rows: Rows, design: Floats) -> Any:
-        """What `derivatives` needs in every step. `design`: scaled, of shape (terms, used rows)."""
+        """Compute what `derivatives` needs in every step. `design` is scaled, and has the shape (terms, used rows)."""
 
     @abstractmethod
     def derivatives(self, prepared: Any, stage: Fitting) -> dict[str, ArrayLike]:
@@ -99,18 +102,18 @@ class Model(ABC):
 
     @abstractmethod
     def begin(self, totals: Arrays) -> dict[str, Any]:
-        """The arrays of the second question, from the first total: `newton.start`, and others."""
+        """Return the arrays that start the fit, such as the initial coefficients, from the total of the first query."""
 
     @abstractmethod
     def estimates(self, stage: Fitting, totals: Arrays, fit: newton.Fit) -> Estimates:
-        """The estimates, from the total at which the fit has converged."""
+        """Return the estimates, from the total at which the fit has converged."""
 
     def starting_sums(self, rows: Rows) -> dict[str, ArrayLike]:
-        """What this kind of model adds to the first answer."""
+        """Return the sums that this kind of model adds to a site's first answer."""
         return {}
 
     def repeated_counts(self, rows: Rows) -> dict[str, ArrayLike]:
-        """What this kind of model adds to each answer of the fit, beside its derivatives."""
+        """Return the counts that this kind of model adds to each answer of the fit, beside its derivatives."""
         return {}
 
     @cached_property
@@ -134,7 +137,9 @@ class Model(ABC):
         return self.errors is not Errors.MODEL and stage.is_final
 
     def has_diagnostics(self, stage: Fitting) -> bool:
-        """Whether an answer has their sums, which sites of release 0.3.0 do not know."""
+        """Return whether an answer at this stage includes the sums for diagnostics, which sites of release 0.3.0
+        cannot send.
+        """
         return stage.is_final and stage.has_new_sums
 
     @property
@@ -142,7 +147,10 @@ class Model(ABC):
         return len(self.design.terms) <= MOST_DIAGNOSED
 
     def informs(self, rows: Rows) -> bool:
-        """Whether the site adds to the sums of a stratified model."""
+        """Return whether the site's rows carry information for a stratified model.
+
+        They do not if the model needs events and there are none, or if it needs both outcomes and there is only one.
+        """
         outcome = self.outcome(rows)
         if not self.has_events:
             return len(outcome) > 0
@@ -210,7 +218,10 @@ class Model(ABC):
 
 
 def meat_of(scores: Floats, persons: NDArray[np.intp] | None) -> Floats:
-    """The middle of the sandwich estimator. `scores`: shape (coefficients, rows). Those of a person are added first."""
+    """Return the meat, or middle matrix, of the sandwich estimator, from `scores` of shape (coefficients, rows).
+
+    If `persons` is given, the scores of each person's rows are added up first.
+    """
     if persons is not None:
         scores = np.array([np.bincount(persons, line) for line in scores], np.float64)
     return scores @ scores.T

@@ -18,14 +18,19 @@ _CONVERGED = 1e-14
 
 _FLAT = 1e-6
 _GROWTH = 1.5
-"""With separation, the gain only shrinks by the factor e in each step, and some variances grow by that factor. Such
-growth after a gain below _FLAT identifies the terms, whatever their units."""
+"""The factor by which a variance must grow in one step for its coefficient to count as infinite.
+
+Under separation, each step shrinks the gain only by the factor e, and grows the variances of the affected terms by that
+factor. This is tested once the gain is below _FLAT, and does not depend on the units of the terms.
+"""
 
 _COLLINEAR = 1e-9
 
 NEGLIGIBLE = 1e-4
-"""The largest part of a scaled term in a relation that counts as 0. A term counts as collinear although about the root
-of _COLLINEAR is left."""
+"""The largest weight of a scaled term in a linear relation that is treated as 0.
+
+It is needed because a term already counts as collinear when about the square root of _COLLINEAR is left of it.
+"""
 
 
 @dataclass(frozen=True)
@@ -40,8 +45,11 @@ class Fit:
 
 
 def estimable(information: Floats, floor: float = 0.0) -> NDArray[np.bool_]:
-    """The terms that are not combinations of earlier ones. `floor`: the usual size of the diagonal, by which a term
-    that has nothing but rounding errors is recognised."""
+    """Return a mask of the terms that are not linear combinations of earlier ones.
+
+    `floor` is the usual size of the diagonal. A term that is tiny beside it consists only of rounding errors, and is
+    left out.
+    """
     kept = np.zeros(len(information), np.bool_)
     rest = information.copy()
     for j in range(len(rest)):
@@ -52,14 +60,20 @@ def estimable(information: Floats, floor: float = 0.0) -> NDArray[np.bool_]:
 
 
 def relations(fit: Fit, information: Floats) -> Floats:
-    """Shape (terms, terms). The line of a term that is not kept is a change of the coefficients that leaves the fit as
-    it is. The other lines are 0. So the terms in a line cannot be told apart."""
+    """Return the linear relations among collinear terms, as a matrix of shape (terms, terms).
+
+    The line of each term that was not kept is a change of the coefficients that leaves the fit the same, so the terms
+    in it cannot be told apart. The other lines are 0.
+    """
     lines = (np.eye(len(information)) - information @ fit.covariance) * ~fit.kept[:, None]
     return np.where(np.abs(lines) > NEGLIGIBLE, lines, 0.0)
 
 
 def without_first(count: int, fit: Fit, information: Floats) -> tuple[Fit, Floats]:
-    """The fit and the profile information of the other coefficients. `fit.unbounded` is only of these already."""
+    """Remove the first `count` coefficients, and return the fit and the profile information of the others.
+
+    `fit.unbounded` is kept as it is, because it already lacks the first coefficients.
+    """
     mixed = information[:count, count:]
     rest = slice(count, None)
     profile = information[rest, rest] - mixed.T @ np.linalg.solve(information[:count, :count], mixed)
@@ -67,14 +81,16 @@ def without_first(count: int, fit: Fit, information: Floats) -> tuple[Fit, Float
 
 
 def start(beta: Floats) -> dict[str, Any]:
-    """The arrays of the first question."""
+    """Return the arrays of the first question of a fit that starts at the coefficients `beta`."""
     return {"beta": beta, "iteration": 1}
 
 
 def advance(
     question: Question, totals: Arrays, units: Floats, dropped: NDArray[np.bool_], floor: float = 0.0
 ) -> Question | Fit | None:
-    """The next question, the fit, or None if there is no convergence. A step that lowered the likelihood is halved.
+    """Take one Newton step, and return the next question, the fit if it has converged, or None if it does not converge.
+
+    A step that lowered the likelihood is halved.
 
     `totals`: likelihood, score, the triangle of information, and the number of sites with an overflow. `units`: the
     matrix that turns scaled coefficients into those of the terms. `dropped`: the coefficients that stay 0.

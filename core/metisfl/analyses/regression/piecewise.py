@@ -39,10 +39,10 @@ AT_RISK = "at risk by "
 class _Prepared(NamedTuple):
     x: Floats
     exposure: Floats
-    """Shape (pieces, rows): the time at risk, times the weight."""
+    """The weighted time at risk of each row in each piece, with the shape (pieces, rows)."""
 
     events: Floats
-    """Shape (pieces, rows), times the weight."""
+    """The weighted events of each row in each piece, with the shape (pieces, rows)."""
 
     persons: NDArray[np.intp] | None
     varying: NDArray[np.bool_]
@@ -82,6 +82,7 @@ class PiecewiseCox(Hazards):
         return _Prepared(design, self._exposure(rows) * weights, events * weights, self.persons(rows), varying)
 
     def derivatives(self, prepared: _Prepared, stage: Fitting) -> dict[str, ArrayLike]:
+        """Return a site's log-likelihood, score and information at `stage.beta`, and the sums for diagnostics."""
         x = prepared.x
         beta = stage.beta
         pieces = self.hidden_coefficients
@@ -108,6 +109,9 @@ class PiecewiseCox(Hazards):
         return sums | self.split(score, information, len(beta)) | {"varying": prepared.varying}
 
     def further_problems(self, stage: Fitting, totals: Arrays, fit: newton.Fit) -> Iterator[Problem]:
+        """Yield a problem if the sites confound the model, for example because a column does not vary within any
+        site.
+        """
         sizes = [level_count(column) for column in self.reader.variables]
         varying = np.split(totals["varying"], np.cumsum(sizes)[:-1])
         kept = compress(self.terms, fit.kept[self.hidden_coefficients :])
@@ -132,7 +136,9 @@ class PiecewiseCox(Hazards):
         return {"levels": rows.cache["levels"]}
 
     def _indicators(self, rows: Rows) -> Iterator[NDArray[Any]]:
-        """Each number, and each value of a category with its reference."""
+        """Yield the values of each numeric column, and a mask for each value of each category, including its
+        reference.
+        """
         for column in self.reader.variables:
             values = self.reader.values(rows, column.name)
             if column.values is None:
@@ -141,8 +147,11 @@ class PiecewiseCox(Hazards):
                 yield from (values == level for level in range(len(column.values)))
 
     def persons_at_risk(self, rows: Rows) -> dict[str, Counts]:
-        """For each column and each interaction, of shape (groups, pieces): the persons at risk. The
-        information has the time at risk of each group in each piece."""
+        """Count the persons at risk in each group and piece, as an array of shape (groups, pieces) for each column and
+        interaction.
+
+        These counts must not be small, because the information matrix reveals each group's time at risk in each piece.
+        """
         reached = (self._exposure(rows) > 0).sum(axis=0)
         persons = self.persons(rows)
 
@@ -157,7 +166,10 @@ class PiecewiseCox(Hazards):
         return {name: np.array(list(map(count, each))) for name, each in groups}
 
     def _in_piece(self, rows: Rows) -> NDArray[np.bool_]:
-        """Shape (pieces, rows): where each row ends. A piece includes its end."""
+        """Return a mask of shape (pieces, rows) for the piece in which each row's time ends.
+
+        A piece includes its end.
+        """
         return np.asarray(np.arange(self.hidden_coefficients)[:, None] == self.cuts.searchsorted(self.times(rows)))
 
     def _exposure(self, rows: Rows) -> Floats:

@@ -37,11 +37,16 @@ CURVE = "pooled_curve"
 """The key of the survival at the end of each interval."""
 
 _LEAST_CORRELATION = 0.7
-"""A single step that separates less than a sixth of a site's events, at distinct times, stays below this value."""
+"""The least correlation between a curve's fall and the ranks of a site's event times at which the site accepts it.
+
+A curve with a single step that separates less than a sixth of the events, at distinct times, stays below this value.
+"""
 
 
 def covering_curves(entry: AnalysisSpec, table: TableSpec, study: Sequence[AnalysisSpec]) -> AnalysisSpec | None:
-    """An earlier KaplanMeier that counts the same times and events, and has no criterion that `entry` lacks.
+    """Return the earlier KaplanMeier analysis whose curve can be used to test the proportional hazards of `entry`.
+
+    It must count the same times and events, and have no criterion that `entry` lacks.
 
     Every site has admitted its counts, with its `timeStep`. Returns None unless `entry` is a stratified Cox model with
     model-based errors: other models have a robust test or their own time scale, and would differ from R anyway.

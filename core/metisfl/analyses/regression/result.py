@@ -47,7 +47,7 @@ class Results(Rules):
         self.description = Description(model)
 
     def contribute(self, rows: Rows, stage: Fitting) -> dict[str, ArrayLike]:
-        """A site's counts that decide what the result shows."""
+        """Return the counts of a site that decide which numbers the result may show."""
         sums = self._counts_by_value(rows, stage)
         if isinstance(self.model, Hazards) and self.model.has_diagnostics(stage):
             sums |= self._review_of_events(rows, stage.scaling)
@@ -95,8 +95,11 @@ class Results(Rules):
         return RegressionResult(**self.model.labels(totals), **summary, **fields, events=events)
 
     def shows_events(self, question: Question, totals: Arrays) -> bool:
-        """Whether the sum of all events may be shown. That of a count must not differ from its rows with an event by
-        the further events of a few rows or sites."""
+        """Return whether the result may show the sum of all events.
+
+        If a row can have several events, the sum is withheld when only a few rows or sites have more than one, because
+        comparing it with the number of rows with an event would reveal theirs.
+        """
         if self.model.is_count and not self.model.is_binary(totals):
             return not (
                 self.analysis.small(totals["other_outcomes"])
@@ -113,6 +116,9 @@ class Results(Rules):
         )
 
     def _terms(self, stage: Fitting, totals: Arrays, estimates: Estimates) -> tuple[list[Term], list[Problem]]:
+        """Return the terms with the estimates and counts that may be shown, and the problems that explain what is
+        missing.
+        """
         unknown, collinear = diagnostics.collinear(self.model, stage, estimates, is_alone=False)
         coding = stage.coding
         errors = estimates.errors
@@ -144,8 +150,11 @@ class Results(Rules):
 
     @cached_property
     def _counted(self) -> list[ColumnSpec]:
-        """The columns whose values can have counts. With several rows for a person, counts of rows could show a few
-        persons. The coefficients of an interaction would turn them into the counts of its cells."""
+        """The columns for whose values the result may show counts.
+
+        There are none with clustered errors, where a count of rows could reveal a few persons. There are also none with
+        interactions, whose coefficients would turn the counts into those of their cells.
+        """
         if self.model.errors is Errors.CLUSTERED or self.model.design.interactions:
             return []
         return self.model.design.plain
@@ -174,6 +183,9 @@ class Results(Rules):
         return sums
 
     def _with_counts(self, terms: list[Term], stage: Fitting, totals: Arrays) -> tuple[list[Term], list[Problem]]:
+        """Return the terms with the rows and events of their values, and a problem if any counts are rounded or
+        hidden.
+        """
         if "by_value" not in totals:
             return terms, []
         question = stage.question
@@ -183,7 +195,8 @@ class Results(Rules):
         few = self.analysis.of_few_sites(question, totals, "by_value")
         with_events = self.shows_events(question, totals)
         is_binary = self.model.is_binary(totals)
-        # A linear model of 0 and 1 tells events, too. The sum of a true count does not tell the rows without one.
+        # `told` says whether the result reveals each value's rows without an event, and its rows with one. A linear
+        # model of an outcome of 0 and 1 reveals both. The sum of a count does not reveal the rows without an event.
         told = (is_binary or (self.model.is_count and not with_events), is_binary or self.model.is_count)
         withheld = counts.withheld(totals, min_count, few, told)
         counted = dict(counts.counted(totals, with_events=with_events))
@@ -257,7 +270,10 @@ class Results(Rules):
         return tests, [_not_tested(sparse, cause), *_not_proportional(tests)]
 
     def _entries_of_few_events(self, coding: Coding, totals: Arrays, entries: list[str]) -> list[str]:
-        """The entries whose tests rest on a few events alone. A category needs two values with enough events."""
+        """Return the entries of `terms` whose test of proportional hazards would rest on a few events.
+
+        A category can be tested if two of its values have enough events.
+        """
         if self.analysis.small(totals.get("event_groups", 0)).any():
             return entries
         categories = [each.name for each in self.analysis.variables if each.values]
@@ -279,7 +295,8 @@ def _not_tested(names: list[str], cause: str) -> Problem:
 
 
 def _not_proportional(tests: list[HazardsTest]) -> list[Problem]:
-    # Among many terms, the test of all misses a single one. Those of the others have Bonferroni's correction.
+    # Among many terms, the global test can miss a single one. So each term's own test also counts, with Bonferroni's
+    # correction.
     def is_significant(test: HazardsTest) -> bool:
         comparisons = len(tests) - 1 if test.term else 1
         return test.p * comparisons < _SIGNIFICANT

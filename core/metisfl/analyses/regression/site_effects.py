@@ -22,8 +22,11 @@ the true value instead of 5 %."""
 
 
 def within_site(score: Floats, information: Floats) -> tuple[Floats, Floats, Floats]:
-    """The score and the information of the profile likelihood, without the first term, which is the intercept; and the
-    weighted means at which this centres the other terms."""
+    """Eliminate a site's intercept, the first term, from its score and information.
+
+    Returns the score and the information of the profile likelihood, and the weighted means at which this centres the
+    other terms.
+    """
     means = information[0, 1:] / information[0, 0] if information[0, 0] > 0 else np.zeros(len(score) - 1)
     return score[1:] - means * score[0], information[1:, 1:] - np.outer(means, information[0, 1:]), means
 
@@ -51,7 +54,10 @@ def logistic_intercept(eta: Floats, outcome: Floats, weights: Floats) -> float:
 
 
 def pooling_sums(score: Floats, information: Floats, *, with_terms: bool) -> dict[str, ArrayLike]:
-    """A site's part of `outcomes_differ`, and `with_terms` of `confounded`, from its sums at the pooled estimate."""
+    """Return a site's sums for `outcomes_differ`, from its score and information at the pooled estimate.
+
+    With `with_terms`, the sums for `confounded` are added.
+    """
     own_score, own_information, _ = within_site(score, information)
     has_rows = bool(information[0, 0] > 0)
     sums: dict[str, ArrayLike] = {
@@ -64,8 +70,13 @@ def pooling_sums(score: Floats, information: Floats, *, with_terms: bool) -> dic
 
 
 def outcomes_differ(totals: Arrays, dispersion: float, of_terms: float = 0, explained: int = 0) -> bool:
-    """The score test of site intercepts. It is conservative without the part of the statistic that is `of_terms`.
-    `explained`: the differences between sites for which the model has terms. If these are all, no test can clear it."""
+    """Return whether a score test finds that the sites need intercepts of their own.
+
+    `of_terms` is the part of the statistic that comes from the other terms. Without it, the test is conservative.
+
+    `explained` is the number of differences between sites for which the model already has terms. If that leaves no
+    degree of freedom, confounding cannot be ruled out, and the result is True.
+    """
     if totals["strata"] < 2 or not dispersion > 0:
         return False
     freedom = int(totals["strata"]) - 1 - explained
@@ -74,9 +85,12 @@ def outcomes_differ(totals: Arrays, dispersion: float, of_terms: float = 0, expl
 
 
 def confounded(totals: Arrays, fit: newton.Fit, dispersion: float) -> NDArray[np.bool_]:
-    """The terms whose estimates would move with site intercepts, if the score test finds that the sites differ. The
-    first step of Newton's method tells how far they would move. The terms of a combination that is constant at each
-    site would have no estimate at all."""
+    """Return a mask of the terms whose estimates would move with site intercepts, if the score test finds that sites
+    differ.
+
+    The first step of Newton's method tells how far they would move. The terms of a combination that is constant at each
+    site would have no estimate at all.
+    """
     found = np.zeros(len(fit.beta), np.bool_)
     score = totals["within_score"]
     information = symmetric(totals["within_information"])

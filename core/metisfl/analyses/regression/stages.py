@@ -16,7 +16,9 @@ from metisfl.analyses.regression.coding import Coding
 from metisfl.analyses.regression.design import Design
 
 ONLY_POOLED = "only_pooled"
-"""Marks the questions of a model whose sums within the sites would be those of a few sites."""
+"""The key that marks a model for which sums within the sites must not be sent, because they would reveal a few
+sites.
+"""
 
 
 @dataclass(frozen=True)
@@ -30,14 +32,14 @@ class Scaling:
 
 @dataclass(frozen=True)
 class Describing:
-    """Sites send counts and moments."""
+    """The stage in which sites send counts and moments."""
 
     question: Question
 
 
 @dataclass(frozen=True)
 class Reviewing:
-    """Sites send the sums of `design_review`, which keeps its state in the question."""
+    """The stage in which sites send the sums of `design_review`, which keeps its state in the question."""
 
     question: Question
     scaling: Scaling
@@ -47,17 +49,20 @@ class Reviewing:
 
 @dataclass(frozen=True)
 class Fitting:
-    """Sites send the derivatives at `beta`. `newton` and `heterogeneity` keep their state in the question."""
+    """The stage in which sites send the derivatives at `beta`.
+
+    `newton` and `heterogeneity` keep their state in the question.
+    """
 
     question: Question
     scaling: Scaling
     coding: Coding
     beta: Floats
     is_final: bool
-    """The fit has converged, and sites add what robust errors and diagnostics need."""
+    """Whether the fit has converged, so that sites add what robust errors and diagnostics need."""
 
     has_new_sums: bool
-    """No site has release 0.3.0, which lacks diagnostics and the counts of values."""
+    """Whether all sites can send diagnostics and the counts of values, which those of release 0.3.0 cannot."""
 
     is_only_pooled: bool
     compares_sites: bool

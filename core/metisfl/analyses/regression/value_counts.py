@@ -21,7 +21,7 @@ from metisfl.disclosure.counts import is_small, rounded_count
 from metisfl.spec.table import ColumnSpec
 
 _EQUATIONS_PER_TERM = 2
-"""A result has a coefficient and a standard error."""
+"""The number of equations that each term gives a reader of the result: its coefficient and its standard error."""
 
 _FEW_VALUES = 3
 _CELLS = 9
@@ -46,7 +46,10 @@ class Counted(NamedTuple):
         }
 
     def rounded(self, cells: Counts, of_few_sites: NDArray[np.bool_], min_count: int) -> Counted:
-        """What may be shown if the exact counts may not. The arrays are the column's parts of `by_value`."""
+        """Return rounded counts, with the small ones hidden, for a column whose exact counts may not be shown.
+
+        `cells` and `of_few_sites` are the column's parts of `by_value` and of its mask.
+        """
         small = is_small(cells, min_count)
         if (of_few_sites & ~small).any():
             return Counted([None] * len(self.rows), [None] * len(self.rows))
@@ -56,9 +59,10 @@ class Counted(NamedTuple):
 
 @dataclass(frozen=True)
 class ValueCounts:
-    """Counts the values of `columns`.
+    """Counts the rows and events for each value of `columns`.
 
-    Numbers have no counts in the result. One with few values is judged like a category, in any coding.
+    The result has no counts for numeric columns. A numeric column with few values is still checked like a category,
+    however its values are coded.
     """
 
     columns: list[ColumnSpec]
@@ -89,8 +93,11 @@ class ValueCounts:
     def withheld(
         self, totals: Arrays, min_count: int, of_few_sites: NDArray[np.bool_], told: tuple[bool, bool]
     ) -> set[str]:
-        """The categories without exact counts. `of_few_sites`: for each cell of `by_value`. `told`: for each of
-        its two lines, whether the result tells these counts."""
+        """Return the names of the categories whose exact counts must be withheld.
+
+        `of_few_sites` marks the cells of `by_value` to which too few sites contribute. `told` says, for rows without
+        and with an event, whether the result reveals their counts.
+        """
         cells = totals["by_value"]
         shows_few = np.asarray((is_small(cells, min_count) | of_few_sites)[list(told)].any(axis=0))
         is_discrete = [
@@ -120,7 +127,10 @@ class ValueCounts:
 
     @property
     def _is_small_model(self) -> bool:
-        """Whether the result has as many numbers as there are products of the terms of different columns."""
+        """Whether the model is so small that its cross tables could be solved from its result.
+
+        That is the case if the result has at least as many numbers as there are products of terms of different columns.
+        """
         terms = np.array([len(column.values or "01") - 1 for column in self.columns])
         return bool((terms.sum() ** 2 - terms @ terms) // 2 <= _EQUATIONS_PER_TERM * (terms.sum() + 1))
 

@@ -33,6 +33,7 @@ class Estimate:
     """
 
     def __init__(self, counts: Counts, edges: Floats, stride: int, chosen: list[int], min_count: int) -> None:
+        """Compute the estimate, and choose the cells at which it and the numbers at risk may be shown."""
         self._edges = edges
         self._chosen = chosen
         self._min_count = min_count
@@ -44,16 +45,17 @@ class Estimate:
         self._survival, self._error = self._estimate(counts)
         self._lower, self._upper = log_log_interval(self._survival, self._error)
         self._counts = counts
-        # Such a time says nothing about one person: it does not depend on any, or many have an event at it.
+        # A round time reveals nothing about one person: it is either fixed in advance, or shared by many events.
         self._is_shared = events >= min_count
         self._is_round = self._is_shared.copy()
         self._is_round[::stride] = self._is_round[[*chosen, -1]] = True
-        # Rows less events are the censored rows, in all and between two numbers at risk.
+        # The number of events also reveals the censored rows, as rows minus events, so neither count may be small.
         self._shows_events = not self._small([self._ended[-1], self._lost[-1]]).any()
         self._shown = self._shown_cells()
         by_priority = sorted(self._shown, key=lambda cell: cell not in chosen)
-        # A chosen time without an estimate gets a narrower range at risk if its censored rows may be told. Others must
-        # be censored later: a reader can infer that enough rows remain, which would otherwise count the last events.
+        # A chosen time without an estimate gets a narrower range of rows at risk if its censored rows may be shown.
+        # That requires enough rows to be censored later. Otherwise, a reader who infers that enough rows remain could
+        # count the last events.
         by_priority += [cell for cell in chosen if self._lost[-1] - self._lost[cell] >= min_count]
         self._with_lost = set(spaced(self._lost, by_priority, min_count) if self._shows_events else ())
         self._with_risk = self._with_lost & set(self._shown)
@@ -83,7 +85,7 @@ class Estimate:
         return self._min_count > 1 and not self._small(self._ended[-1])
 
     def _estimate(self, counts: Counts) -> tuple[Floats, Floats]:
-        """The survival in each cell, and the standard error of its logarithm."""
+        """Return the survival in each cell, and the standard error of its logarithm."""
         return product_limit(counts[1], self._risk)
 
     def _rounded(self) -> RoundedEstimate:
@@ -165,7 +167,10 @@ class Estimate:
         return SurvivalAt(**found)
 
     def _survival_bounds(self, cell: int, at_risk_least: int) -> dict[str, float]:
-        """What the shown numbers imply. Nothing if they leave open whether the time is after the longest one."""
+        """Return the bounds that the shown points imply for the survival in a cell that is not shown.
+
+        The result is empty if those points leave open whether the cell is after the longest follow-up time.
+        """
         before = [each for each in self._shown if each < cell]
         after = [each for each in self._shown if each > cell]
         most, ended = (self._survival[before[-1]], self._ended[before[-1]]) if before else (1.0, 0)

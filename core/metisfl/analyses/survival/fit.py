@@ -1,4 +1,6 @@
-"""The Kaplan-Meier estimate, its interval, and the log-rank test. It knows no thresholds.
+"""The Kaplan-Meier estimate, its interval, and the log-rank test, without any disclosure thresholds.
+
+It knows no thresholds.
 
 `counts` have the shape (…, 2, cells): the censored rows and the events in each cell of time.
 """
@@ -19,7 +21,7 @@ def at_risk(counts: Counts | Floats) -> Floats:
 
 
 def product_limit(events: Counts, risk: Floats) -> tuple[Floats, Floats]:
-    """The survival in each cell, and Greenwood's standard error of its logarithm."""
+    """Return the Kaplan-Meier survival in each cell, and Greenwood's standard error of its logarithm."""
     variance = np.cumsum(events / np.maximum(risk * (risk - events), 1))
     return np.cumprod(1 - events / np.maximum(risk, 1), dtype=np.float64), np.sqrt(variance)
 
@@ -32,7 +34,7 @@ def log_log_interval(survival: Floats, error: Floats) -> tuple[Floats, Floats]:
 
 
 def log_rank_sums(counts: Counts) -> tuple[Floats, Floats]:
-    """Observed less expected events of each group, and their covariance."""
+    """Return each group's observed minus expected events, and the covariance matrix of these differences."""
     risk = at_risk(counts)
     events = counts[:, 1]
     all_risk = risk.sum(axis=0)

@@ -22,13 +22,16 @@ from metisfl.api.analyses import Curve, Problem, ProblemReason, SurvivalResult
 from metisfl.spec.analyses import time_cells
 
 _ROUND_TIMES = 200
-"""The largest number of round times in the usual follow-up."""
+"""The largest number of round times, at which a curve may have points, within the usual follow-up."""
 
 _DEFAULT_TIMES = 7
 """The largest number of times with numbers at risk, unless the entry names its own."""
 
 _FEWEST_CELLS = 50
-"""With fewer, rounding changes the results visibly: 35 cells moved the lung study's χ² from 10.3 to 11.2."""
+"""The fewest cells of time that the follow-up should span.
+
+With fewer, rounding changes the results visibly: 35 cells moved the lung study's χ² from 10.3 to 11.2.
+"""
 
 _MOST_TIES = 1 / 30
 """The share of the pairs of events that may be in one cell, as when events spread evenly over 30 cells."""
@@ -41,7 +44,11 @@ class KaplanMeier(BuiltIn):
 
     @cached_property
     def edges(self) -> Floats:
-        """The right edge of each cell, which belongs to it. A division gives the float that a file's decimal has."""
+        """The right edge of each cell of time, which belongs to the cell.
+
+        The edges are computed by a division, so that each equals the float that is read from the same decimal in a
+        file.
+        """
         step = self.spec.step_of_time
         numerator, denominator = step.as_integer_ratio()
         return np.arange(time_cells(self.declared[named(self.spec.time)], step)) * float(numerator) / denominator
@@ -65,6 +72,9 @@ class KaplanMeier(BuiltIn):
         return {**sums, **sites, "rounds": (self.edges[cells] != times).any()}
 
     def step(self, question: Question, totals: Arrays) -> SurvivalResult:
+        """Build the curves and log-rank tests from the only total, withholding what would reveal a few rows or
+        sites.
+        """
         counts = totals["counts"]
         sizes, events = self.judged_counts(totals)
         few = np.broadcast_to(self.of_few_sites(question, totals, "groups"), (2, len(sizes)))
@@ -109,7 +119,7 @@ class KaplanMeier(BuiltIn):
         )
 
     def judged_counts(self, totals: Arrays) -> tuple[Counts, Counts]:
-        """The rows and the events of each group, as minCount counts them."""
+        """Return the numbers of rows and of events in each group that are compared with minCount."""
         return totals["counts"].sum(axis=(1, 2)), totals["counts"][:, 1].sum(axis=1)
 
     def estimate(self, totals: Arrays, group: int, stride: int, chosen: list[int]) -> Estimate:
@@ -119,6 +129,7 @@ class KaplanMeier(BuiltIn):
         return log_rank_sums(totals["counts"])
 
     def _problems(self, sizes: Counts, events: Counts, curves: list[Curve]) -> Iterator[Problem]:
+        """Yield the problems that explain why groups have no curve: too few rows, or too few events."""
         effective = "effective " if self.spec.weights else ""
         if not sizes.any():
             yield self.too_few_rows()
@@ -145,7 +156,10 @@ class KaplanMeier(BuiltIn):
             yield Problem(reason=ProblemReason.TOO_FEW_EVENTS, message=message, terms=names)
 
     def _coarseness(self, totals: Arrays) -> Iterator[Problem]:
-        """Yield the problem if `timeStep` makes many times equal. A few long times do not decide that."""
+        """Yield a problem if rounding to `timeStep` makes many times equal.
+
+        A few very long times do not affect this check.
+        """
         counts = totals["counts"].sum(axis=0)
         events = counts[1].astype(np.float64)
         tied = events @ (events - 1)
@@ -159,7 +173,10 @@ class KaplanMeier(BuiltIn):
             yield Problem(reason=ProblemReason.COARSE_TIMES, message=message)
 
     def _stride(self, counts: Counts) -> int:
-        """The cells from one round time to the next. Neither a generous max nor a few long times widen it."""
+        """Return the number of cells between two round times, at which a curve may have points.
+
+        It depends on the usual follow-up, so neither a generous `max` nor a few long times increase it.
+        """
         if self.table.min_count == 1:
             return 1
         span = min(len(self.edges) - 1, 4 * self._follow_up(counts, 0.75))
@@ -174,7 +191,10 @@ class KaplanMeier(BuiltIn):
         return list(range(distance, end, distance))
 
     def _follow_up(self, counts: Counts, share: float) -> int:
-        """The cells until this share of the rows have left, but at most twice those that nearly all events take."""
+        """Return the length of the follow-up in cells: the time by which `share` of the rows have ended.
+
+        It is at most twice the time by which 95 % of the events have happened.
+        """
         end = _cell_of_share(counts, share)
         events = counts[:, 1]
         events = events[~self.small(events.sum(axis=1))]
@@ -182,6 +202,6 @@ class KaplanMeier(BuiltIn):
 
 
 def _cell_of_share(counts: Counts, share: float) -> int:
-    """The first cell by whose end this share of the rows have left. `counts`: shape (…, cells)."""
+    """Return the first cell by whose end `share` of the rows have ended. `counts` has the shape (…, cells)."""
     gone = counts.reshape(-1, counts.shape[-1]).sum(axis=0).cumsum()
     return int(gone.searchsorted(share * gone[-1]))

@@ -22,13 +22,15 @@ _FEWEST_STEPS = 10
 
 
 def interval_ends(cells: int) -> Counts:
-    """The last cell of each interval. All are even."""
+    """Return the last cell of each interval of the pooled curve. These are even numbers that grow geometrically."""
     pairs = np.unique(np.ceil(_GROWTH ** np.arange(math.log(max(cells / 2, 1), _GROWTH) + 1)))
     return np.append(0, 2 * pairs).astype(np.int64)
 
 
 def pooled_survival(counts: Counts, min_count: int) -> list[float]:
-    """The survival at each of `interval_ends`, on straight lines between the steps. Empty if there are too few steps.
+    """Return the survival of all groups at each of `interval_ends`, interpolated linearly between its steps.
+
+    Empty if there are too few steps.
 
     `counts`: shape (2, cells).
     """

@@ -71,14 +71,19 @@ class RoundedEstimate:
         self._is_known = self._sizes >= rounded_count(min_count)
 
     def cells(self, is_round: NDArray[np.bool_], chosen: list[int]) -> NDArray[np.intp]:
-        """The round times that the curve covers. After the chosen times, it ends before its steps become large."""
+        """Return the cells of the round times that the curve covers.
+
+        After the last `chosen` time, the curve ends before its steps become large.
+        """
         before = np.append(1, self._survival[:-1])
         is_covered = np.logical_and.accumulate(before * self._sizes[0] <= _LARGEST_STEP * self._sizes)
         is_covered[: max(chosen, default=0) + 1] = True
         return np.flatnonzero(is_round & is_covered & self._is_known)
 
     def points(self, cells: NDArray[np.intp]) -> list[CurvePoint]:
-        """The steps among these cells, and the last cell."""
+        """Return the curve's points: one for each of these cells in which the survival falls, and one for the last
+        cell.
+        """
         is_point = np.diff(self._survival[cells], prepend=1) < 0
         is_point[-1:] = True
         return [CurvePoint(time=self._edges[cell], **self._estimate(cell)) for cell in cells[is_point]]

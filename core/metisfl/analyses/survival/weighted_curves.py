@@ -48,8 +48,11 @@ class WeightedKaplanMeier(KaplanMeier):
 
 
 class _WeightedEstimate(Estimate):
-    """The rules on the number of events and of remaining rows also hold for their effective number. Numbers at risk
-    and of events count rows."""
+    """A Kaplan-Meier estimate of weighted rows.
+
+    The disclosure rules on the numbers of events and of remaining rows also apply to their effective numbers. The
+    numbers at risk and of events that it shows are unweighted.
+    """
 
     def __init__(
         self, sums: Floats, counts: Counts, edges: Floats, stride: int, chosen: list[int], min_count: int
@@ -72,7 +75,10 @@ class _WeightedEstimate(Estimate):
         return super()._has_rounded_curve() and not self._small(effective_rows(self._sums[:, 1].sum(axis=1)))
 
     def _rounded(self) -> RoundedEstimate:
-        """Round the weights in the unit of an effective row. The robust error changes only with the estimate."""
+        """Return the estimate from rounded weights, which are measured in effective rows for rounding.
+
+        Its robust error is rounded, and changes only where the estimate does.
+        """
         weights, squares = self._sums
         survival, _ = estimate_of_rounded(weights * weights.sum() / squares.sum())
         _, first, step = np.unique(survival, return_index=True, return_inverse=True)
@@ -107,7 +113,7 @@ class _WeightedEstimate(Estimate):
 
 
 def _log_rank_sums(sums: Floats) -> tuple[Floats, Floats]:
-    """Weighted observed less expected events of each group, and their robust covariance. `sums`: of all groups."""
+    """Return each group's weighted observed minus expected events, and their robust covariance matrix."""
     risk = at_risk(sums[:, 0])
     events = sums[:, 0, 1]
     shares = _ratio(risk, risk.sum(axis=0))
@@ -121,7 +127,7 @@ def _log_rank_sums(sums: Floats) -> tuple[Floats, Floats]:
 
 
 def _after(values: Floats) -> Floats:
-    """The sum of the later cells, which is exactly 0 after the last row."""
+    """Return, for each cell, the sum of `values` in all later cells. It is exactly 0 after the last row."""
     later = np.zeros_like(values)
     later[..., :-1] = values[..., :0:-1].cumsum(axis=-1)[..., ::-1]
     return later

@@ -38,7 +38,10 @@ class Admission(Rules):
         self.booster = booster
 
     def check(self, rows: Rows, min_count: int) -> None:
-        """Raises AnalysisError if a site without masks would show a few of its rows."""
+        """Check a site's own rows if its answers are not masked.
+
+        Raises AnalysisError if it has only a few training rows, or only a few held-out rows.
+        """
         if not self.analysis.masked:
             refuse_small(np.bincount(self.booster.held_out(rows)), min_count, "training rows, or held-out rows")
 
@@ -61,14 +64,16 @@ class Admission(Rules):
         outcome_scale = outcome_grid[1]
         mean = float(totals["moments"][0, 0]) / rows
         if min_count > 1 and not is_logistic:
-            # The model has the mean. With all its digits, it would give an outcome that is no multiple of the others.
+            # Round the mean, because the model contains it. Its exact digits could reveal an outcome that is not a
+            # multiple of the same unit as the others.
             step = 2.0 ** math.floor(math.log2(outcome_scale / math.sqrt(rows)))
             mean = round(mean / step) * step
         # No value is more than √rows deviations from the mean. The total of a cell stays below 2⁵⁰.
         bound = 1.0 if is_logistic else 2.0 ** math.ceil(math.log2(2 * math.sqrt(rows)))
         unit = min(FINEST_UNIT, 2.0 ** math.floor(math.log2(2**48 / rows / bound)))
         outcome = (mean, 1.0 if is_logistic else outcome_scale)
-        # A feature of CODES needs no search, and the scale of a few typos in it would merge its codes.
+        # A feature with only CODES needs no search for a grid. It gets the unit scale if a few typos have inflated its
+        # own, which would merge its codes.
         searched = totals["counts"][1:, 0] - totals["counts"][1:, 1:].sum(axis=1) >= min_count
         grids = []
         for (centre, scale), is_searched in zip(feature_grids, searched, strict=True):
@@ -95,7 +100,9 @@ class Admission(Rules):
         return SplitRule(self.min_count, question.get("tied", np.zeros(len(self.booster.features), np.bool_)))
 
     def spread(self, rows: Rows, question: Question) -> dict[str, ArrayLike]:
-        """The histogram of the training rows' outcome."""
+        """Return a site's histogram and power sums of the outcome in the training rows, for `shows_outcomes` to
+        check.
+        """
         mean, scale = question.checked("outcome", (2,), -1e25, 1e25).tolist()
         values = (self.booster.targets(rows)[~self.booster.held_out(rows)] - mean) / max(scale, 1e-30)
         cells = rules.histogram(values)
@@ -118,7 +125,11 @@ class Admission(Rules):
         return None
 
     def sides(self, rows: Rows, question: Question) -> dict[str, ArrayLike]:
-        """Whether the site has training rows below and above each cut, and without and with a value of each feature."""
+        """Return a site's flags for the check of the cuts, and its count of missing values in each feature.
+
+        The flags say whether it has training rows on each side of each cut, and rows without and with a value of each
+        feature.
+        """
         cuts = self.booster.cuts(question)
         training = ~self.booster.held_out(rows)
         sides = np.zeros((2, *cuts.shape), np.bool_)
@@ -131,9 +142,10 @@ class Admission(Rules):
         return {"missing": filled[0], **presence(question, sides=sides, filled=filled)}
 
     def with_cuts_of_many_sites(self, question: Question, totals: Arrays) -> Question:
-        """Drop the cuts that have too few sites on one side.
+        """Return the question without the cuts that have too few sites on one side.
 
-        A category loses all its features with one, because the rows of that one are those of no other.
+        If one value of a category loses its cut, all its values do, because that value's rows are exactly those that
+        have none of the others.
         """
         cuts = question["cuts"]
         few = self.analysis.of_few_sites(question, totals, "sides").any(axis=0) & (cuts < bins.EDGES)
@@ -153,5 +165,7 @@ class Admission(Rules):
 
 
 def are_dominated(min_count: int, cells: Counts, powers: Floats) -> bool:
-    """Whether a few rows make up the outcomes with this histogram and these `power_sums`."""
+    """Return whether a few rows dominate the variance of the outcomes that have this histogram and these
+    `power_sums`.
+    """
     return bool(rules.exceptions(cells, rules.squares_of(cells.sum(), powers), min_count))

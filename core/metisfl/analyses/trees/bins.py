@@ -25,7 +25,10 @@ def _octaves(first: int, steps: list[int]) -> Floats:
 
 _FROM_CENTRE = np.concatenate([np.arange(1, 128) / 128, _octaves(0, [128, 32, 16, 16, 16])])
 _FROM_ZERO = _octaves(-14, [16] * 16)
-"""Distances of edges, in deviations. These resolve skewed values, which are mostly far below their deviation."""
+"""The distances of edges from zero, in standard deviations.
+
+They resolve skewed values, most of which are far below their standard deviation.
+"""
 
 EDGES = 2 * (len(_FROM_CENTRE) + len(_FROM_ZERO)) + 2
 """The number of edges of a grid. It has EDGES + 1 cells, each with its left edge, and one more for missing values."""
@@ -40,7 +43,7 @@ _LARGEST = np.finfo(np.float32).max
 
 
 def grid(centre: float, scale: float) -> NDArray[np.float32]:
-    """The edges, in ascending order."""
+    """Return the edges of the grid with this centre and scale, in ascending order."""
     around = [np.concatenate([-each, [0], each]) * scale for each in (_FROM_CENTRE, _FROM_ZERO)]
     return np.sort(np.concatenate([centre + around[0], around[1]]).astype(np.float32))
 
@@ -52,8 +55,10 @@ def cells_of(values: Floats, edges: NDArray[np.float32]) -> NDArray[np.uint16]:
 
 
 def choose_cuts(counts: Counts, edges: NDArray[np.float32], most: int, min_count: int) -> list[int]:
-    """The indices of up to `most` edges, which divide the values into bins of about equal size, and of `min_count` at
-    least. `counts`: of the cells, without missing values."""
+    """Choose up to `most` edges that divide the values into bins of about equal size, and return their indices.
+
+    Each bin has at least `min_count` rows. `counts` has the rows in each cell of the grid, without missing values.
+    """
     occupied = np.flatnonzero(counts)
     total = int(counts.sum())
     below = counts[occupied].cumsum().tolist()
@@ -69,8 +74,11 @@ def choose_cuts(counts: Counts, edges: NDArray[np.float32], most: int, min_count
 
 
 def narrower(counts: Counts, centre: float, scale: float, min_count: int) -> tuple[float, float] | None:
-    """The centre and the scale of a grid around most rows; None if this one resolves them. Sites see both, so they have
-    few digits, and follow from a range with at least `min_count` rows. `counts`: as in `choose_cuts`."""
+    """Return the centre and scale of a narrower grid around most rows, or None if this grid already resolves them.
+
+    Sites see both numbers, so they are rounded, and are derived from a range with at least `min_count` rows. `counts`
+    has the rows in each cell, without missing values.
+    """
     edges = grid(centre, scale).astype(np.float64)
     total = int(counts.sum())
     below = counts[1:-1].cumsum() - counts[1:-1]
@@ -104,5 +112,5 @@ def bins_of(cells: NDArray[np.uint16], cuts: NDArray[np.int16]) -> NDArray[np.ui
 
 
 def thresholds(edges: NDArray[np.float32], cuts: NDArray[np.int16]) -> NDArray[np.float32]:
-    """For each bin of values, the number that its values are less than."""
+    """Return the upper threshold of each bin except that of missing values. All values in a bin are less than it."""
     return np.append(edges, _LARGEST).take(np.append(cuts, EDGES))

@@ -58,6 +58,7 @@ def xgboost_model(
 
 
 def _tree(forest: Forest, tree: int, thresholds: NDArray[np.float32], scale: float) -> dict[str, Any]:
+    """Return one tree of the forest in XGBoost's format, which numbers only the nodes that exist."""
     splits = np.flatnonzero(forest.feature[tree] >= 0)
     cover = forest.cover[tree].astype(np.float64)
     for node in splits[::-1]:

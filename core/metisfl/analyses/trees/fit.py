@@ -34,8 +34,10 @@ _SETTING = ("grids", "cuts", "logistic", "outcome", "rounding")
 
 class Booster:
     _above: Floats | None = None
-    """At the controller: the histograms of the level above the question's. They have small counts, so no question may
-    hold them."""
+    """The histograms of the level above the question's, which the controller keeps in memory.
+
+    They contain small counts, so they must not be stored in a question.
+    """
 
     def __init__(self, reader: RowReader) -> None:
         self.reader = reader
@@ -85,6 +87,12 @@ class Booster:
         return self.counts(rows) | metrics | presence(question, held_out=len(targets))
 
     def grow(self, question: Question, stage: Growing, totals: Arrays, rule: SplitRule) -> Question:
+        """Split the open nodes of one level, and return the question for the next level, the next tree or the
+        evaluation.
+
+        If sites have sent only one of each two siblings and a restart has lost the parents' histograms, the level is
+        requested again in full.
+        """
         forest = self.forest(question)
         level = stage.level
         histograms = _loss(question).from_counts(totals["rows"], totals["high"], totals["low"])
@@ -134,7 +142,7 @@ class Booster:
         return Forest.of(question, self.trees, self.spec.depth, len(self.features))
 
     def cells(self, rows: Rows, question: Question) -> list[NDArray[np.uint16]]:
-        """Return the cells of the used rows, for each feature."""
+        """Return, for each feature, the cell of its grid into which each used row falls."""
         grids = question.checked("grids", (len(self.features), 2), -1e25, 1e25).tolist()
         if rows.cache.get("grids") != grids:
             pairs = zip(self._features(rows), grids, strict=True)
@@ -150,7 +158,10 @@ class Booster:
                 yield from (np.where(np.isnan(values), np.nan, values == i) for i in range(len(column.values)))
 
     def _descent(self, rows: Rows, question: Question, *, held_out: bool) -> tuple[Descent, Floats]:
-        """The training rows or the held-out rows, with their targets."""
+        """Return the binned training rows, or with `held_out` the held-out rows, and their targets.
+
+        The result is cached.
+        """
         key = [held_out, *(np.asarray(question.get(name, 0)).tobytes() for name in _SETTING)]
         if rows.cache.get("setting") != key:
             cuts = self.cuts(question)
@@ -179,9 +190,12 @@ def _loss(question: Question) -> Loss:
 
 
 def _with_siblings(forest: Forest, level: int, halves: Floats, above: Floats) -> Floats:
-    """The histograms of all open nodes. The differences are exact, because all sums are multiples of the unit.
+    """Return the histograms of all open nodes, computing each missing sibling as its parent minus the other child.
 
-    Raises AnalysisError if the two levels have different rows. A site that has lost its state cannot notice that.
+    The subtraction is exact, because all sums are multiples of the same unit.
+
+    Raises AnalysisError if the two levels were computed from different rows, which a site that has lost its state
+    cannot notice itself.
     """
     nodes = forest.open_nodes(level)
     asked = forest.smaller_siblings(level)

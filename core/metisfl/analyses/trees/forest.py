@@ -25,15 +25,15 @@ class SplitRule:
 
     min_count: int
     tied: NDArray[np.bool_]
-    """The features whose missing values always follow the majority."""
+    """A mask of the features whose missing values always go to the same side as the majority of the rows."""
 
 
 @dataclass(frozen=True)
 class Forest:
-    """Arrays of shape (trees, nodes). The children of node k are 2k + 1 and 2k + 2."""
+    """The trees, as arrays of shape (trees, nodes). The children of node k are 2k + 1 and 2k + 2."""
 
     feature: NDArray[np.int16]
-    """-1 for a leaf, and for a node that does not exist."""
+    """The feature at which each node splits. It is -1 for a leaf, and for a node that does not exist."""
 
     last_left: NDArray[np.uint8]
     """The last bin that goes to the left child."""
@@ -42,19 +42,24 @@ class Forest:
     value: NDArray[np.float32]
     gain: NDArray[np.float32]
     cover: NDArray[np.float32]
-    """The sum of the Hessians, as if the node's rows were a multiple of minCount. Exact numbers of two similar nodes
-    would differ by a small count."""
+    """The sum of each node's Hessians, scaled as if its number of rows were a multiple of minCount.
+
+    The exact sums of two similar nodes would reveal the small count by which they differ.
+    """
 
     @classmethod
     def empty(cls, depth: int) -> Self:
-        """One tree, which is a leaf."""
+        """Return a forest with one tree that consists of a single leaf."""
         shape = (1, (2 << depth) - 1)
         splits = np.full(shape, -1, np.int16), np.zeros(shape, np.uint8), np.zeros(shape, np.bool_)
         return cls(*splits, *np.zeros((3, *shape), np.float32))
 
     @classmethod
     def of(cls, question: Question, most_trees: int, depth: int, features: int) -> Self:
-        """A copy that may be changed. Raises AnalysisError."""
+        """Read the forest from a question, as a copy that may be changed.
+
+        Raises AnalysisError if its arrays are invalid.
+        """
         trees = np.shape(question.get("feature", ()))[:1]
         shape = (min(max((1, *trees)), most_trees), (2 << depth) - 1)
         bounds = {"feature": (-1, features - 1), "last_left": (0, 255), "missing_left": (0, 1)}
@@ -81,7 +86,7 @@ class Forest:
         return nodes[self.feature[-1, (nodes - 1) // 2] >= 0] if level else nodes
 
     def smaller_siblings(self, level: int) -> NDArray[np.intp]:
-        """Return the one with the smaller cover of each two open siblings, at a level below the root."""
+        """Return, for each pair of open siblings at a level below the root, the node with the smaller cover."""
         left = self.open_nodes(level)[::2]
         return np.where(self.cover[-1, left + 1] < self.cover[-1, left], left + 1, left)
 

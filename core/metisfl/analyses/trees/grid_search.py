@@ -22,13 +22,16 @@ _STATE = ("searched", "search_step", "best_grids", "best_cuts")
 
 
 def start(searched: NDArray[np.bool_]) -> dict[str, Any]:
-    """The arrays of the first question with grids. `searched`: the features that may need another one."""
+    """Return the arrays that start the search. `searched` marks the features that may need a narrower grid."""
     return {"searched": searched, "search_step": 0, "coarse": np.zeros(len(searched), np.bool_)}
 
 
 def advance(question: Question, cells: Counts, most_cuts: int, min_count: int) -> Question:
-    """A question with other grids, or the last one, which has `cuts`. Its `coarse` marks the features of which a
-    narrower grid resolves far more values, but loses too many others."""
+    """Advance the search, and return a question with narrower grids, or the last question, which has `cuts`.
+
+    The array `coarse` marks the features for which a narrower grid would resolve far more values, but would leave too
+    many others outside.
+    """
     grids = question["grids"].copy()
     step = int(question.get("search_step", 0))
     searched = np.array(question.get("searched", [False] * len(grids)))

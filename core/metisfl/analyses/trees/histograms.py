@@ -1,4 +1,4 @@
-"""A site's rows on their way through the trees, and the histograms of their gradients.
+"""Moves a site's rows through the trees, and computes the histograms of their gradients.
 
 Each row's gradient and Hessian are rounded to integers before they are added. So the totals, and with them the trees,
 do not depend on how the rows are divided among sites.
@@ -17,12 +17,16 @@ from metisfl.analyses.trees.forest import Forest
 
 FINEST_UNIT = 2.0**21
 _LIMB_BITS = 20
-"""A sum is sent as two counts. The lower ones of 1,000 sites add up to less than 2³⁰."""
+"""The bits in the lower of the two counts in which a sum is sent. Those of 1,000 sites add up to less than 2³⁰."""
 
 _BLOCK_ROWS = 1 << 16
 _ROWS_BITS = 17
-"""One complex addition adds all three values of a row: the gradient in the real part, and in the imaginary part the
-Hessian above so many bits for the count. Within a block of rows, both parts stay below 2⁵³, and so are exact."""
+"""The bits that are reserved for the count of rows in a packed number.
+
+A row's three values are packed into one complex number, so that one addition adds them all. The real part has the
+gradient. The imaginary part has the count in these low bits, and the Hessian above them. Within a block of rows, both
+parts stay below 2⁵³, and so are exact.
+"""
 
 
 @dataclass(frozen=True)
@@ -34,7 +38,7 @@ class Loss:
     """The bound on the magnitude of gradients. It is added to each, because counts cannot be negative."""
 
     unit: float
-    """Gradients and Hessians are multiples of its inverse."""
+    """The factor by which gradients and Hessians are multiplied before they are rounded to integers."""
 
     def packed(self, scores: Floats, targets: Floats) -> NDArray[np.complex128]:
         packed = np.empty(len(scores), np.complex128)
@@ -45,19 +49,25 @@ class Loss:
         return packed
 
     def to_counts(self, histograms: Counts) -> dict[str, Counts]:
-        """The answer. With the squared error, every Hessian is 1 and is not sent."""
+        """Split histograms into the counts of a site's answer.
+
+        With the squared error, every Hessian is 1 and is not sent.
+        """
         sums = histograms[1 : 2 + self.is_logistic]
         return {"rows": histograms[0], "high": sums >> _LIMB_BITS, "low": sums & (1 << _LIMB_BITS) - 1}
 
     def from_counts(self, rows: Counts, high: Counts, low: Counts) -> Floats:
-        """Rows, gradients and Hessians, from the total of answers."""
+        """Decode the total of `to_counts` into one array with the sums of rows, gradients and Hessians."""
         sums = ((high << _LIMB_BITS) + low) / self.unit
         return np.stack([rows, sums[0] - rows * self.bound, sums[1] if self.is_logistic else rows])
 
 
 class Descent:
-    """Rows with their scores and nodes. They stay from one question to the next, so a step moves each row by only one
-    level. For a question that does not continue the last one, the rows start again at the first tree."""
+    """A site's rows with their current scores and their nodes in the tree that is being grown.
+
+    This state is kept between questions, so each step moves a row by only one level. If a question does not continue
+    the last one, the rows start again at the first tree.
+    """
 
     _packed: NDArray[np.complex128] | None
 
@@ -109,7 +119,7 @@ class Descent:
         self._taken = self._path(forest)
 
     def _path(self, forest: Forest) -> bytes:
-        """The parts of the forest that the rows have passed."""
+        """Return the splits and leaf values that the rows have already passed, as bytes, to detect a changed forest."""
         end = self._tree * forest.feature.shape[1] + (1 << self._level) - 1
         splits = (each.ravel()[:end].tobytes() for each in (forest.feature, forest.last_left, forest.missing_left))
         return b"".join([*splits, forest.value[: self._tree].tobytes()])
@@ -127,6 +137,7 @@ class Descent:
             self._node[block] = children.take(node * self._width + bins)
 
     def _count(self, nodes: NDArray[np.intp], packed: NDArray[np.complex128]) -> Counts:
+        """Add up the packed values of the rows in these nodes, into an array of shape (3, nodes, features, bins)."""
         shape = (len(nodes), len(self._bins), self._width)
         offsets = np.full(2 << self._level, -1)
         offsets[nodes] = np.arange(len(nodes)) * len(self._bins) * self._width

@@ -28,6 +28,9 @@ class Results(Rules):
         self.booster = booster
 
     def finish(self, question: Question, forest: Forest, totals: Arrays) -> TreesResult:
+        """Build the result from the finished forest: the model, the importance of features, and the metrics that may
+        be shown.
+        """
         is_logistic = bool(question["logistic"])
         (mean, scale) = question["outcome"].tolist()
         pairs = zip(question["grids"], question["cuts"], strict=True)

@@ -10,17 +10,23 @@ from metisfl.analyses.built_in import (
 from metisfl.analyses.interface import Question
 
 HALVES = "halves"
-"""A question with this array asks for only one of each two siblings. The other one is the rest of their parent."""
+"""The key of a question that asks for the histograms of only one of each two siblings.
+
+The controller computes the other by subtracting it from their parent's.
+"""
 
 
 @dataclass(frozen=True)
 class Describing:
-    """Sites send counts and moments."""
+    """The stage in which sites send counts and moments."""
 
 
 @dataclass(frozen=True)
 class Binning:
-    """Sites send a fine histogram of each feature. Those of release 0.3.0 cannot add one of the outcome."""
+    """The stage in which sites send a fine histogram of each feature.
+
+    With `with_outcome`, they add one of the outcome, which sites of release 0.3.0 cannot.
+    """
 
     with_outcome: bool
 
@@ -32,7 +38,7 @@ class CheckingCuts:
 
 @dataclass(frozen=True)
 class Growing:
-    """Sites send the histograms of one level of the last tree."""
+    """The stage in which sites send the histograms of one level of the last tree."""
 
     level: int
     only_halves: bool
@@ -40,7 +46,10 @@ class Growing:
 
 @dataclass(frozen=True)
 class Evaluating:
-    """Sites send the sums of their held-out rows. `with_outcome` is as in `Binning`."""
+    """The stage in which sites send the sums for the metrics of their held-out rows.
+
+    `with_outcome` is as in `Binning`.
+    """
 
     with_outcome: bool
 

@@ -69,8 +69,11 @@ class Cipher:
                 record[:] = np.frombuffer(content, "<u8", offset=len(content) - RECORD_BYTES)
 
     def decrypt(self, words: Words) -> NDArray[np.float64]:
-        """The sums of digits in records whose residues are below the modulus. With another key, or after any other
-        damage, a record gives random numbers around 2⁴⁷."""
+        """Decrypt records to their sums of digits.
+
+        All residues must be below the modulus. With another key, or after any other damage, a record gives random
+        numbers around 2⁴⁷.
+        """
         records = words.reshape(-1, RECORD_WORDS)
         slots = np.empty((len(records), DEGREE // 2), np.complex128)
         ciphertext = sealapi.Ciphertext()
@@ -87,7 +90,10 @@ class Cipher:
         return digits
 
     def _encrypted(self, digits: NDArray[np.float64], file: Path) -> tuple[bytes, bytes]:
-        """SEAL's signature, and its serialisation of the ciphertext without the header. It ends with the residues."""
+        """Encrypt one record's digits, and return SEAL's signature and the serialised ciphertext without its header.
+
+        The serialised ciphertext ends with the residues.
+        """
         ciphertext = sealapi.Ciphertext()
         self._encryptor.encrypt_symmetric(self._encoded(digits.view(np.complex128), _SCALE), ciphertext)
         ciphertext.save(str(file))
@@ -105,7 +111,8 @@ class Cipher:
 
 
 def secret_polynomial(key: ModelKey) -> list[int]:
-    """DEGREE coefficients that are uniform in −1, 0 and 1, as in SEAL's own keys.
+    """Derive the CKKS secret key from the model key: DEGREE coefficients, uniform in −1, 0 and 1, as in SEAL's own
+    keys.
 
     SEAL's key generator accepts a seed, but its result then depends on the C++ library of the platform.
     """

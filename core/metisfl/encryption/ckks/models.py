@@ -31,8 +31,10 @@ _BLOCK = 1 << 16
 
 
 def encrypt_model(key: ModelKey, model: Buffer, layout: Layout, weight: int, version: int, task_id: str) -> Buffer:
-    """The update for a flat buffer with this layout. `weight`: at least 1. `version`: the one that it is added to.
-    `task_id`: the controller accepts the update only as the result of this task.
+    """Weight and encrypt a model, a flat buffer with this layout, and return the update to send.
+
+    `weight`: at least 1. `version`: the one that it is added to. `task_id`: the controller accepts the update only as
+    the result of this task.
 
     Raises EncryptionError if a value is not finite, or too large for this weight.
     """
@@ -57,7 +59,9 @@ def encrypt_model(key: ModelKey, model: Buffer, layout: Layout, weight: int, ver
 
 
 def decrypt_model(key: ModelKey, content: Buffer, layout: Layout, version: int | None = None) -> Buffer:
-    """The weighted mean of the models in a sum of updates, as a flat buffer. Integers are rounded.
+    """Decrypt a sum of updates, and return the weighted mean of their models as a flat buffer.
+
+    Integers are rounded.
 
     Raises EncryptionError if the sum is damaged, was encrypted with another key, or has updates for another `version`.
     """

@@ -21,7 +21,9 @@ class TypedList(list[Any]):
 
 
 def typed_at(document: object, path: Iterable[str | int]) -> str | None:
-    """The text of the value at `path`; None if it has quotes, or if the document is not from a file."""
+    """Return the value at `path` as it was typed in the file, or None if it has quotes or the document is not from a
+    file.
+    """
     holder = None
     value = document
     for part in path:

@@ -45,7 +45,7 @@ def validate(model: type[M], document: Mapping[str, Any], *, needs_quotes: bool)
 
 
 def _text_for(problem: ErrorDetails, document: Mapping[str, Any]) -> str | None:
-    """The text that the refused value stands for, if there is one."""
+    """Return the text to try in place of a number or boolean that validation has refused, or None if there is none."""
     value = problem["input"]
     pattern = problem.get("ctx", {}).get("pattern")
     if problem["type"] == "string_type" and isinstance(value, int | float):

@@ -23,7 +23,8 @@ TOO_DEEP = f"nested more than {MAX_DEPTH} levels deep"
 
 def check_limits(text: str) -> None:
     """Raise SpecError if the text is too large or too deep. Syntax errors are left to the loader."""
-    # libyaml takes a second if the loader takes a minute, but it stops at some text that the loader accepts.
+    # Try libyaml first, which needs a second where the Python parser needs a minute. It stops at some text that the
+    # Python parser accepts, so that one is the fallback.
     for parser in (getattr(yaml, "CSafeLoader", yaml.SafeLoader), yaml.SafeLoader):
         with suppress(yaml.YAMLError, UnicodeError):
             _count(yaml.parse(text, Loader=parser))
@@ -35,6 +36,7 @@ def line_of(part: yaml.Node | yaml.Event) -> str:
 
 
 def _count(events: Iterable[yaml.Event]) -> None:
+    """Count the documents, values and characters of YAML with its aliases expanded. Raises SpecError beyond a limit."""
     documents = values = characters = 0
     # The values and characters that each anchor stands for.
     sizes: dict[str | None, tuple[int, int]] = {}
