@@ -8,8 +8,10 @@ import re
 from collections.abc import Iterator
 
 from metisfl.federation.names import AGGREGATOR, WHOLE_GROUP, controller_name, log_entry, logs_secret
+from metisfl_driver.cluster import federations
 from metisfl_driver.cluster.access import Cluster, ClusterError, Json, RefusedError, Stream
 from metisfl_driver.cluster.controller import progress
+from metisfl_driver.cluster.formatting import is_expired, main_condition
 
 # Fields of a JSON log line that are printed first, or without their names.
 _HEAD = ("time", "level", "logger", "message", "federation")
@@ -50,21 +52,36 @@ def read_log(
     try:
         stream = _open(cluster, federation, learner, query)
     except RefusedError as error:
-        if error.code == 404:
-            if learner and (kept := _kept(cluster, federation, learner, previous)):
-                if tail:
-                    yield from kept[-tail:]
-                return
-            if learner and (message := _last_error(cluster, federation, learner)):
-                yield f"pod '{pod}' no longer exists; the controller's last message about {learner}: {message}"
-                return
-            raise ClusterError(
-                f"there is no pod '{pod}' in {cluster.location}: it was not created yet, or deleted; see `metisfl "
-                "describe`. Logs of external learners are at their sites"
-            ) from error
-        raise ClusterError(f"the log of pod '{pod}' in {cluster.location} cannot be read: {error}") from error
+        if error.code != 404:
+            raise ClusterError(f"the log of pod '{pod}' in {cluster.location} cannot be read: {error}") from error
+        if not learner:
+            raise ClusterError(_why_no_controller_log(cluster, federation)) from error
+        if kept := _kept(cluster, federation, learner, previous):
+            if tail:
+                yield from kept[-tail:]
+            return
+        if message := _last_error(cluster, federation, learner):
+            yield f"pod '{pod}' no longer exists; the controller's last message about {learner}: {message}"
+            return
+        raise ClusterError(
+            f"there is no pod '{pod}' in {cluster.location}: it was not created yet, or deleted; see `metisfl "
+            "describe`. Logs of external learners are at their sites"
+        ) from error
     with stream:
         yield from stream.lines()
+
+
+def _why_no_controller_log(cluster: Cluster, name: str) -> str:
+    """Explain why the controller of Federation `name` has no pod. Raises ClusterError."""
+    found = federations.federation(cluster, name)
+    if is_expired(found):
+        why = "it was removed after ttlSecondsAfterFinished, and its log was not kept"
+    else:
+        why = main_condition(found)
+    return (
+        f"the controller of '{name}' in {cluster.location} has no pod: {why}. See `metisfl describe {name}`, or read "
+        "a learner's log with --learner"
+    )
 
 
 def _open(cluster: Cluster, federation: str, learner: str | None, query: dict[str, str]) -> Stream:

@@ -266,6 +266,24 @@ def test_a_pod_that_is_not_there_is_told(server: ApiServer, metisfl: Metisfl) ->
     assert "at their sites" in result.output
 
 
+@pytest.mark.parametrize(
+    ("condition", "expected"),
+    [
+        (("ControllerAvailable", "False", "Expired", ""), "removed after ttlSecondsAfterFinished, and its log was not"),
+        (("ControllerAvailable", "False", "StateLost", "the claim was deleted"), "StateLost: the claim was deleted"),
+        (("Suspended", "True", "Suspended", "spec.suspend is true"), "spec.suspend is true"),
+    ],
+)
+def test_logs_say_why_the_controller_has_no_pod(
+    server: ApiServer, metisfl: Metisfl, condition: tuple[str, str, str, str], expected: str
+) -> None:
+    server.answers = {OBJECT: answer(federation(condition))}
+    result = metisfl("logs", "digits")
+    assert result.exit_code == 1
+    assert expected in result.output
+    assert "external" not in result.output
+
+
 def test_why_a_learner_failed_is_told_after_its_pod_has_gone(server: ApiServer, metisfl: Metisfl) -> None:
     learner = {"id": "silo-0", "group": "silo", "connected": False, "activity": "Lost", "message": "ValueError: no age"}
     document = {
