@@ -18,6 +18,7 @@ spec:
     synchronous: {quorumPercent: 70}
   termination:
     maxRounds: 60
+  ttlSecondsAfterFinished: 3600
   learnerGroups:
     - name: silo
       replicas: 10
