@@ -99,6 +99,7 @@ def run(script: str, environment: dict[str, str], folder: Path) -> str:
 
 @pytest.mark.alone
 @pytest.mark.skipif("METISFL_TEST_IMAGES" in os.environ, reason="the manual's commands load images into the cluster")
+@pytest.mark.slow
 def test_the_manual_leads_from_images_to_a_model(
     not_installed: None, images: object, environment: dict[str, str], folder: Path
 ) -> None:
@@ -107,6 +108,7 @@ def test_the_manual_leads_from_images_to_a_model(
 
 
 @pytest.mark.alone
+@pytest.mark.slow
 def test_the_manuals_own_learner_trains_in_the_cluster(lab: Any, environment: dict[str, str], folder: Path) -> None:
     run(commands("docs/learners/writing.md", "Your own learner"), environment, folder)
     lab.until_complete("own-learner")
@@ -126,6 +128,7 @@ def test_the_tutorials_folder_trains_in_pods(images: Any, environment: dict[str,
 
 
 @pytest.mark.alone
+@pytest.mark.slow
 def test_a_site_joins_from_outside(lab: Any, environment: dict[str, str], folder: Path) -> None:
     run(commands("docs/operations/sites.md", "Try it"), environment, folder)
     assert {learner.id for learner in lab.controller("remote-site").learners} >= {"hospital-0"}

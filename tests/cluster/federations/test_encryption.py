@@ -35,6 +35,7 @@ for file in [Path("/proc/self/environ"), *(each for folder in folders for each i
 
 @pytest.mark.alone
 @pytest.mark.parametrize(("name", "scheme"), SCHEMES)
+@pytest.mark.slow
 def test_digits_are_learned_and_the_controller_has_no_key(
     lab: Any,
     run: Callable[[dict[str, Any]], str],

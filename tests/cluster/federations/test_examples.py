@@ -20,6 +20,7 @@ Example = Callable[..., dict[str, Any]]
 
 
 @pytest.mark.alone
+@pytest.mark.slow
 def test_both_examples_at_once_in_two_namespaces(
     lab: Any, other_lab: Any, example: Example, kubeconfig: Path, tmp_path: Path
 ) -> None:

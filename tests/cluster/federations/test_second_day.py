@@ -21,6 +21,7 @@ def found(lab: Any, kind: str, name: str) -> dict[str, Any]:
     return json.loads(lab.kubectl("get", kind, name, "-n", lab.namespace, "-o", "json", "--ignore-not-found") or "{}")
 
 
+@pytest.mark.slow
 def test_a_job_continues_from_a_restored_federation_whose_logs_were_kept(tiny: Any, images: Any) -> None:
     """One story, because each federation takes half a minute to start."""
     lab, name = tiny.lab, "monthly-2020-01"

@@ -69,6 +69,7 @@ def site(restricted_lab, kubeconfig, images, tmp_path):
         yield PodSite(restricted_lab, helm, images["learner"], tmp_path)
 
 
+@pytest.mark.slow
 def test_a_site_in_a_pod_trains_and_notices_an_upgrade_that_weakens_it(site, tiny):
     tiny.code("study")
     tiny.start(

@@ -173,6 +173,7 @@ class Total(Analysis):
 """
 
 
+@pytest.mark.slow
 def test_pods_run_analyses_without_learner_code(restricted_lab: Any, tmp_path: Path) -> None:
     """Each age has the doses of twice the age plus 0, 1 and 2, one at each site. The addition varies within a site,
     because it would otherwise name the site, and the model would be withheld."""

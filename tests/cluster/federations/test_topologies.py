@@ -13,6 +13,7 @@ SMALL = {"requests": {"cpu": "20m", "memory": "64Mi"}, "limits": {"memory": "1Gi
 
 
 @pytest.mark.alone
+@pytest.mark.slow
 def test_digits_with_two_aggregators_reaches_its_accuracy(
     lab: Any, run: Callable[[dict[str, Any]], str], example: Callable[..., dict[str, Any]]
 ) -> None:

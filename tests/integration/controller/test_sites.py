@@ -10,6 +10,8 @@ from contextlib import asynccontextmanager, suppress
 from pathlib import Path
 from typing import Any
 
+import pytest
+
 from metisfl_driver.bundle import BundleSpec, make_bundle, write_bundle
 from tests.support.proxy import Proxy, proxying
 from tests.support.waiting import until
@@ -50,6 +52,7 @@ async def joining(folder: Path, endpoint: str, ordinal: int, proxy: Proxy) -> As
         await process.wait()
 
 
+@pytest.mark.slow
 async def test_sites_join_through_a_proxy_and_stay_while_nothing_happens(
     served: Callable[..., Any], tmp_path: Path
 ) -> None:

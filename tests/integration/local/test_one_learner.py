@@ -71,6 +71,7 @@ def test_pytorch(tmp_path: Path) -> None:
 
 
 @pytest.mark.filterwarnings("ignore::sklearn.exceptions.ConvergenceWarning")
+@pytest.mark.slow
 def test_scikit_learn_with_float64(tmp_path: Path) -> None:
     found = run(FEDERATION, Sklearn, output=tmp_path / "out", progress=False).model
     alone = LogisticRegression(max_iter=EPOCHS).fit(*wine())

@@ -108,7 +108,11 @@ def assert_account(document, sites, version):
 
 
 @pytest.mark.timeout(600)
-@pytest.mark.parametrize("privacy", [{}, {"privacy": {"secureAggregation": {}}}], ids=["clear", "masked"])
+@pytest.mark.parametrize(
+    "privacy",
+    [pytest.param({}, marks=pytest.mark.slow), {"privacy": {"secureAggregation": {}}}],
+    ids=["clear", "masked"],
+)
 def test_the_final_model_is_that_of_all_rows_and_the_account_is_true(study, privacy):
     code, spec = generated_project(study.root)
     faulty = replaced(code, "train=table.train,", "train=(table.train[0] / 2, table.train[1]),")

@@ -82,8 +82,8 @@ async def test_the_columns_of_a_group_are_checked_in_its_own_settings(tmp_path, 
     ("policy", "options", "refused"),
     [
         ({"minExamples": 16, "minBatchSize": 8}, (), False),
-        ({"minExamples": 17}, (), True),  # by the aggregator
-        ({"minBatchSize": 8}, ("-p", "rows=7"), True),  # by its learners
+        pytest.param({"minExamples": 17}, (), True, marks=pytest.mark.slow),  # by the aggregator
+        pytest.param({"minBatchSize": 8}, ("-p", "rows=7"), True, marks=pytest.mark.slow),  # by its learners
     ],
 )
 async def test_behind_an_aggregator_the_rows_of_the_steps_count(tmp_path, policy, options, refused):

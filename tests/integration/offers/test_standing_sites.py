@@ -172,6 +172,7 @@ def test_pause_resume_known_code_and_decline_behind_a_launcher(consortium):
     assert group.imports.read_text() == imports
 
 
+@pytest.mark.slow
 def test_sites_get_a_usable_model_with_ckks_and_selection(consortium):
     pytest.importorskip("_sealapi_cpp")  # Importing `tenseal` can abort this process.
     group = consortium(SITES)

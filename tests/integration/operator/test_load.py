@@ -34,7 +34,12 @@ def control_plane(tmp_path_factory: pytest.TempPathFactory) -> Any:
         # A list of each kind a minute, whatever the number of federations.
         pytest.param("metisfl_operator.main", lambda _: 1.0, id="waiting"),
         # And each status every five seconds, as rounds go by.
-        pytest.param("tests.integration.operator.training_controllers", lambda count: 1.0 + count / 5, id="running"),
+        pytest.param(
+            "tests.integration.operator.training_controllers",
+            lambda count: 1.0 + count / 5,
+            id="running",
+            marks=pytest.mark.slow,
+        ),
     ],
 )
 def test_requests_a_second(

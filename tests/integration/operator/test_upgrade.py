@@ -115,7 +115,11 @@ SPECS = {
 
 @pytest.mark.parametrize(
     ("version", "reuse_values"),
-    [("0.5.0", True), ("0.4.0", True), pytest.param("0.4.0", False, marks=pytest.mark.slow)],
+    [
+        ("0.5.0", True),
+        pytest.param("0.4.0", True, marks=pytest.mark.slow),
+        pytest.param("0.4.0", False, marks=pytest.mark.slow),
+    ],
 )
 def test_an_upgrade_from_a_release_changes_no_pod(helm, namespace, tmp_path, release_of, version, reuse_values):  # noqa: F811
     server, space = namespace.server, namespace

@@ -105,7 +105,10 @@ async def test_learners_of_release_0_2_0_dev_contribute_to_the_right_mean(
     check_steps(await run_with_sites_of(release_of("0.2.0.dev"), spec, tmp_path))
 
 
-@pytest.mark.parametrize("version", ["0.2.0", "0.3.0", "0.4.0", "0.5.0"])
+@pytest.mark.parametrize(
+    "version",
+    ["0.2.0", pytest.param("0.3.0", marks=pytest.mark.slow), pytest.param("0.4.0", marks=pytest.mark.slow), "0.5.0"],
+)
 async def test_released_learners_add_up_masked_statistics_and_updates(version: str, release_of, tmp_path: Path) -> None:
     learners = ["now-0", "before-0", "before-1"]
     copy_learners(tmp_path)
