@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import io
 import sqlite3
-import tarfile
 from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path
@@ -22,15 +21,14 @@ from metisfl_controller.state.inspection import federation_of
 from metisfl_controller.state.records import StateError
 from metisfl_controller.state.store import Store
 from metisfl_driver.bundle import BundleError, BundleSpec, bundle_yaml, make_bundle, read_bundle
+from tests.integration.released.release import unpacked
 from tests.integration.released.store_0_1 import STORED_0_1
 
 
 @pytest.fixture
 def state(tmp_path: Path) -> Path:
     """A state directory of release 0.1.0."""
-    with tarfile.open(STORED_0_1) as file:
-        file.extractall(tmp_path / "state", filter="data")
-    return tmp_path / "state"
+    return unpacked(STORED_0_1, tmp_path / "state")
 
 
 def opened(state: Path) -> Store:

@@ -84,7 +84,7 @@ def release_in(folder: Path, version: str) -> Release:
 
     folders = git("ls-tree", "--name-only", commit, *_PACKAGES, "charts", "pyproject.toml").decode().split()
     with tarfile.open(fileobj=io.BytesIO(git("archive", commit, *folders))) as archive:
-        archive.extractall(folder, filter="data")
+        _extract(archive, folder)
     _declare_entry_points(folder)
     release = Release(folder)
     where = release.run("import metisfl, metisfl_learner; print(metisfl.__file__, metisfl_learner.__file__)")
@@ -108,8 +108,14 @@ def _declare_entry_points(folder: Path) -> None:
 def unpacked(stored: Path, folder: Path) -> Path:
     """`folder`, with the files of an archive of what a release stored."""
     with tarfile.open(stored) as archive:
-        archive.extractall(folder, filter="data")
+        _extract(archive, folder)
     return folder
+
+
+def _extract(archive: tarfile.TarFile, folder: Path) -> None:
+    # Python has filters since 3.11.4, and Debian 12 has 3.11.2. All archives come from this repository.
+    archive.extraction_filter = getattr(tarfile, "data_filter", None)
+    archive.extractall(folder)
 
 
 def assert_contains(now: Any, before: Any, path: str = "") -> None:

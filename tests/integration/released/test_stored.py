@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import hashlib
 import json
-import tarfile
 from collections.abc import Callable
 from contextlib import closing
 from pathlib import Path
@@ -20,6 +19,7 @@ from metisfl_controller.state.export import export
 from metisfl_controller.state.inspection import federation_of
 from metisfl_controller.state.store import Store
 from metisfl_driver.bundle import Bundle, read_bundle
+from tests.integration.released.release import unpacked
 from tests.integration.released.store_0_1 import STORED_0_1
 
 ARRAYS = {"slope": np.zeros(1, np.float32), "offset": np.zeros(1, np.float32)}
@@ -28,9 +28,7 @@ ARRAYS = {"slope": np.zeros(1, np.float32), "offset": np.zeros(1, np.float32)}
 @pytest.fixture
 def stored(tmp_path: Path) -> Path:
     """A state directory of which version 6 is the newest, and beside that an archive of version 5."""
-    with tarfile.open(STORED_0_1) as file:
-        file.extractall(tmp_path / "stored", filter="data")
-    return tmp_path / "stored"
+    return unpacked(STORED_0_1, tmp_path / "stored")
 
 
 def spec_of(stored: Path) -> dict[str, Any]:
