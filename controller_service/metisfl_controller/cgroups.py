@@ -20,8 +20,9 @@ def folders(controller: str, root: Path = ROOT, proc: Path = PROC) -> Iterator[t
     except OSError:
         return
     for line in lines:
-        number, controllers, path = line.split(":", 2)
-        if number == "0" and not controllers:
+        # A line is "0::/path" in version 2, and like "4:cpu,cpuacct:/path" in version 1.
+        hierarchy_id, controllers, path = line.split(":", 2)
+        if hierarchy_id == "0" and not controllers:
             version = 2
             hierarchy = root
         elif controller in controllers.split(","):
@@ -29,6 +30,7 @@ def folders(controller: str, root: Path = ROOT, proc: Path = PROC) -> Iterator[t
             hierarchy = root / controller
         else:
             continue
+
         folder = PurePosixPath(path.lstrip("/"))
-        for part in (folder, *folder.parents):
-            yield version, hierarchy / part
+        for ancestor in (folder, *folder.parents):
+            yield version, hierarchy / ancestor

@@ -96,22 +96,22 @@ async def follow(
 
     If one is invalid, the current one stays in effect. `warn` gets the message, and an empty one when all is well.
     """
-    seen = present.digest
+    seen_digest = present.digest
     warn("")  # An earlier controller may have left a warning.
     while True:
         await asyncio.sleep(poll_seconds)
         try:
-            if (digest := await asyncio.to_thread(files.digest)) == seen:
+            if (digest := await asyncio.to_thread(files.digest)) == seen_digest:
                 continue
-            seen = digest
-            found = await asyncio.to_thread(files.read)
-            if fixed := immutable_changes(present.federation, found.federation):
-                raise SpecError(fixed)
+            seen_digest = digest
+            changed = await asyncio.to_thread(files.read)
+            if forbidden_changes := immutable_changes(present.federation, changed.federation):
+                raise SpecError(forbidden_changes)
         except (SettingsError, SpecError) as error:
             log.error("the changed configuration is ignored: %s", error)
             warn(f"the earlier configuration stays in effect: {error}")
             continue
         warn("")
-        present = found
-        log.info("the configuration has changed", extra={"configuration": found.digest})
-        await amend(found)
+        present = changed
+        log.info("the configuration has changed", extra={"configuration": changed.digest})
+        await amend(changed)

@@ -179,6 +179,7 @@ async def create_conductor(
     # Temporary files are only removed now that the store's lock excludes other controllers that could write them.
     for file in filter(None, (settings.state_dir / "uid", settings.endpoint_file)):
         remove_left_overs(file)
+
     if store.has_earlier_defaults:
         configuration = configuration.with_earlier_defaults()
     spec = configuration.federation.spec
@@ -196,14 +197,16 @@ async def create_conductor(
         streams=streams_that_fit(available, budget),
         limit=available,
     )
+
     committed = CommittedState(store, memory, transport, Weighing.of(spec))
     try:
         resumed = await load(committed, spec.protocol)
     except BaseException:
         await committed.close()
         raise
-    newest = committed.latest.version if committed.latest else None
-    request = read_request(settings.state_dir, newest) if spec.parent else None
+
+    newest_version = committed.latest.version if committed.latest else None
+    request = read_request(settings.state_dir, newest_version) if spec.parent else None
     secret_rounds = federation.spec.noise.facts.secret_participants and not simulated
     if registry is None:
         registry = Registry.of(
@@ -265,25 +268,28 @@ async def _serve_until_stopped(
         listener = undo.enter_context(_listen(settings.http_address))
         grpc_server, grpc_address = await _start_grpc(conductor, security, settings.grpc_address)
         undo.pop_all()
+
     http_address = Address(settings.http_address.host, listener.getsockname()[1])
     events = Events(conductor, lambda: possible_actions(conductor) if settings.user_actions else [])
     app = _rest_app(conductor, security, settings, events)
     config = uvicorn.Config(app, http=_RestConnection, ws="none", log_config=None, access_log=False, lifespan="off")
     rest = _RestServer(config)
+
     rest_task = asyncio.create_task(rest.serve(sockets=[listener]))
-    conducting = asyncio.create_task(conductor.run())
-    stopping = asyncio.create_task(stop.wait())
+    conductor_task = asyncio.create_task(conductor.run())
+    stop_task = asyncio.create_task(stop.wait())
     if settings.endpoint_file:
         _write_endpoints(settings.endpoint_file, grpc_address, http_address)
     log.info("serving", extra={"grpc": str(grpc_address), "http": str(http_address)})
+
     try:
-        running = {conducting, stopping, rest_task, *background_tasks}
+        running = {conductor_task, stop_task, rest_task, *background_tasks}
         done, _ = await asyncio.wait(running, return_when=asyncio.FIRST_COMPLETED)
         for task in done:
             task.result()
     finally:
         log.info("stopping")
-        for task in (conducting, stopping):
+        for task in (conductor_task, stop_task):
             task.cancel()
         await grpc_server.stop(grace=0.5)
         events.close()
@@ -365,12 +371,13 @@ def _stored_uid(state_dir: Path, new: bool) -> str:
     path = state_dir / "uid"
     try:
         make_directory(state_dir)
-        kept = path.read_text().strip() if path.exists() else ""
-        if not kept:
-            kept = (None if new else federation_of(state_dir)) or str(uuid.uuid4())
+        uid = path.read_text().strip() if path.exists() else ""
+        if not uid:
+            uid_in_history = None if new else federation_of(state_dir)
+            uid = uid_in_history or str(uuid.uuid4())
             with replacing(path) as file:
-                file.write(kept.encode())
-        return kept
+                file.write(uid.encode())
+        return uid
     except OSError as error:
         raise StateError(f"cannot use the state directory {state_dir}: {error}") from error
 

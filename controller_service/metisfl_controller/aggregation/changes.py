@@ -40,14 +40,15 @@ class TensorRange(NamedTuple):
 
 
 def trainable_ranges(encoding: Encoding) -> dict[str, TensorRange]:
-    """The trainable floating-point tensors, in the order of the layout."""
+    """Return where each trainable floating-point tensor lies in the segment of its dtype, in layout order."""
     segments = {encoded.segment.dtype.name: encoded for encoded in encoding.segments if encoded.differs}
-    starts = dict.fromkeys(segments, 0)
+    next_start = dict.fromkeys(segments, 0)
     ranges = {}
     for tensor in encoding.layout.tensors:
         if tensor.trainable and tensor.dtype in segments:
-            start = starts[tensor.dtype]
-            starts[tensor.dtype] = stop = start + tensor.elements
+            start = next_start[tensor.dtype]
+            stop = start + tensor.elements
+            next_start[tensor.dtype] = stop
             ranges[tensor.name] = TensorRange(segments[tensor.dtype], start, stop, tensor.shape)
     return ranges
 
@@ -96,15 +97,18 @@ def _decoded(tensor: TensorRange, content: Buffer) -> Array:
         case Form.FLOAT16:
             return encoded.halves(content)[start:stop].view(np.float16).astype(tensor.dtype)
         case Form.INT8:
-            block = start // BLOCK
-            values = np.empty(stop - block * BLOCK, tensor.dtype)
-            narrowing.from_int8(encoded.codes(content)[block * BLOCK : stop], encoded.scales(content)[block:], values)
-            return values[start - block * BLOCK :]
+            # Elements share a scale with their block, so decoding begins at the start of a block.
+            first_block = start // BLOCK
+            values = np.empty(stop - first_block * BLOCK, tensor.dtype)
+            narrowing.from_int8(
+                encoded.codes(content)[first_block * BLOCK : stop], encoded.scales(content)[first_block:], values
+            )
+            return values[start - first_block * BLOCK :]
         case Form.INT4:
-            first = start - start % BLOCK
-            values = np.empty(stop - first, tensor.dtype)
-            narrowing.from_int4(*planes_of(encoded, content, first, stop), values)
-            return values[start - first :]
+            block_start = start - start % BLOCK
+            values = np.empty(stop - block_start, tensor.dtype)
+            narrowing.from_int4(*planes_of(encoded, content, block_start, stop), values)
+            return values[start - block_start :]
         case Form.TOPK:
             indices = encoded.indices(content)
             values = np.empty(stop - start, tensor.dtype)

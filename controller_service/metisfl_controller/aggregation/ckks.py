@@ -53,11 +53,12 @@ class EncryptedSum(Rule):
 def flaw(task_id: str, content: Buffer) -> str | None:
     """Return why an encrypted upload cannot be added, or None if it holds valid ciphertexts for this task."""
     words = content[: -ckks.CHECKSUM_BYTES].view(np.uint64)
-    stated = content[-ckks.CHECKSUM_BYTES :].tobytes()
+    stated_checksum = content[-ckks.CHECKSUM_BYTES :].tobytes()
     parts = (words[start:stop] for start, stop in tiles(words.size, read=[words], tile=_TILE))
-    if ckks.checksum(task_id, parts) != stated:
+    if ckks.checksum(task_id, parts) != stated_checksum:
         return "its checksum is wrong: it is damaged, or the result of another task"
+
     for start, stop in tiles(words.size, read=[words], tile=_TILE):
-        if (record := ckks.first_damaged(words[start:stop])) is not None:
-            return f"block {start // ckks.RECORD_WORDS + record} is not a CKKS ciphertext"
+        if (damaged_record := ckks.first_damaged(words[start:stop])) is not None:
+            return f"block {start // ckks.RECORD_WORDS + damaged_record} is not a CKKS ciphertext"
     return None

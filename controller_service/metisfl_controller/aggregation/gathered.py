@@ -122,21 +122,25 @@ class Gathered:
     ) -> Iterator[tuple[int, int]]:
         """Ranges of a segment's elements to process one after the other. They end at borders of the kernels' pieces."""
         elements = encoded.segment.elements
-        nbytes = len(self) * encoded.nbytes
-        pieces = max(1, TILE_BYTES * elements // max(1, nbytes) // products.PIECE)
-        tile = min(TILE, pieces * products.PIECE)
+        bytes_of_all_uploads = len(self) * encoded.nbytes
+
+        # A tile covers about TILE_BYTES of all uploads together.
+        fitting_elements = TILE_BYTES * elements // max(1, bytes_of_all_uploads)
+        pieces_per_tile = max(1, fitting_elements // products.PIECE)
+        tile = min(TILE, pieces_per_tile * products.PIECE)
         return tiles(elements, read=[*planes_in_files(encoded, self.contents), *read], written=written, tile=tile)
 
     def _rank(self, segments: Sequence[EncodedSegment], model: Buffer, sum_of: _SumOf, count: int) -> None:
         """Write the means of selected values to `model`. `sum_of` adds up `count` values for each coordinate."""
-        tile = np.empty(min(TILE, max((encoded.segment.elements for encoded in segments), default=0)))
+        longest_segment = max((encoded.segment.elements for encoded in segments), default=0)
+        scratch = np.empty(min(TILE, longest_segment))
 
         def write(source: Source, start: int, stop: int, out: Array, base: Array | None) -> int:
-            sums = tile[: stop - start]
+            sums = scratch[: stop - start]
             sum_of(source, start, stop, sums)
-            added = None if base is None else base[start:stop]
+            base_part = None if base is None else base[start:stop]
             return finish(
-                sums, _NO_MODELS, 0, sums.size, empty=False, total=float(count), out=out[start:stop], base=added
+                sums, _NO_MODELS, 0, sums.size, empty=False, total=float(count), out=out[start:stop], base=base_part
             )
 
         for encoded in segments:

@@ -139,12 +139,14 @@ def release(part: Array, *, written: bool) -> None:
     mapping = _mapping_of(part)
     if mapping is None or not part.nbytes:
         return
+
+    # Both system calls need an offset at the start of a page.
     start = part.ctypes.data - mapping.address
-    aligned = start - start % mmap.PAGESIZE
-    length = min(start + part.nbytes, len(mapping)) - aligned
+    page_start = start - start % mmap.PAGESIZE
+    length = min(start + part.nbytes, len(mapping)) - page_start
     if written:
-        mapping.flush(aligned, length)
-    mapping.madvise(mmap.MADV_DONTNEED, aligned, length)
+        mapping.flush(page_start, length)
+    mapping.madvise(mmap.MADV_DONTNEED, page_start, length)
 
 
 def tiles(

@@ -93,20 +93,25 @@ class MaskedMean(Rule):
         self._packing = packing
 
     def fold(self, uploads: Sequence[Staged], base: Buffer | None = None) -> None:
+        """Add masked uploads to the sum. The unsigned words wrap around, so that the masks can cancel."""
         values, check = self._parts()
         vectors = [masked_values(upload.content[: values.nbytes + check.nbytes]) for upload in uploads]
-        totals = check.view(np.uint64)
+
+        # The check words follow the values in each upload, and are added as 64-bit integers.
+        check_totals = check.view(np.uint64)
         if self._empty:
-            totals[:] = 0
+            check_totals[:] = 0
         for vector in vectors:
-            totals += vector[values.size :].view(np.uint64)
+            check_totals += vector[values.size :].view(np.uint64)
+
+        # Add all uploads to one block of the values before going on to the next.
         for start, stop in tiles(values.size, read=vectors, written=[values]):
-            for at in range(start, stop, _BLOCK):
-                block = values[at : min(at + _BLOCK, stop)]
+            for block_start in range(start, stop, _BLOCK):
+                block = values[block_start : min(block_start + _BLOCK, stop)]
                 if self._empty:
                     block[:] = 0
                 for vector in vectors:
-                    np.add(block, vector[at : at + len(block)], out=block)
+                    np.add(block, vector[block_start : block_start + len(block)], out=block)
         self._empty = False
 
     def _parts(self) -> tuple[NDArray[np.uint32], NDArray[np.uint32]]:
@@ -141,20 +146,25 @@ class MaskedMean(Rule):
         """
         shifts = () if self._packing is None else self._packing.shifts
         quantisation = shared or Quantisation(self._clipping_range, learners, 1 << max((0, *shifts)))
-        weights = sum(each.weight for each in contributions)
+
+        total_weight = sum(contribution.weight for contribution in contributions)
         scale = 1.0
         if self._local_momentum is not None:
             momentum = self._local_momentum
-            scale = sum(each.weight * accumulated_steps(each.steps, momentum) for each in contributions) / weights
+            weighted_steps = sum(
+                contribution.weight * accumulated_steps(contribution.steps, momentum) for contribution in contributions
+            )
+            scale = weighted_steps / total_weight
+
         self._unmask(masks)
         for segment, part in masked_parts(self._encoding.layout):
             values = self._sum[part]
             means = segment.of(self._mean)
             if not is_quantised(segment):
-                _restore_whole(values, means, weights, len(contributions))
+                _restore_whole(values, means, total_weight, len(contributions))
                 continue
             for start, stop in tiles(segment.elements, read=[values], written=[means], tile=_BLOCK):
-                means[start:stop] = scale * quantisation.restore(values[start:stop], weights, len(contributions))
+                means[start:stop] = scale * quantisation.restore(values[start:stop], total_weight, len(contributions))
         self._opened = True
 
     def _unmask(self, masks: Sequence[Mask]) -> None:

@@ -134,23 +134,30 @@ class MemoryPlan:
         even if more would fit. `travelling`: number of versions that are kept in encoded form. `stored_updates`: number
         of whole models that a round's updates add to the disk.
         """
-        rest = budget - (kept_bytes + (2 + travelling) * layout.nbytes)
-        wanted = min(max_slots, max(SLOTS, SMALL_BYTES // max(1, upload_bytes)))
+        free_bytes = budget - (kept_bytes + (2 + travelling) * layout.nbytes)
+        wanted_slots = min(max_slots, max(SLOTS, SMALL_BYTES // max(1, upload_bytes)))
         commit_bytes = kept_bytes + (2 + stored_updates) * layout.nbytes + HISTORY_BYTES
-        if rest < upload_bytes:
-            return cls(upload_bytes, min(SLOTS, wanted), True, 0, commit_bytes)
-        slots = min(wanted, rest // max(1, upload_bytes))
-        rest -= slots * upload_bytes
-        stream = min(2 * max(1, upload_bytes, layout.nbytes), STREAM_BYTES)
-        grants = min(slots, rest // stream)
-        if max(upload_bytes, layout.nbytes) <= TINY_BYTES and max_slots == MAX_SLOTS:
-            grants = max(grants, rest // 2 // stream)
-        rest -= grants * stream
+
+        # If not even one upload fits in memory, uploads are received in files.
+        if free_bytes < upload_bytes:
+            return cls(upload_bytes, min(SLOTS, wanted_slots), True, 0, commit_bytes)
+
+        # What is free goes to slots first, then to the streams of uploads, to downloads, and to spare slots.
+        slots = min(wanted_slots, free_bytes // max(1, upload_bytes))
+        free_bytes -= slots * upload_bytes
+
+        stream_bytes = min(2 * max(1, upload_bytes, layout.nbytes), STREAM_BYTES)
+        grants = min(slots, free_bytes // stream_bytes)
+        is_tiny_model = max(upload_bytes, layout.nbytes) <= TINY_BYTES
+        if is_tiny_model and max_slots == MAX_SLOTS:
+            grants = max(grants, free_bytes // 2 // stream_bytes)
+        free_bytes -= grants * stream_bytes
+
         # Uploads that get no spare slot can arrive in files, but downloads have no such alternative.
-        downloads = rest // 2 // stream
-        rest -= downloads * stream
-        spare = min(max_slots - slots, rest // (upload_bytes + stream))
-        return cls(upload_bytes, slots, False, spare, commit_bytes, grants, downloads=downloads)
+        downloads = free_bytes // 2 // stream_bytes
+        free_bytes -= downloads * stream_bytes
+        spare_slots = min(max_slots - slots, free_bytes // (upload_bytes + stream_bytes))
+        return cls(upload_bytes, slots, False, spare_slots, commit_bytes, grants, downloads=downloads)
 
 
 @dataclass(frozen=True)

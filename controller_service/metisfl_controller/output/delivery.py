@@ -171,6 +171,7 @@ class Delivery:
             if self._target is not None and self._target.output != output:
                 await self._close_target(self._target, _LEAVE_SECONDS)
                 self._target = None
+
             if output is None:
                 self._settled.set()
             elif await self._try_to_deliver(output):
@@ -181,8 +182,11 @@ class Delivery:
                 await asyncio.sleep(BACKOFF.delay(retries))
                 retries += 1
                 continue
+
+            # Wait for a notification, or until the lineage file is due.
             with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(self._target.seconds_to_lineage(_now()) if self._target else None):
+                seconds = self._target.seconds_to_lineage(_now()) if self._target else None
+                async with asyncio.timeout(seconds):
                     await self._more.wait()
 
     async def _try_to_deliver(self, output: OutputSpec) -> bool:
@@ -209,10 +213,12 @@ class Delivery:
         if self._target is None:
             self._target = await self._open_target(output)
         target = self._target
+
         if self._committed.outcome is not None and not target.outcome_written:
             await self._write_results(target)
             await self._write_lineage(target)
         await self._update_lineage(target)
+
         while version := await self._next(target):
             content = await asyncio.to_thread(self._committed.store.published, version)
             async with asyncio.timeout(_write_seconds(version.published.bytes)):
@@ -222,6 +228,8 @@ class Delivery:
             target.lineage_outdated = True
             self._log.info("model delivered", extra={"version": version.version, "url": output.url})
             await self._update_lineage(target)
+
+        # After the end of the run, the lineage file is written without delay.
         if self._committed.outcome is not None and target.lineage_outdated:
             await self._write_lineage(target)
 
@@ -257,14 +265,19 @@ class Delivery:
                 return _Target(output, destination, set(), readable=False)
 
     async def _next(self, target: _Target) -> StoredVersion | None:
-        """Return the next version to copy, or None if the destination has all that it should have."""
+        """Return the next version to copy, or None if the destination has all that it should have.
+
+        This also updates the count of pending versions.
+        """
         store = self._committed.store
         outcome = self._committed.outcome
         best = self._committed.best
 
         def find_missing() -> list[StoredVersion]:
             versions = wanted(store.history.stored(), outcome, target.output.versions, best)
-            return [each for each in versions if each.version not in target.delivered and store.path(each).exists()]
+            return [
+                stored for stored in versions if stored.version not in target.delivered and store.path(stored).exists()
+            ]
 
         missing = await self._committed.in_store(find_missing)
         self._pending = len(missing)
@@ -337,10 +350,10 @@ def wanted(
 ) -> list[StoredVersion]:
     """Return the stored versions that belong at the destination: the published one first, then the others by age."""
     published_number = outcome.published_version if outcome is not None else None
-    published = [each for each in stored if each.version == published_number]
-    others = [each for each in stored if each.version != published_number]
+    published = [stored_version for stored_version in stored if stored_version.version == published_number]
+    others = [stored_version for stored_version in stored if stored_version.version != published_number]
     if which is OutputVersions.ALL:
         return published + others
     if which is OutputVersions.BEST and outcome is not None and best is not None:
-        return published + [each for each in others if each.version == best.version]
+        return published + [stored_version for stored_version in others if stored_version.version == best.version]
     return published

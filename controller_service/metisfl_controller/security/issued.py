@@ -191,16 +191,16 @@ class IssuedCertificates:
 
     def _free(self, group: str, key: str, now: float) -> int:
         """Return the ordinal that already belongs to this key, or else the group's first one without a certificate."""
-        free = None
+        first_free = None
         for ordinal in range(self.group_sizes[group]):
-            live = self._live(f"{group}-{ordinal}", now)
-            if any(entry.key == key for entry in live):
+            live_certificates = self._live(f"{group}-{ordinal}", now)
+            if any(entry.key == key for entry in live_certificates):
                 return ordinal
-            if free is None and not live and f"{group}-{ordinal}" not in self.revoked:
-                free = ordinal
-        if free is None:
+            if first_free is None and not live_certificates and f"{group}-{ordinal}" not in self.revoked:
+                first_free = ordinal
+        if first_free is None:
             raise EnrolmentRefusedError(f"all {self.group_sizes[group]} ordinals of group '{group}' are taken")
-        return free
+        return first_free
 
     def _live(self, learner: str, now: float) -> list[Issued]:
         entries = (self._issued[serial] for serial in self._of_learner.get(learner, ()))

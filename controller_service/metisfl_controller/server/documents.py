@@ -228,26 +228,29 @@ def _waiting(conductor: Conductor, why: str) -> _State:
 
 def _away(conductor: Conductor) -> str:
     """Return a remark on the sites that have paused, declined or left, to append to a waiting federation's message."""
-    external = {group.name for group in conductor.federation.spec.training_groups if group.external}
+    external_groups = {group.name for group in conductor.federation.spec.training_groups if group.external}
     decisions = {
         learner.id: learner.departure
         for learner in conductor.registry.learners.values()
-        if learner.group in external and learner.departure in _DECISIONS
+        if learner.group in external_groups and learner.departure in _DECISIONS
     }
     decisions |= dict.fromkeys(conductor.committed.members.departed, LearnerState.LEFT)
     away = [f"{name} has {decision.lower()}" for name, decision in sorted(decisions.items())]
-    return f"; {listed(away, _MAX_NAMES)}; selection.minLearners and the quorum set how many are needed" if away else ""
+    if not away:
+        return ""
+    return f"; {listed(away, _MAX_NAMES)}; selection.minLearners and the quorum set how many are needed"
 
 
 def _not_joined(conductor: Conductor, account: Account | None) -> list[str]:
+    """Return the names of the external groups from which no learner has ever joined or been refused."""
     registry = conductor.registry
-    external = [group.name for group in conductor.federation.spec.learner_groups if group.external]
-    if not external:
+    external_groups = [group.name for group in conductor.federation.spec.learner_groups if group.external]
+    if not external_groups:
         return []
     # The registry starts empty after a restart, so only the account knows the sites that have joined earlier.
-    earlier = account.entries if account else {}
-    seen = {group_of(name) for name in (*earlier, *registry.learners, *registry.refusals)}
-    return [name for name in external if name not in seen]
+    earlier_learners = account.entries if account else {}
+    seen_groups = {group_of(name) for name in (*earlier_learners, *registry.learners, *registry.refusals)}
+    return [name for name in external_groups if name not in seen_groups]
 
 
 def round_document(record: RoundRecord, committed: CommittedState) -> RoundDocument:
@@ -347,16 +350,18 @@ def _round_progress(status: RoundStatus, conductor: Conductor) -> RoundProgress:
 
 
 def _learners(conductor: Conductor, listed: list[Learner], account: Account | None) -> list[LearnerDocument]:
+    """Return documents for the training learners among `listed`, followed by those of refused learners."""
     contributions = conductor.committed.contributions
     # An aggregator sees from the examples of its group's learners which of them are ready.
-    known = account.entries if account and conductor.federation.spec.parent is None else {}
+    account_entries = account.entries if account and conductor.federation.spec.parent is None else {}
+
     documents = []
     for learner in listed:
         if learner.evaluator:
             continue
         fields = _seen(conductor, learner) | _shares(account, learner.id)
-        if not learner.train_examples and learner.id in known:
-            fields["train_examples"] = known[learner.id].examples
+        if not learner.train_examples and learner.id in account_entries:
+            fields["train_examples"] = account_entries[learner.id].examples
         documents.append(LearnerDocument(**fields, contributions=contributions.get(learner.id, 0)))
     return documents + [LearnerDocument(**refusal) for refusal in _refusals(conductor, evaluators=False)]
 
@@ -426,35 +431,46 @@ def _seen(conductor: Conductor, learner: Learner) -> dict[str, Any]:
     connected = conductor.connections.is_connected(learner) or (
         sums is not None and bool(learner.lease) and learner.id in sums.rounds.streams.open
     )
+
     # Problems and the time of the last message would show that a learner has had a task.
-    hidden = conductor.privacy.noise.facts.secret_participants and learner.has_been_ready and not learner.evaluator
+    hides_participation = (
+        conductor.privacy.noise.facts.secret_participants and learner.has_been_ready and not learner.evaluator
+    )
+
     message = learner.message
     if not message and not connected:
         # The failure of a learner that joined again, and is disconnected now, has not been solved.
         message = learner.failure
+
     return {
         "id": learner.id,
         "group": learner.group,
         "connected": connected,
         "activity": learner.activity,
-        "state": _state_of(conductor, learner, connected=connected, failed=bool(learner.message) and not hidden),
+        "state": _state_of(
+            conductor, learner, connected=connected, failed=bool(learner.message) and not hides_participation
+        ),
         "code_sha256": conductor.committed.code.latest(learner.id),
         "progress": learner.progress,
-        "message": "" if hidden else message,
+        "message": "" if hides_participation else message,
         "train_examples": learner.train_examples,
         "test_examples": learner.test_examples,
-        "last_seen": None if hidden else _time(learner.last_seen),
+        "last_seen": None if hides_participation else _time(learner.last_seen),
     }
 
 
 def _state_of(conductor: Conductor, learner: Learner, *, connected: bool, failed: bool) -> str:
+    """Return the state that is shown for a learner. `failed` says whether it has a problem that may be shown."""
     if not learner.lease:
-        refused = learner.id in conductor.registry.refusals
-        return LearnerState.REFUSED if refused else learner.departure or LearnerState.LOST
+        if learner.id in conductor.registry.refusals:
+            return LearnerState.REFUSED
+        return learner.departure or LearnerState.LOST
+
     if not connected:
         if not learner.ready:
             return LearnerState.PREPARING
         return LearnerState.WORKING if learner.wants_model and conductor.handover.version else LearnerState.LOST
+
     if not learner.is_idle:
         return LearnerState.WORKING
     return LearnerState.FAILED if failed else LearnerState.WAITING
@@ -540,8 +556,10 @@ def _roc_curves(committed: CommittedState) -> list[RocCurve]:
 
 
 def _calibration_curves(committed: CommittedState, min_count: int) -> list[CalibrationCurve]:
+    """Return a calibration curve for each source of metrics and each label that has examples."""
     # Learners of release 0.3.0 merge bins without a warning, and a site's policy may have its own minCount.
-    merged = min_count > 1 or any(each.reason == WarningReason.CALIBRATION_MERGED for each in committed.warnings)
+    merged = min_count > 1 or any(warning.reason == WarningReason.CALIBRATION_MERGED for warning in committed.warnings)
+
     curves = []
     for source, version, total in _newest_totals(committed, CALIBRATION):
         has_several_labels = total.sums.shape[1] > 1

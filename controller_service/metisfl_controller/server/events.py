@@ -53,6 +53,7 @@ class Position:
 
     @classmethod
     def parse(cls, text: str | None) -> Position | None:
+        """Parse an event's ID, which is three numbers joined by dots. Returns None for any other text."""
         parts = (text or "").split(".")
         if len(parts) != 3 or not all(part.isascii() and part.isdigit() and len(part) < 16 for part in parts):
             return None
@@ -97,25 +98,31 @@ class Events:
     async def stream(self, last: Position | None) -> AsyncIterator[str]:
         """Events in text form, starting with the first one after `last`, or from the beginning."""
         incarnation = self._conductor.committed.incarnation
-        known = _Known(last if last is not None and last.incarnation == incarnation else Position(incarnation))
+        # A position that another incarnation of the controller gave out does not count.
+        start = last if last is not None and last.incarnation == incarnation else Position(incarnation)
+        known = _Known(start)
+
         self.viewers += 1
         try:
-            told = time.monotonic()
+            last_sent_at = time.monotonic()
             while True:
-                closing = self._closing.is_set()
-                began = time.monotonic()
+                was_closing = self._closing.is_set()
+                began_at = time.monotonic()
                 changes = await self._changes(known)
                 if not changes.empty:
                     yield f"id: {known.position}\ndata: {changes.model_dump_json(by_alias=True, exclude_none=True)}\n\n"
-                    told = time.monotonic()
+                    last_sent_at = time.monotonic()
+
                 if not known.complete:
                     continue
-                if closing:
+                if was_closing:
                     return
-                if time.monotonic() - told > SILENCE_SECONDS:
+                if time.monotonic() - last_sent_at > SILENCE_SECONDS:
                     yield ": still here\n\n"
-                    told = time.monotonic()
-                await self._wait(max(_PAUSE_SECONDS, (time.monotonic() - began) / _MAX_SHARE))
+                    last_sent_at = time.monotonic()
+
+                # Pause for longer if the changes took long to collect, so that a viewer takes a limited share of time.
+                await self._wait(max(_PAUSE_SECONDS, (time.monotonic() - began_at) / _MAX_SHARE))
         finally:
             self.viewers -= 1
 
@@ -127,37 +134,42 @@ class Events:
             pass
 
     async def _changes(self, known: _Known) -> ChangesDocument:
-        """The changes since the last event for this viewer."""
+        """Return the changes since this viewer's last event, and record in `known` that the viewer has them."""
         conductor = self._conductor
-        found: dict[str, object] = {}
+        changes: dict[str, object] = {}
         document = federation_document(conductor, await conductor.committed.published())
+
         if (actions := self._actions()) != known.actions:
-            found["actions"] = known.actions = actions
+            changes["actions"] = known.actions = actions
         if (
             known.settings is None
             or known.federation is None
             or document.configuration != known.federation.configuration
         ):
-            found["settings"] = known.settings = settings_document(conductor.specs.configuration.federation)
-        await self._add_rounds(known, document, found)
+            changes["settings"] = known.settings = settings_document(conductor.specs.configuration.federation)
+
+        await self._add_rounds(known, document, changes)
         if (federation := head(document)) != known.federation:
-            found["federation"] = known.federation = federation
+            changes["federation"] = known.federation = federation
         if (ends_by := self._ends_by(known, document)) != known.ends_by:
-            found["ends_by"] = known.ends_by = ends_by
+            changes["ends_by"] = known.ends_by = ends_by
+
         if conductor.tables.statistics is not None and conductor.tables.statistics.document is not known.statistics:
-            found["statistics"] = known.statistics = conductor.tables.statistics.document
+            changes["statistics"] = known.statistics = conductor.tables.statistics.document
         if conductor.tables.analyses is not None and conductor.tables.analyses.document is not known.analyses:
             known.analyses = conductor.tables.analyses.document
-            found["analyses"] = for_web_page(known.analyses)
-        self._add_learners(known, document, found)
+            changes["analyses"] = for_web_page(known.analyses)
+
+        self._add_learners(known, document, changes)
         activities = conductor.connections.activities
-        if newest := list(activities.after(known.position.activity, _MAX_ACTIVITIES)):
-            found["activities"] = [activity_document(activity) for activity in newest]
-            known.position = replace(known.position, activity=newest[-1].number)
+        if new_activities := list(activities.after(known.position.activity, _MAX_ACTIVITIES)):
+            changes["activities"] = [activity_document(activity) for activity in new_activities]
+            known.position = replace(known.position, activity=new_activities[-1].number)
+
         known.complete = (
             known.position.round >= document.committed_rounds and known.position.activity >= activities.newest
         )
-        return ChangesDocument(**found)
+        return ChangesDocument(**changes)
 
     def _ends_by(self, known: _Known, document: FederationDocument) -> datetime | None:
         now = datetime.fromtimestamp(self._conductor.clock(), UTC)
@@ -172,15 +184,19 @@ class Events:
 
     def _add_learners(self, known: _Known, document: FederationDocument, found: dict[str, object]) -> None:
         """Add to `found` the learners and evaluators that have changed or are gone since this viewer's last event."""
-        lists: dict[str, Sequence[LearnerDocument]] = {"learners": document.learners, "evaluators": document.evaluators}
+        documents_by_field: dict[str, Sequence[LearnerDocument]] = {
+            "learners": document.learners,
+            "evaluators": document.evaluators,
+        }
         present: dict[str, LearnerDocument] = {}
-        for name, documents in lists.items():
-            # Otherwise, each heartbeat would count as a change.
-            timeless = [each.model_copy(update={"last_seen": None}) for each in documents]
-            changed = [each for each in timeless if known.learners.get(each.id) != each]
+        for field_name, documents in documents_by_field.items():
+            # With `last_seen`, each heartbeat would count as a change.
+            timeless = [learner.model_copy(update={"last_seen": None}) for learner in documents]
+            changed = [learner for learner in timeless if known.learners.get(learner.id) != learner]
             if changed:
-                found[name] = changed
-            present |= {each.id: each for each in timeless}
+                found[field_name] = changed
+            present |= {learner.id: learner for learner in timeless}
+
         if gone := sorted(known.learners.keys() - present.keys()):
             found["gone"] = gone
         known.learners = present
@@ -191,6 +207,7 @@ class Events:
         is_unchanged = known.federation is not None and _as_of(known.federation) == _as_of(document)
         if is_unchanged and known.position.round >= document.committed_rounds:
             return
+
         history = committed.store.history
         after = max(0, known.position.round - RECENT)
         records = await committed.in_store(lambda: history.rounds(after, PAGE))
@@ -199,9 +216,11 @@ class Events:
         if changed:
             found["rounds"] = summaries(changed)
             known.rounds = {entry.number: entry for entry in rounds[-RECENT:]}
-        reached = rounds[-1].number if len(rounds) == PAGE else document.committed_rounds
-        known.position = replace(known.position, round=reached)
-        found["models"] = [model_document(each, committed) for each in await committed.in_store(history.stored)]
+        last_round_read = rounds[-1].number if len(rounds) == PAGE else document.committed_rounds
+        known.position = replace(known.position, round=last_round_read)
+
+        # The stored models and the learners' evaluations change with the rounds.
+        found["models"] = [model_document(stored, committed) for stored in await committed.in_store(history.stored)]
         version = evaluated_version(document)
         reports = await committed.in_store(lambda: history.learner_evaluations(version, 1))
         evaluations = [evaluation_document(report) for report in reports]

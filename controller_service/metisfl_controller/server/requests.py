@@ -61,8 +61,8 @@ def request_routes(conductor: Conductor) -> APIRouter:
 
     @routes.post("/v1/rounds", summary="Make a round from the model in the body, a safetensors file", status_code=202)
     async def request_round(request: Request, asked: Annotated[RoundRequest, Query()]) -> RequestedRoundDocument:
-        before = conductor.requests.current
-        if before is None or before.asked.id != asked.id or (before.failure and await _may_repeat(committed)):
+        previous = conductor.requests.current
+        if previous is None or previous.asked.id != asked.id or (previous.failure and await _may_repeat(committed)):
             _require_capabilities(conductor, asked)
             conductor.requests.request_round(asked, await _receive_model(request, committed))
         return await requested()

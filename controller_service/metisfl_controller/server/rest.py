@@ -233,16 +233,19 @@ def _best(best: BestVersion | None) -> int:
 
 def _find(versions: list[StoredVersion], wanted: str, outcome: Outcome | None) -> StoredVersion:
     """Return the stored version that `wanted` names: a number, or "latest". Raises HTTPException if there is none."""
-    kept = {version.version: version for version in versions}
-    if not kept:
+    by_number = {version.version: version for version in versions}
+    if not by_number:
         raise HTTPException(404, "no model version has been committed yet")
     if wanted == "latest":
         published = outcome.published_version if outcome else None
-        return kept.get(max(kept) if published is None else published) or kept[max(kept)]
+        if published is not None and published in by_number:
+            return by_number[published]
+        return by_number[max(by_number)]
+
     if not (wanted.isascii() and wanted.isdigit()):
         raise HTTPException(422, f"'{wanted}' is not a version: give a number, 'latest' or 'best'")
-    if int(wanted) not in kept:
+    if int(wanted) not in by_number:
         raise HTTPException(
-            404, f"version {wanted} is not stored; stored versions: {', '.join(map(str, sorted(kept)))}"
+            404, f"version {wanted} is not stored; stored versions: {', '.join(map(str, sorted(by_number)))}"
         )
-    return kept[int(wanted)]
+    return by_number[int(wanted)]

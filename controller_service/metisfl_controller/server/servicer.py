@@ -61,10 +61,12 @@ class Servicer:
                 f"this controller speaks protocol version {PROTOCOL_VERSION}, the learner "
                 f"{request.protocol_version}: use learner and controller images of the same release",
             )
+
         name = f"{request.group}-{request.ordinal}"
         await admitted(self._authorizer, name, context)
         if self._conductor.tables.given_preparation is not None:
             await self._conductor.tables.given_preparation.settled()  # The call has the learner's deadline.
+
         try:
             if refusal := self._conductor.code_check.refusal(request):
                 self._conductor.registry.refuse(request.group, request.ordinal, refusal)
@@ -74,6 +76,7 @@ class Servicer:
             await abort(context, grpc.StatusCode.FAILED_PRECONDITION, str(error))
         self._conductor.code_check.joined(learner.id, request)
         self._audit.record(Action.JOINED, name, context.peer())
+
         terms = self._calls.terms(learner)
         if self._conductor.code_check.needs_whole_partition(request):
             terms.partition.CopyFrom(pb.Partition(index=0, count=1))
@@ -178,9 +181,13 @@ class Servicer:
         if request.update:
             await self._send_update(learner, request, context)
             return
+
+        # A learner that holds an earlier version may only need the step from that one.
         if request.HasField("held"):
             step = self._calls.held_step(request.model_version, request.held)
-            if request.resumes != (pb.HeldStep() if step is None else step.step):
+            offered = pb.HeldStep() if step is None else step.step
+            if request.resumes != offered:
+                # The offsets belong to other content, so the download starts again.
                 request.ClearField("offsets")
             if step is not None:
                 await self._stream(step, learner, request, context)

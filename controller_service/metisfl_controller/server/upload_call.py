@@ -57,11 +57,13 @@ class UploadCall:
             return False
         if not (isinstance(first, WholeUpload) or (isinstance(first, pb.UploadRequest) and first.HasField("header"))):
             await abort(context, grpc.StatusCode.INVALID_ARGUMENT, "an upload must begin with its header")
+
         calls = self._calls
         header = first.header
         has_received_chunks = False
         attempt = Attempt(await holder(self._conductor, self._authorizer, header.lease_id, context), header.lease_id)
         task = await _task_of(header, attempt.learner, context)
+
         async with self._reporting_failures(context):
             upload = calls.begin_upload(attempt, task, header)
             try:

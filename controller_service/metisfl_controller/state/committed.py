@@ -331,7 +331,7 @@ class CommittedState:
         versions = await self.in_store(self.store.history.versions)
         if wanted is None or not versions:
             return wanted, message
-        if any(each.version == wanted and each.stored for each in versions):
+        if any(record.version == wanted and record.stored for record in versions):
             return wanted, message
         newest = versions[-1].version
         if newest == wanted:  # without checkpoints there are no files
@@ -374,14 +374,17 @@ class CommittedState:
         for learner, contribution in record.contributed.items():
             self.examples[learner] = max(self.examples.get(learner, 0), contribution.examples)
             self.contributions[learner] = self.contributions.get(learner, 0) + 1
+
         for learner in (*record.contributed, *record.lost):
-            before = self.learners.get(learner, History())
+            earlier = self.learners.get(learner, History())
             report = record.contributed.get(learner)
             self.learners[learner] = History(
                 last_round=record.number,
-                rounds=before.rounds + 1,
-                metrics={**before.metrics, **report.metrics} if report else dict(before.metrics),
-                seconds=report.seconds if report else before.seconds,
+                rounds=earlier.rounds + 1,
+                metrics={**earlier.metrics, **report.metrics} if report else dict(earlier.metrics),
+                seconds=report.seconds if report else earlier.seconds,
             )
+
+        # In this order, each learner's latest task is assigned last.
         for task in sorted(map(TaskId.parse, record.tasks), key=lambda task: (task.base_version, task.attempt)):
             self.counted[task.learner] = str(task)

@@ -69,27 +69,31 @@ def export(store: Store, federation: str, uid: str, plan: PartitionPlan) -> Expo
     stored = store.history.stored()
     if not stored and not store.analyses.results().root:
         raise StateError("no model version has been committed yet, so there is nothing to export")
-    copy = store.directory / _COPY
+
+    history_copy = store.directory / _COPY
     state_copy = store.directory / _STATE_COPY
     models = store.directory / MODELS
+
+    # The files are opened now, so that they stay readable after they have been deleted.
     with ExitStack() as undo:
         try:
-            copy.unlink(missing_ok=True)
-            store.copy_history(copy)
-            states = _leave_out(copy, models, state_copy)
-            history = undo.enter_context(copy.open("rb"))
-            kept = [_File(version.file, models / version.file, version.sha256) for version in stored] + states
-            if frozen := store.frozen_sha256:
-                kept.append(_File(FROZEN_FILE, models / FROZEN_FILE, frozen))
-            files = [undo.enter_context(file.path.open("rb")) for file in kept]
+            history_copy.unlink(missing_ok=True)
+            store.copy_history(history_copy)
+            states = _leave_out(history_copy, models, state_copy)
+            history = undo.enter_context(history_copy.open("rb"))
+            model_files = [_File(version.file, models / version.file, version.sha256) for version in stored] + states
+            if frozen_sha256 := store.frozen_sha256:
+                model_files.append(_File(FROZEN_FILE, models / FROZEN_FILE, frozen_sha256))
+            open_files = [undo.enter_context(file.path.open("rb")) for file in model_files]
             members = [_member(HISTORY, history, hashlib.file_digest(history, "sha256").hexdigest())]
             history.seek(0)
         except (OSError, ValueError, sqlite3.Error) as error:
             raise StateError(f"the state cannot be exported: {error}") from error
         finally:
-            for temporary in (copy, state_copy, state_copy.with_suffix(".tmp")):
+            for temporary in (history_copy, state_copy, state_copy.with_suffix(".tmp")):
                 temporary.unlink(missing_ok=True)
-        for entry, file in zip(kept, files, strict=True):
+
+        for entry, file in zip(model_files, open_files, strict=True):
             members.append(_member(f"{MODELS}/{entry.name}", file, entry.sha256))
         manifest = Manifest(
             format=store.format,
@@ -102,7 +106,7 @@ def export(store: Store, federation: str, uid: str, plan: PartitionPlan) -> Expo
             members=members,
         )
         undo.pop_all()
-    return Export(manifest, [history, *files])
+    return Export(manifest, [history, *open_files])
 
 
 def plan_of(plan: PartitionPlan, spec: FederationSpec, learners: Iterable[str]) -> PartitionPlan:

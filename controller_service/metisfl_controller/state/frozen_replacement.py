@@ -24,11 +24,14 @@ def replace_frozen(store: Store, file: BinaryIO) -> None:
     frozen = store.snapshot().unsent.frozen
     if frozen is None:
         raise ValueError("the model has no frozen tensors")
+
     arrays = mapped(file)
     expected = {tensor.name: (tensor.dtype, tensor.shape) for tensor in frozen.layout.tensors}
-    found = {name: (array.dtype.name, array.shape) for name, array in arrays.items()}
-    if differing := expected.items() ^ found.items():
-        raise ValueError(f"tensor '{min(differing)[0]}' is missing, unknown, or of another dtype or shape")
+    given = {name: (array.dtype.name, array.shape) for name, array in arrays.items()}
+    if differing := expected.items() ^ given.items():
+        first_name, _ = min(differing)
+        raise ValueError(f"tensor '{first_name}' is missing, unknown, or of another dtype or shape")
+
     write_text(_marker(store), "")
     write_tensors(store.frozen, {name: arrays[name] for name in expected}, {})
     finish_replacement(store)

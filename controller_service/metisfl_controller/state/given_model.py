@@ -46,33 +46,43 @@ def read_given_model(
     """
     expected = unsent.whole(layout)
     try:
+        # The file may name a tensor differently from the learners. `arrays` uses their names.
         header = read_header(file)
-        own = counterparts(header.locations, {*expected, *ties})
-        arrays = {own.get(name, name): array for name, array in mapped(file, only={*expected, *ties, *own}).items()}
-        names = input_names_in(header.metadata or {})
+        learner_names = counterparts(header.locations, {*expected, *ties})
+        arrays = {
+            learner_names.get(name, name): array
+            for name, array in mapped(file, only={*expected, *ties, *learner_names}).items()
+        }
+        input_names = input_names_in(header.metadata or {})
         surplus = [
             f"tensor {name[:MAX_TENSOR_NAME]!r} is not part of the learners' model"
             for name in header.locations
-            if own.get(name, name) not in arrays
+            if learner_names.get(name, name) not in arrays
         ]
     except (ValueError, TypeError) as error:
         raise ValueError(f"this is no safetensors file that models can come from: {error}") from error
     require_clear(header.metadata or {}, "the file")
-    for name, first in ties.items():
+
+    # Make each tied tensor available under all its names, whichever of them the file has.
+    for name, first_name in ties.items():
         if name in arrays:
-            arrays.setdefault(first, arrays[name])
-    arrays |= {name: arrays[first] for name, first in ties.items() if first in arrays and name not in arrays}
+            arrays.setdefault(first_name, arrays[name])
+    arrays |= {
+        name: arrays[first_name] for name, first_name in ties.items() if first_name in arrays and name not in arrays
+    }
+
     missing = [f"tensor '{name}' is missing" for name in expected if name not in arrays]
     different = _differences(arrays, expected)
     if missing or different:
         # A surplus tensor may be a missing one under another name.
         raise ValueError("; ".join(_listed(problems) for problems in (missing, surplus, different) if problems))
+
     if unsent.frozen is not None:
         tensors = {tensor.name: arrays[tensor.name] for tensor in unsent.frozen.layout.tensors}
         sha256, nbytes = write_tensors(frozen, tensors, {})
         unsent = replace(unsent, frozen=FrozenTensors(unsent.frozen.layout, sha256, nbytes))
     model = layout.pack({tensor.name: arrays[tensor.name] for tensor in layout.tensors}, allocate(layout.nbytes))
-    return GivenModel(model, unsent, _listed(surplus), names)
+    return GivenModel(model, unsent, _listed(surplus), input_names)
 
 
 def read_travelling(file: BinaryIO, layout: Layout, unsent: UnsentTensors, allocate: Allocate) -> Buffer:
@@ -96,14 +106,14 @@ def _differences(arrays: Mapping[str, NDArray[Any]], expected: Mapping[str, Tens
     """One line for each tensor of the file that has another shape or dtype than expected, or is not finite."""
     problems = []
     for name, tensor in expected.items():
-        found = arrays.get(name)
-        if found is None:
+        array = arrays.get(name)
+        if array is None:
             continue
-        if (found.dtype.name, found.shape) != (tensor.dtype, tensor.shape):
-            have = f"{found.dtype.name}{list(found.shape)}"
-            want = f"{tensor.dtype}{list(tensor.shape)}"
-            problems.append(f"tensor '{name}' is {have}, and the learners' is {want}")
-        elif is_float(found.dtype) and not _is_finite(found):
+        if (array.dtype.name, array.shape) != (tensor.dtype, tensor.shape):
+            given_type = f"{array.dtype.name}{list(array.shape)}"
+            expected_type = f"{tensor.dtype}{list(tensor.shape)}"
+            problems.append(f"tensor '{name}' is {given_type}, and the learners' is {expected_type}")
+        elif is_float(array.dtype) and not _is_finite(array):
             problems.append(f"tensor '{name}' has values that are nan or infinity")
     return problems
 

@@ -138,14 +138,16 @@ class HistoryReader:
         ).fetchall()
         if not rows:
             return []
-        numbers = (rows[0]["number"], rows[-1]["number"])
-        versions = (rows[0]["version"], rows[-1]["version"])
-        contributed, lost = self._participants(*numbers)
-        tasks = self._tasks(*versions)
-        means = self._training_means(*numbers)
-        task_weights = self._task_weights(*versions)
+
+        # Read the details of all these rounds with one query for each table.
+        number_range = (rows[0]["number"], rows[-1]["number"])
+        version_range = (rows[0]["version"], rows[-1]["version"])
+        contributed, lost = self._participants(*number_range)
+        tasks = self._tasks(*version_range)
+        means = self._training_means(*number_range)
+        task_weights = self._task_weights(*version_range)
         mergers = dict(
-            self._database.execute("SELECT round, learner FROM mergers WHERE round BETWEEN ? AND ?", numbers)
+            self._database.execute("SELECT round, learner FROM mergers WHERE round BETWEEN ? AND ?", number_range)
         )
         return [
             RoundRecord(

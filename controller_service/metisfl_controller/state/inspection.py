@@ -40,17 +40,21 @@ def check_history(directory: Path, database: sqlite3.Connection) -> list[int]:
         check_state(database)
     except NewerFormatError as error:
         raise StateError(f"{directory / HISTORY} cannot be read: {error}") from error
+
     tables = {name for (name,) in database.execute("SELECT name FROM sqlite_master WHERE type = 'table'")}
-    missing = [name for name in _TABLES if name not in tables]
-    begun = "federation" in tables and database.execute("SELECT count(*) FROM federation").fetchone()[0]
-    models = _newest_model(directory)
-    if not begun and models is None and (not tables or "federation" in tables):
-        return []  # new, or a controller was killed at its first start
-    if missing:
-        raise _lost(directory, f"lacks its tables {', '.join(missing)}")
-    if not begun:
+    missing_tables = [name for name in _TABLES if name not in tables]
+    has_federation = "federation" in tables and database.execute("SELECT count(*) FROM federation").fetchone()[0]
+    newest_model = _newest_model(directory)
+
+    # The history is empty if the directory is new, or if a controller was killed at its first start.
+    is_empty_history = not has_federation and (not tables or "federation" in tables)
+    if is_empty_history and newest_model is None:
+        return []
+    if missing_tables:
+        raise _lost(directory, f"lacks its tables {', '.join(missing_tables)}")
+    if not has_federation:
         raise _lost(directory, "belongs to no federation")
-    return _check_versions(directory, database, models)
+    return _check_versions(directory, database, newest_model)
 
 
 def _check_versions(directory: Path, database: sqlite3.Connection, models: int | None) -> list[int]:
@@ -61,18 +65,23 @@ def _check_versions(directory: Path, database: sqlite3.Connection, models: int |
     model, the published one or the frozen tensors are lost.
     """
     has_layout, published = database.execute("SELECT layout IS NOT NULL, published_version FROM federation").fetchone()
-    versions, newest, rounds = database.execute(
+    version_count, newest, round_count = database.execute(
         "SELECT count(*), max(version), (SELECT count(*) FROM rounds) FROM versions"
     ).fetchone()
+
     # There may be a file of a version that was never committed, because the file is written first.
     next_version = 0 if newest is None else newest + 1
     if (models or 0) > next_version or (has_layout and newest is None):
         raise _lost(directory, "does not list all of them")
-    if versions and rounds != versions - 1:
-        raise _lost(directory, f"has {rounds} rounds for them")
+    if version_count and round_count != version_count - 1:
+        raise _lost(directory, f"has {round_count} rounds for them")
+
     sizes = dict(database.execute("SELECT version, bytes FROM versions WHERE stored ORDER BY version").fetchall())
     lost = [version for version, size in sizes.items() if _size(directory / MODELS / model_file(version)) != size]
-    needed = {published, database.execute("SELECT max(version) FROM versions WHERE stored").fetchone()[0]}
+
+    # The run cannot do without the published version, the newest stored one, and the frozen tensors.
+    (newest_stored,) = database.execute("SELECT max(version) FROM versions WHERE stored").fetchone()
+    needed = {published, newest_stored}
     for version in needed.intersection(lost):
         _check_needed(directory / MODELS / model_file(version), sizes[version])
     if state_format(database) >= UNSENT_TENSORS:

@@ -54,11 +54,13 @@ def write_tensors(path: Path, tensors: Mapping[str, NDArray[Any]], metadata: dic
         digest = hashlib.sha256()
         pieces_of_file = content(tensors, metadata)
         hashing = None
-        # Mapped files would be read from disk twice.
+
+        # Hash a large model in another thread while it is written, unless that would read mapped files twice.
         if nbytes >= _HASHED_BESIDE_BYTES and not any(map(is_mapped, tensors.values())):
             hashing = thread.submit(list, _hashed(digest.update, content(tensors, metadata)))
         else:
             pieces_of_file = _hashed(digest.update, pieces_of_file)
+
         with renaming(unfinished, path):
             size = _write(unfinished, pieces_of_file, large=nbytes > _LARGE_BYTES)
         sync(path.parent)
@@ -160,13 +162,14 @@ def _read(file: BufferedReader, layout: Layout, allocate: Allocate) -> Buffer:
     names = {tensor.name for tensor in layout.tensors}
     problems = [f"tensor '{name}' is not part of the model" for name in locations if name not in names]
     for tensor in layout.tensors:
-        found = locations.get(tensor.name)
-        if found is None:
+        location = locations.get(tensor.name)
+        if location is None:
             problems.append(f"tensor '{tensor.name}' is missing")
-        elif (found.tensor.dtype, found.tensor.shape) != (tensor.dtype, tensor.shape):
-            problems.append(f"tensor '{tensor.name}' is {found.tensor}, expected {tensor}")
+        elif (location.tensor.dtype, location.tensor.shape) != (tensor.dtype, tensor.shape):
+            problems.append(f"tensor '{tensor.name}' is {location.tensor}, expected {tensor}")
     if problems:
         raise ValueError("; ".join(shortened(problems, 5)))
+
     model = allocate(layout.nbytes)
     for name, view in layout.views(model).items():
         fill(file, locations[name], view)

@@ -181,9 +181,11 @@ def _record_fixed_fields(state: OpenedState, federation: Federation, *, adopted:
     except fixed_fields.FixedFieldsError as error:
         advice = "" if adopted else "; set the earlier values, or use an empty directory"
         raise StateError(f"cannot continue from {state.directory}: {error}{advice}") from error
+
     # Before there is a model, no result rests on the earlier values. Analyses have results without a model.
     if has_model or federation.spec.analyses:
         state.changed_fields = changes
+
     values = fixed_fields.fixed_values(federation)
     state.has_earlier_defaults = earlier_defaults.has_earlier_defaults(database)
     if federation.spec.protocol.type is ProtocolType.ASYNCHRONOUS and not state.has_earlier_defaults:

@@ -78,13 +78,14 @@ class PublishedForm:
         The first call also reads the frozen tensors, and checks them against their committed checksum. Raises OSError
         or ValueError.
         """
-        head = self._header(version)
-        nbytes = len(head) + self._tensor_bytes
+        file_header = self._header(version)
+        nbytes = len(file_header) + self._tensor_bytes
         with self.open(version) as file:
-            if head not in self._begun:
-                self._begun[head] = self._begin(head, file)
-            digest = self._begun[head].copy()
-            start = file.seek(len(head) + self._frozen_bytes + self._tied_bytes)
+            # All versions begin with the same frozen tensors, so the hash of that part is computed once and copied.
+            if file_header not in self._begun:
+                self._begun[file_header] = self._begin(file_header, file)
+            digest = self._begun[file_header].copy()
+            start = file.seek(len(file_header) + self._frozen_bytes + self._tied_bytes)
             for piece in _read(file, nbytes - start):
                 digest.update(piece)
         return PublishedFile(digest.hexdigest(), nbytes)
@@ -136,19 +137,20 @@ class _Joined(io.RawIOBase):
         return self._position
 
     def readinto(self, buffer: Any) -> int:
+        """Read from the span that contains the current position. Returns the number of bytes, or 0 at the end."""
         view = memoryview(buffer).cast("B")
-        start = 0
+        span_position = 0
         for span in self._spans:
-            within = self._position - start
-            if within < span.nbytes:
-                span.file.seek(span.start + within)
-                piece = span.file.read(min(len(view), span.nbytes - within))
+            offset_in_span = self._position - span_position
+            if offset_in_span < span.nbytes:
+                span.file.seek(span.start + offset_in_span)
+                piece = span.file.read(min(len(view), span.nbytes - offset_in_span))
                 if not piece and len(view):
                     raise ValueError("a file of the model is cut short")
                 view[: len(piece)] = piece
                 self._position += len(piece)
                 return len(piece)
-            start += span.nbytes
+            span_position += span.nbytes
         return 0
 
     def close(self) -> None:

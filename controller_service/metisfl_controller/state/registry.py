@@ -201,13 +201,13 @@ class Registry:
 
         Evaluators are left out.
         """
-        known = {*self.learners, *self.refusals}
-        contributed = Counter(group_of(each) for each in contributors)
+        expected = {*self.learners, *self.refusals}
+        contributed = Counter(group_of(learner) for learner in contributors)
         for group, count in self.awaited.items():
             # In an external group, any learner can be the awaited one.
             if contributed[group] < count:
-                known |= {f"{group}-{ordinal}" for ordinal in range(count)}
-        return {each for each in known - contributors if group_of(each) not in self.evaluators}
+                expected |= {f"{group}-{ordinal}" for ordinal in range(count)}
+        return {learner for learner in expected - contributors if group_of(learner) not in self.evaluators}
 
     def outdated(self) -> list[Learner]:
         """Learners with a lease that joined with other parameters or partitions, or in another role, than they would
@@ -331,13 +331,17 @@ class Registry:
         Each cause is listed once, with the first learner that has it. Causes that the text `known` contains are left
         out. Evaluators only count if nobody trains.
         """
-        ignored = self.evaluators if self.sizes.keys() - self.evaluators else frozenset()
-        failures = self.refusals | {each.id: each.failure for each in self.learners.values()}
-        found: dict[str, list[str]] = {}
-        for name, why in sorted(failures.items()):
-            if why and group_of(name) not in ignored and _last_line(why) not in known:
-                found.setdefault(_last_line(why), []).append(name)
-        return "; ".join(shortened((f"{listed(names, 1)}: {why}" for why, names in found.items()), MAX_CAUSES))
+        training_groups = self.sizes.keys() - self.evaluators
+        ignored_groups = self.evaluators if training_groups else frozenset()
+        failures = self.refusals | {learner.id: learner.failure for learner in self.learners.values()}
+
+        learners_by_cause: dict[str, list[str]] = {}
+        for name, cause in sorted(failures.items()):
+            if cause and group_of(name) not in ignored_groups and _last_line(cause) not in known:
+                learners_by_cause.setdefault(_last_line(cause), []).append(name)
+
+        descriptions = (f"{listed(names, 1)}: {cause}" for cause, names in learners_by_cause.items())
+        return "; ".join(shortened(descriptions, MAX_CAUSES))
 
     def expired(self, now: float) -> list[Learner]:
         """Return the learners that have been silent for longer than their lease allows.

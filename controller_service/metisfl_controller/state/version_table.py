@@ -66,9 +66,9 @@ class VersionTable:
         metadata = read_metadata(file)
         if METADATA_KEY not in metadata:
             return self._form
-        if self._encrypted_form is None and (found := encryption_in(metadata)):
+        if self._encrypted_form is None and (encryption := encryption_in(metadata)):
             frozen_ties = {name: same_as for name, same_as in self._unsent.ties.items() if name not in self.ties}
-            layout = encrypted_layout(found.scheme, found.layout)
+            layout = encrypted_layout(encryption.scheme, encryption.layout)
             unsent = replace(self._unsent, ties=frozen_ties)
             self._encrypted_form = PublishedForm(layout, unsent, self._directory)
         return self._encrypted_form

@@ -45,16 +45,19 @@ class WarningList:
     def add(self, reason: str, message: str, *, learner: str = "", round: int = 0, rounds: int | None = None) -> None:
         """Record a warning, and log it if it is new. Each `round` counts once, so repeating a call has no effect.
         `rounds`: the total, if the caller counts them."""
+        # If the list has no room for a learner's new warning, a summary entry is recorded instead.
         if learner and (reason, learner) not in self._entries and (summary := self._overflow(reason)):
             reason, message = summary
             learner = ""
             round = rounds = 0
-        before = self.get(reason, learner)
-        last_round = before.last_round if before else 0
+
+        previous = self.get(reason, learner)
+        last_round = previous.last_round if previous else 0
         if rounds is None:
-            rounds = before.rounds if before else 0
+            rounds = previous.rounds if previous else 0
             if round > last_round:
                 rounds += 1
+
         entry = self._entries[reason, learner] = WarningDocument(
             reason=str(reason),
             learner=learner,
@@ -62,8 +65,8 @@ class WarningList:
             rounds=rounds,
             last_round=max(round, last_round),
         )
-        self._changed |= entry != before
-        if before is None:
+        self._changed |= entry != previous
+        if previous is None:
             self._per_reason[reason] += 1
             self.has_new_entries = True
             self._log.warning("%s", entry)

@@ -63,16 +63,17 @@ class Weighing:
 
     @classmethod
     def of(cls, spec: FederationSpec) -> Weighing:
+        """Return how a federation with this spec weighs its learners' updates."""
         rule = spec.aggregation.rule
         protocol = spec.protocol.member
         is_known = not PROPERTIES[rule].robust and rule is not AggregationRule.CUSTOM
         weighing = cls(Blend.ROUND, WEIGHTINGS[spec.aggregation.weighting], is_known)
         if isinstance(protocol, AsynchronousSpec):
             buffering = Buffering.of(protocol)
-            mixes = not spec.needs_updates and step_of(spec.aggregation.server_optimizer) is None
+            mixes_models = not spec.needs_updates and step_of(spec.aggregation.server_optimizer) is None
             weighing = replace(
                 weighing,
-                blend=Blend.MIXED if mixes else Blend.SUMMED,
+                blend=Blend.MIXED if mixes_models else Blend.SUMMED,
                 scale=lambda staleness: buffering.mixing * buffering.weight(staleness),
             )
         if rule is AggregationRule.FED_REC:
@@ -128,17 +129,22 @@ class ModelWeights:
             return
         self.newest = record
         self._start_again_if_adopted(record)
+
         updates = list(self._updates(record))
         total = sum(update.weight for update in updates) or 1.0
         # The factors of a version add up to at most 1: see `aggregation/rules/mean.py`.
         total = max(total, sum(update.scale * update.weight for update in updates))
+
         if self.weighing.blend is Blend.ROUND:
             self._in_model = {}
         for update in updates:
             self._blend(update, factor=update.scale * update.weight / total)
-        for learner, weight in {update.learner: update.due_weight for update in updates}.items():
-            before = self.contributors.get(learner)
-            versions = before.versions + 1 if before else 1
+
+        # A learner with several updates in this round counts once, with the weight of the last one.
+        due_weights = {update.learner: update.due_weight for update in updates}
+        for learner, weight in due_weights.items():
+            earlier = self.contributors.get(learner)
+            versions = earlier.versions + 1 if earlier else 1
             self.contributors[learner] = Contributor(
                 record.version, versions, record.contributed[learner].examples, weight
             )
@@ -179,16 +185,18 @@ class ModelWeights:
                 weight = weigh(report)
                 yield _Update(learner, weight, weight, 1.0)
             return
+
         tasks = sorted(map(TaskId.parse, record.tasks), key=lambda task: (task.base_version, task.attempt))
-        counts = Counter(task.learner for task in tasks)
+        updates_per_learner = Counter(task.learner for task in tasks)
         for task in tasks:
             # The report of a learner with several updates has the sum of their batches.
             report = record.contributed[task.learner]
-            report = replace(report, batches=report.batches // counts[task.learner])
-            counted = record.task_weights.get(str(task))
-            if counted is None:
-                counted = TaskWeight(weigh(report), usual_scale(record.version - 1 - task.base_version))
-            yield _Update(task.learner, weigh(report), *counted)
+            report = replace(report, batches=report.batches // updates_per_learner[task.learner])
+            task_weight = record.task_weights.get(str(task))
+            if task_weight is None:
+                staleness = record.version - 1 - task.base_version
+                task_weight = TaskWeight(weigh(report), usual_scale(staleness))
+            yield _Update(task.learner, weigh(report), *task_weight)
 
     def _blend(self, update: _Update, factor: float) -> None:
         self.total_steps += factor

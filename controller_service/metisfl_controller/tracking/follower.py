@@ -93,11 +93,14 @@ class Follower:
             self._known = await self._tracker.open(spec, snapshot.started_at)
             self._reader = PointReader(privacy)
             self._opened_with = spec
+
         outcome = committed.outcome
         settled_below = self._settled_below()
         if outcome is not None:
-            self._reader = PointReader(privacy)  # for metrics that never became conclusive
+            # After the end, all metrics are final. Read from the start, for those that never became conclusive.
+            self._reader = PointReader(privacy)
             settled_below = dict.fromkeys(MetricSource, committed.latest.version + 1 if committed.latest else 0)
+
         read = partial(self._reader.read, committed.store.history, settled_below, ended=outcome is not None)
         while points := await committed.in_store(read):
             await write_missing(self._tracker, points, self._known)

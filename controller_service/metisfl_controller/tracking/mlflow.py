@@ -54,13 +54,14 @@ class Mlflow:
         self._client: httpx.AsyncClient | None = None
 
     async def open(self, spec: FederationSpec, started_at: float | None) -> set[tuple[str, int]]:
+        """Find or create the run, log the spec, and return the name and step of each point that the run has."""
         run = await self._find_or_create_run(await self._experiment_id(), started_at or time.time())
         self._run = run["info"]["run_id"]
         data = run.get("data", {})
         if run["info"].get("lifecycle_stage") == "deleted":
             raise TrackingError(f"the run {self._run} at {self._url} was deleted: restore it, or remove spec.tracking")
-        await self._log_spec(spec, {each["key"]: each.get("value", "") for each in data.get("params", [])})
-        return {(each["key"], step) for each in data.get("metrics", []) async for step in self._steps(each["key"])}
+        await self._log_spec(spec, {entry["key"]: entry.get("value", "") for entry in data.get("params", [])})
+        return {(entry["key"], step) for entry in data.get("metrics", []) async for step in self._steps(entry["key"])}
 
     async def write(self, points: Sequence[Point]) -> None:
         # The server stores equal points once, so a request that was under way during a restart does no harm.
@@ -165,12 +166,13 @@ class Mlflow:
             document = None
         if response.is_success and isinstance(document, dict):
             return document
+
         error = document if isinstance(document, dict) else {}
-        why = (
+        explanation = (
             _HINTS.get(response.status_code) or error.get("message") or "check that this is the URL of an MLflow server"
         )
-        kind = _NotFoundError if error.get("error_code") == "RESOURCE_DOES_NOT_EXIST" else TrackingError
-        raise kind(f"{self._url} answered {response.status_code} {response.reason_phrase}: {why}")
+        error_type = _NotFoundError if error.get("error_code") == "RESOURCE_DOES_NOT_EXIST" else TrackingError
+        raise error_type(f"{self._url} answered {response.status_code} {response.reason_phrase}: {explanation}")
 
 
 def _key(path: str) -> str:

@@ -46,12 +46,13 @@ def client_for(environment: Mapping[str, str]) -> httpx.AsyncClient:
 def _tls(values: Mapping[str, str]) -> ssl.SSLContext | None:
     """Return the TLS settings that the variables ask for, or None for the defaults."""
     authority = values.get(_SERVER_CERTIFICATE)
-    own = values.get(_CLIENT_CERTIFICATE)
+    client_certificate = values.get(_CLIENT_CERTIFICATE)
     insecure = _is_true(values, _INSECURE)
     if insecure and authority:
         raise TrackingError(f"{_INSECURE} and {_SERVER_CERTIFICATE} contradict each other: unset one")
-    if not (authority or own or insecure):
+    if not (authority or client_certificate or insecure):
         return None
+
     try:
         if not authority:
             context = httpx.create_ssl_context(verify=not insecure)
@@ -62,10 +63,11 @@ def _tls(values: Mapping[str, str]) -> ssl.SSLContext | None:
     except OSError as error:
         variable = _SERVER_CERTIFICATE if authority else "SSL_CERT_FILE"
         raise TrackingError(f"{variable} must name certificates in PEM format: {error}") from error
-    if own:
+
+    if client_certificate:
         try:
             # Without a password, OpenSSL would ask for that of an encrypted key on the terminal.
-            context.load_cert_chain(own, password="")
+            context.load_cert_chain(client_certificate, password="")
         except OSError as error:
             raise TrackingError(
                 f"{_CLIENT_CERTIFICATE} must name a PEM file with a certificate and its unencrypted key: {error}"

@@ -38,10 +38,12 @@ class PointReader:
             self._round = records[-1].number
         points = [point for record in records for point in _round_points(record)]
         if records and self.privacy is not None:
-            spent = self.privacy.epsilons(records[0].version)
+            epsilons = self.privacy.epsilons(records[0].version)
             points += [
-                Point("privacy/epsilon", each.version, spent.get(each.version, 0), each.ended_at) for each in records
+                Point("privacy/epsilon", record.version, epsilons.get(record.version, 0), record.ended_at)
+                for record in records
             ]
+
         for source, prefix in _PREFIXES.items():
             for row in history.metric_rows(source, range(self._next_version[source], settled_below[source])):
                 # After a restart, an evaluator can still add to the metrics of an old version.

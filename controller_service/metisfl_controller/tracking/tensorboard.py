@@ -52,6 +52,7 @@ class TensorBoard:
         """Do nothing, because the file is only open during a call."""
 
     def _open(self) -> set[tuple[str, int]]:
+        """Create or repair the event file, and return the name and step of each point in it."""
         self._file.parent.mkdir(parents=True, exist_ok=True)
         self._file.touch()
         records = list(_complete_records(self._file.read_bytes()))
@@ -59,7 +60,7 @@ class TensorBoard:
         os.truncate(self._file, sum(_HEADER_BYTES + len(record) + _CHECKSUM_BYTES for record in records))
         if not records:
             self._append([Event(file_version="brain.Event:2")])
-        return {(each.tag, event.step) for event in map(Event.FromString, records) for each in event.summary.value}
+        return {(value.tag, event.step) for event in map(Event.FromString, records) for value in event.summary.value}
 
     def _append(self, events: Sequence[Event]) -> None:
         # Not mode "ab", which would create a file without the earlier points if it has been deleted.
@@ -110,12 +111,17 @@ def _checksum(data: bytes) -> bytes:
     for byte in data:
         crc = table[(crc ^ byte) & 0xFF] ^ (crc >> 8)
     crc ^= 0xFFFFFFFF
-    return struct.pack("<I", (((crc >> 15) | (crc << 17)) + 0xA282EAD8) & 0xFFFFFFFF)
+
+    rotated = (crc >> 15) | (crc << 17)
+    mask_delta = 0xA282EAD8
+    return struct.pack("<I", (rotated + mask_delta) & 0xFFFFFFFF)
 
 
 @cache
 def _crc_table() -> list[int]:
+    """Return the CRC-32C remainder of each byte, which is computed one bit at a time."""
+    reversed_polynomial = 0x82F63B78
     table = list(range(256))
     for _ in range(8):
-        table = [(value >> 1) ^ (0x82F63B78 * (value & 1)) for value in table]
+        table = [(value >> 1) ^ (reversed_polynomial * (value & 1)) for value in table]
     return table

@@ -37,11 +37,14 @@ class Trackers:
         wanted = spec.tracking.trackers if spec.tracking else []
         for removed in self._followers.keys() - wanted:
             self._closing.append(asyncio.create_task(self._followers.pop(removed).close()))
-        for each in wanted:
-            if each not in self._followers:
-                tracker = tracker_of(each, federation.metadata.name, self._uid, self._committed.store.directory)
-                self._followers[each] = Follower(tracker, spec, self._committed, self._settled_below, self._report)
-            self._followers[each].spec = spec
+
+        for tracker_spec in wanted:
+            if tracker_spec not in self._followers:
+                tracker = tracker_of(tracker_spec, federation.metadata.name, self._uid, self._committed.store.directory)
+                self._followers[tracker_spec] = Follower(
+                    tracker, spec, self._committed, self._settled_below, self._report
+                )
+            self._followers[tracker_spec].spec = spec
         self._report()
 
     async def finish(self, seconds: float | None = None) -> None:

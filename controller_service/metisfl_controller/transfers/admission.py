@@ -315,16 +315,17 @@ class Admission(Generic[Key]):
         if now - self._judged_at < WATCH_SECONDS / 4:
             return
         self._judged_at = now
+
         for key, held in self._held.items():
             if held.use is not Use.FILLING or key in self._moving:
                 continue
-            seconds = now - held.watched_since
+            watched_seconds = now - held.watched_since
             if held.watched_since < self._crowded_since:
                 self._watch(key, held, now)
-            elif seconds >= WATCH_SECONDS:
-                arrived = self._received(key) - held.received_then
+            elif watched_seconds >= WATCH_SECONDS:
+                arrived_bytes = self._received(key) - held.received_then
                 self._watch(key, held, now)
-                if arrived < self._slow_pace * seconds:
+                if arrived_bytes < self._slow_pace * watched_seconds:
                     self._slow.add(key)
                     self._arrivals.mark_slow(key)
                     self._movable[key] = None
@@ -344,8 +345,10 @@ class Admission(Generic[Key]):
         slow uploads."""
         if len(self._slow) < len(self._held):
             return []
-        patient = [key for key, since in self._waiting.items() if now - since >= WATCH_SECONDS]
-        without_slot = patient[len(self._held) :]
+
+        # As many uploads as there are slots in use keep waiting for one of those.
+        long_waiting = [key for key, since in self._waiting.items() if now - since >= WATCH_SECONDS]
+        without_slot = long_waiting[len(self._held) :]
         admitted = without_slot[: self._free_streams]
         for key in admitted:
             self._arrivals.mark_slow(key)

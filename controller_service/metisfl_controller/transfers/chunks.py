@@ -108,8 +108,10 @@ class MappedChunks(Chunks):
                 yield chunk
 
     async def checksum(self) -> int:
+        """Return the checksum of the whole section. Reads the batches in which a chunk's checksum is not known."""
         for number in range(0, self.count, BATCH):
-            if not all(each in self._checksums for each in range(number, min(self.count, number + BATCH))):
+            batch = range(number, min(self.count, number + BATCH))
+            if not all(index in self._checksums for index in batch):
                 chunks = await asyncio.to_thread(self._read, number)
                 self._checksums |= {at: chunk.checksum for at, chunk in enumerate(chunks, number)}
         return frames.combined_checksum(self._checksums[number] for number in range(self.count))
@@ -133,9 +135,11 @@ def _chunks_in(nbytes: int) -> int:
 
 
 def _make(section: int, content: Buffer, first: int, packer: Zstd | None) -> list[Chunk]:
-    """Up to BATCH chunks, starting with number `first`."""
+    """Frame up to BATCH chunks of a section, starting with number `first`."""
     chunks = []
-    for offset in range(first * CHUNK_BYTES, min(content.size, (first + BATCH) * CHUNK_BYTES), CHUNK_BYTES):
+    start = first * CHUNK_BYTES
+    stop = min(content.size, (first + BATCH) * CHUNK_BYTES)
+    for offset in range(start, stop, CHUNK_BYTES):
         data = content[offset : offset + CHUNK_BYTES].data
         checksum = frames.checksum(data)
         packed = packer.pack(data) if packer is not None else None

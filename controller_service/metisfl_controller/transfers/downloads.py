@@ -97,6 +97,8 @@ class Download:
         Raises RetiredError if the download is interrupted.
         """
         yield self._header_with(names) if names else self._header
+
+        # Sections without an offset are sent from their beginning.
         starts = [*offsets, *[0] * (len(self._chunks) - len(offsets))]
         for chunks, start in zip(self._chunks, starts, strict=True):
             async for chunk in chunks.stream(start):
@@ -104,6 +106,7 @@ class Download:
                     raise RetiredError(f"{self._what} is not kept in memory any more; go on")
                 yield chunk.message
                 sent(chunk.payload)
+
         checksums = [await chunks.checksum() for chunks in self._chunks]
         yield pb.DownloadResponse(finish=model_pb2.Finish(section_checksums=checksums))
 

@@ -75,14 +75,16 @@ class _Body:
         headers = {"Accept-Encoding": _IDENTITY, **({"Range": f"bytes={start}-"} if start else {})}
         async with client.stream("GET", url, headers=headers) as response:
             encoding = response.headers.get("Content-Encoding", "").lower() or _IDENTITY
-            partial = response.status_code == httpx.codes.PARTIAL_CONTENT
-            fits = response.headers.get("Content-Range", f"bytes {start}-").startswith(f"bytes {start}-")
-            refused = response.status_code == httpx.codes.REQUESTED_RANGE_NOT_SATISFIABLE
-            if refused or (partial and not (fits and encoding == self.encoding)):
+            is_partial = response.status_code == httpx.codes.PARTIAL_CONTENT
+            begins_at_start = response.headers.get("Content-Range", f"bytes {start}-").startswith(f"bytes {start}-")
+            is_range_refused = response.status_code == httpx.codes.REQUESTED_RANGE_NOT_SATISFIABLE
+            continues_file = begins_at_start and encoding == self.encoding
+            if is_range_refused or (is_partial and not continues_file):
                 self._discard()
                 raise httpx.RemoteProtocolError("the server does not continue where the download stopped")
             response.raise_for_status()
-            if not partial:
+
+            if not is_partial:
                 self._discard()
             self.encoding = encoding
             self.headers = response.headers
@@ -96,29 +98,32 @@ class _Body:
 
 async def _fetch(client: httpx.AsyncClient, url: str, body: _Body, log: ContextLogger) -> None:
     """Receive the whole body, and retry after temporary failures. Raises DownloadError if that makes no progress."""
-    furthest = failures = 0
+    most_bytes = failures = 0
     while True:
         try:
             return await body.receive_rest(client, url)
         except httpx.HTTPStatusError as error:
             response = error.response
             problem = f"status {response.status_code}"
-            asked = _retry_after(response)
+            retry_after_seconds = _retry_after(response)
             if response.is_client_error and response.status_code not in _TEMPORARY:
                 # Without the cause, which quotes the whole URL.
                 raise _failure(url, problem) from None
         except httpx.HTTPError as error:
             problem = redacted(str(error)) or type(error).__name__
-            asked = 0.0
+            retry_after_seconds = 0.0
         except (httpx.InvalidURL, UnicodeError) as error:
             raise _failure(url, str(error)) from None
-        if asked > MAX_RETRY_AFTER_SECONDS:
-            raise _failure(url, f"{problem}, and the server asks to try again in {asked:.0f} s")
-        failures = 0 if body.file.tell() > furthest else failures + 1
-        furthest = max(furthest, body.file.tell())
+        if retry_after_seconds > MAX_RETRY_AFTER_SECONDS:
+            raise _failure(url, f"{problem}, and the server asks to try again in {retry_after_seconds:.0f} s")
+
+        # Only attempts in a row that get no further than before count as failures.
+        failures = 0 if body.file.tell() > most_bytes else failures + 1
+        most_bytes = max(most_bytes, body.file.tell())
         if failures == ATTEMPTS:
             raise _failure(url, problem)
-        delay = max(asked, BACKOFF.delay(max(failures - 1, 0)))
+
+        delay = max(retry_after_seconds, BACKOFF.delay(max(failures - 1, 0)))
         log.warning("the initial model did not arrive, next attempt in %.0f s: %s", delay, problem)
         await sleep(delay)
 

@@ -167,11 +167,14 @@ class Uploads:
         upload = self._open.get(task)
         if upload is not None and upload.validation is not None:
             return upload
+
         sections = declared_sections(header, agreed)
         unsent = ALL_SENT if agreed else declared_unsent_tensors(header.unsent, sections.model.layout)
         check_report(header.report, task.kind)
         # A copy, because a part of a message keeps all of it in memory, with its layout.
         report = pb.TrainingReport.FromString(header.report.SerializeToString())
+
+        # An upload with another layout cannot be resumed, and starts again.
         if upload is not None and upload.sections.model.layout.digest != sections.model.layout.digest:
             upload.stream = None
             self.drop(upload)
@@ -182,6 +185,7 @@ class Uploads:
             slot = staging.pool.request(lambda: sections.starts[arriving.section] + arriving.offset)
             upload = Upload(task, sections, arriving, slot, staging.searches, report)
             self._open[task] = upload
+
         upload.report = report
         upload.unsent = unsent
         upload.stream = stream

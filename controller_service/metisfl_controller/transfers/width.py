@@ -51,22 +51,27 @@ class Width:
         if was_interrupted or now < self._rests_until:
             self._start_measuring(now, received)
             return
+
         seconds = now - self._started_at
-        arrived = received - self._received_at_start
-        if not self._is_enough(seconds, arrived, SHORTEST_SECONDS, chunks=1):
+        arrived_bytes = received - self._received_at_start
+        if not self._is_enough(seconds, arrived_bytes, SHORTEST_SECONDS, chunks=1):
             return
-        throughput = arrived / seconds
+
+        throughput = arrived_bytes / seconds
         if self._throughput_before is None:
+            # Begin a trial with twice as many uploads.
             self._throughput_before = throughput
             self.uploads *= 2
         elif throughput >= GAIN * self._throughput_before:
+            # The trial has brought a gain, so the higher number stays.
             self._throughput_before = None
-        elif self._is_enough(seconds, arrived, TRIAL_SECONDS, chunks=4):
+        elif self._is_enough(seconds, arrived_bytes, TRIAL_SECONDS, chunks=4):
+            # The trial has run long enough without a gain: undo it, and rest before the next one.
             self._throughput_before = None
             self.uploads //= 2
             self._rests_until = now + REST_SECONDS
         else:
-            return
+            return  # The trial goes on.
         self._start_measuring(now, received)
 
     def _is_enough(self, seconds: float, arrived: int, least_seconds: float, chunks: int) -> bool:

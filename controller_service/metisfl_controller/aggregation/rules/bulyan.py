@@ -66,10 +66,10 @@ class Bulyan(GatheringRule):
 
 def bulyan_selection(distances: Floats, byzantine: int) -> list[int]:
     """Return the positions of the K − 2f updates that repeated Krum selects, in the order of their selection."""
-    left = np.arange(len(distances))
+    remaining = np.arange(len(distances))
     chosen = []
-    while len(left) > 2 * byzantine:
-        best = int(krum_order(distances[np.ix_(left, left)], byzantine)[0])
-        chosen.append(int(left[best]))
-        left = np.delete(left, best)
+    while len(remaining) > 2 * byzantine:
+        best_index = int(krum_order(distances[np.ix_(remaining, remaining)], byzantine)[0])
+        chosen.append(int(remaining[best_index]))
+        remaining = np.delete(remaining, best_index)
     return chosen

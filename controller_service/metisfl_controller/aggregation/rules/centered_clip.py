@@ -69,9 +69,12 @@ def centered_clip(span: Span, radius: float | None, iterations: int) -> Floats:
     coefficients = np.zeros(len(span))
     for _ in range(iterations):
         distances = span.distances(coefficients)
-        bound = float(np.median(distances)) if radius is None else radius
-        # Those at the centre itself are within any radius.
-        kept = np.divide(bound, distances, out=np.ones(len(span)), where=distances > bound)
-        share = np.where(span.within, kept, 0.0) / len(span)
-        coefficients = (1.0 - share.sum()) * coefficients + share
+        clip_radius = float(np.median(distances)) if radius is None else radius
+
+        # The factors are min(1, τ / ‖u_k − v‖), without a division by zero for an update at the centre.
+        clip_factors = np.divide(clip_radius, distances, out=np.ones(len(span)), where=distances > clip_radius)
+
+        # Move the centre by the mean of the clipped differences: v ← v + Σ_k share_k · (u_k − v).
+        shares = np.where(span.within, clip_factors, 0.0) / len(span)
+        coefficients = (1.0 - shares.sum()) * coefficients + shares
     return coefficients

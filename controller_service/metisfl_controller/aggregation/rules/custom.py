@@ -75,20 +75,28 @@ class Custom(ConfiguredRule):
         assert base is not None
         if not last:
             raise ValueError("there is no update to aggregate")
-        model = {name: read_only(at.of(base).astype(at.dtype, copy=False)) for name, at in self._ranges.items()}
+
+        model = {
+            name: read_only(tensor.of(base).astype(tensor.dtype, copy=False)) for name, tensor in self._ranges.items()
+        }
         subtracted = None if self._encoding.updates else model
         updates = [self._update(upload, subtracted) for upload in last]
+
+        # Run the user's rule on the trainable floating-point tensors, with the state that it left last time.
         rule = self._class(self._spec.parameters, last[0].round, self._spec.seed)
         rule.state = {name.removeprefix(_PREFIX): np.load(io.BytesIO(data.data)) for name, data in self._state.items()}
-        new = self._allocate(self._encoding.layout.nbytes)
+        new_model = self._allocate(self._encoding.layout.nbytes)
         with watching_shared_state(self._class, self._warn):
-            aggregate_into({name: at.of(new) for name, at in self._ranges.items()}, rule, model, updates)
+            aggregate_into({name: tensor.of(new_model) for name, tensor in self._ranges.items()}, rule, model, updates)
+
+        # All other tensors take the weighted mean.
         terms = [Term(upload.content, upload.weight) for upload in last]
         total = sum(upload.weight for upload in last)
         for sums in self._others:
-            sums.mean(terms, total, sums.encoded.segment.of(new), None, 0.0)
+            sums.mean(terms, total, sums.encoded.segment.of(new_model), None, 0.0)
+
         self._state = _stored(rule.state)
-        return new
+        return new_model
 
     def state(self) -> Mapping[str, Buffer]:
         return self._state

@@ -14,9 +14,12 @@ def squared_distances(products: Floats) -> Floats:
     Infinite for an update whose norm left the range of float64. The rounding error is 2^-53 of the squared norms
     and not of the distance, which is why updates are taken relative to the model they started from.
     """
-    norms = np.diagonal(products)
+    # ‖u_i − u_j‖² = ‖u_i‖² + ‖u_j‖² − 2 · ⟨u_i, u_j⟩
+    squared_norms = np.diagonal(products)
     with np.errstate(invalid="ignore"):
-        distances = norms[:, None] + norms[None, :] - 2 * products
+        distances = squared_norms[:, None] + squared_norms[None, :] - 2 * products
+
+    # Overflow can give NaN, and rounding can give slightly negative values.
     distances = np.maximum(np.where(np.isnan(distances), np.inf, distances), 0.0)
     np.fill_diagonal(distances, 0.0)
     return distances

@@ -114,16 +114,21 @@ class FedRec(WeightedMean):
         for upload in uploads:
             self._finished = False
             kinds.require(upload.content, self._uploads.nbytes, "an upload")
+
+            # Subtract the learner's previous model from the sums.
             if (replaced := self._contributions.get(upload.learner)) is not None:
                 terms.append(self._term(upload.learner, -1.0))
                 self._rounded += self._bound
                 self._bound = np.maximum(self._bound - replaced.weight * np.array(replaced.largest), 0.0)
+
+            # Add its new model. Each change of the sums adds their bound to the estimate of the rounding error.
             model = self._whole(upload, base)
             largest = [largest_of(sums.encoded.segment.of(model)) for sums in self._sums]
             self._contributions.put(upload.learner, model, upload.weight, largest)
             terms.append(self._term(upload.learner, 1.0))
             self._bound += upload.weight * np.array(largest)
             self._rounded += self._bound
+
         for sums in self._sums:
             sums.add(terms)
 
@@ -167,17 +172,20 @@ class FedRec(WeightedMean):
             return upload.content
         if base is None:
             raise ValueError("updates are differences: the model that they were made from is needed")
+
         model = self._allocate(self._uploads.layout.nbytes)
-        for encoded, whole in zip(self._uploads.segments, self._whole_segments, strict=True):
+        for encoded, whole_segment in zip(self._uploads.segments, self._whole_segments, strict=True):
             out = encoded.segment.of(model)
             if encoded.differs:
-                share = 1.0 if self._uploads.updates else 1.0 - scale
-                write_scaled(encoded, upload.content, scale, out, encoded.segment.of(base), share)
+                # The result is base + scale · update, or (1 − scale) · base + scale · model.
+                base_share = 1.0 if self._uploads.updates else 1.0 - scale
+                write_scaled(encoded, upload.content, scale, out, encoded.segment.of(base), base_share)
             elif upload.scale == 1.0:
                 out[...] = encoded.raw(upload.content)
             else:
+                # Other tensors are not clipped, and are mixed with the base by the scale of the upload alone.
                 mixed = SegmentSums(encoded, self._allocate)
-                mixed.add([Term(base, 1.0 - upload.scale)], whole)
+                mixed.add([Term(base, 1.0 - upload.scale)], whole_segment)
                 mixed.mean([Term(upload.content, upload.scale)], 1.0, out, None, 0.0)
         return model
 

@@ -86,6 +86,7 @@ class GatheringRule(ConfiguredRule):
             kinds.require(upload.content, self._encoding.nbytes, "an upload")
         if base is not None:
             kinds.require(base, self._encoding.layout.nbytes, "a base")
+
         model = self._allocate(self._encoding.layout.nbytes)
         contents = [upload.content for upload in counted]
         self.aggregate(Gathered(self._encoding, contents, base), [upload.weight for upload in counted], model)

@@ -60,22 +60,31 @@ class GeometricMedian(GatheringRule):
 
     def aggregate(self, uploads: Gathered, weights: Sequence[float], model: Buffer) -> None:
         span = Span(uploads.inner_products())
-        found = weiszfeld(span, np.array(weights), self._iterations, self._smoothing)
-        uploads.combine(found, float(found.sum()), model)
+        beta = weiszfeld(span, np.array(weights), self._iterations, self._smoothing)
+        uploads.combine(beta, float(beta.sum()), model)
         uploads.write_other_tensors(model)
 
 
 def weiszfeld(span: Span, weights: Floats, iterations: int, smoothing: float) -> Floats:
-    """Return the weights β (K,), which are not negative, of the median v = Σ_k β_k · u_k / Σ_k β_k. Raises ValueError
-    if no norm is in the range of float64."""
+    """Return the weights β (K,) with which the K updates u_k average to their geometric median.
+
+    The median is v = Σ_k β_k · u_k / Σ_k β_k, and no β_k is negative. `weights` are the learners' weights p_k, and
+    `smoothing` is ν, the smallest distance by which a weight is divided. An update whose norm is out of the range of
+    float64 gets β_k = 0. Raises ValueError if that is true of all updates.
+    """
     if not span.within.any():
         raise ValueError("no update has a norm within the range of float64: the learners' weights may have diverged")
+
+    # Start at the weighted mean of the updates, each shortened to at most the median norm.
     norms = span.distances(np.zeros(len(span)))
-    bound = float(np.median(norms))
-    shortened = np.minimum(1.0, bound / np.maximum(norms, smoothing))
-    coefficients: Floats = np.where(span.within, weights * shortened, 0.0) / weights.sum()
+    median_norm = float(np.median(norms))
+    shortening = np.minimum(1.0, median_norm / np.maximum(norms, smoothing))
+    coefficients: Floats = np.where(span.within, weights * shortening, 0.0) / weights.sum()
+
+    # Each iteration weighs the updates by their closeness to the estimate v: β_k = p_k / max(ν, ‖u_k − v‖).
     beta = coefficients
     for _ in range(iterations):
-        beta = np.where(span.within, weights / np.maximum(span.distances(coefficients), smoothing), 0.0)
+        distances = np.maximum(span.distances(coefficients), smoothing)
+        beta = np.where(span.within, weights / distances, 0.0)
         coefficients = beta / beta.sum()
     return beta

@@ -100,5 +100,6 @@ def krum_order(distances: Floats, byzantine: int) -> Integers:
     neighbours = max(1, len(distances) - byzantine - 2)
     # The smallest of each row is the update's distance to itself.
     scores = np.sort(distances, axis=1)[:, 1 : neighbours + 1].sum(axis=1)
-    order: Integers = np.lexsort((distances.sum(axis=1), scores))
+    tie_breakers = distances.sum(axis=1)
+    order: Integers = np.lexsort((tie_breakers, scores))  # The last key is the primary one.
     return order

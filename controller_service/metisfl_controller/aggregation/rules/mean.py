@@ -125,29 +125,38 @@ class WeightedMean(ConfiguredRule):
         Nothing can be folded afterwards until `reset`. Raises ValueError when nothing of positive weight was folded, or
         when the result left the range of a tensor's dtype.
         """
-        plain, stepped = self._terms(last, base)
+        plain_terms, stepped_terms = self._terms(last, base)
         if not self._total > 0:
             raise ValueError("there is nothing to average: no update has a positive weight")
+
         layout = self._encoding.layout
-        excess = max(0.0, -self._unscaled)
-        divisor = self.divisor() * (1 + excess / self._total)
+
+        # Scales above 1 can add more weight than the total. The divisors then grow, so the factors add up to at most 1.
+        excess_weight = max(0.0, -self._unscaled)
+        divisor = self.divisor() * (1 + excess_weight / self._total)
         if base is not None:
             kinds.require(base, layout.nbytes, "a base")
+
         model = self._allocate(layout.nbytes)
-        for sums, whole in zip(self._sums, self._whole_segments, strict=True):
+        for sums, whole_segment in zip(self._sums, self._whole_segments, strict=True):
             segment = sums.encoded.segment
             out = segment.of(model)
+
+            # Tensors that are only averaged: the base gets the weight that scaling has taken from the uploads.
             if not sums.encoded.differs:
                 if self._unscaled > 0:
-                    sums.add([Term(_needed(base), self._unscaled)], whole)
-                sums.mean(plain, self._total + excess, out, None, 0.0)
+                    sums.add([Term(_needed(base), self._unscaled)], whole_segment)
+                sums.mean(plain_terms, self._total + excess_weight, out, None, 0.0)
                 continue
-            share = self._share_of_base(divisor)
+
+            # Trainable floating-point tensors: the mean is either the result or the input of the server optimiser.
+            base_share = self._share_of_base(divisor)
             if self._optimizer is not None:
-                sums.add(stepped)
-                self._optimizer.step(sums, divisor, share - 1.0, segment.of(_needed(base)), out)
+                sums.add(stepped_terms)
+                self._optimizer.step(sums, divisor, base_share - 1.0, segment.of(_needed(base)), out)
             else:
-                sums.mean(stepped, divisor, out, segment.of(_needed(base)) if share else None, share)
+                base_segment = segment.of(_needed(base)) if base_share else None
+                sums.mean(stepped_terms, divisor, out, base_segment, base_share)
         return model
 
     def state(self) -> Mapping[str, Buffer]:

@@ -155,14 +155,16 @@ class Scaffold(ConfiguredRule):
         if state and state.keys() == self._mean.state().keys():
             self._mean.restore(state)  # Another federation has left only the moments.
             return
-        rest = dict(state)
-        variate = rest.pop(_VARIATE, None)
-        learners = rest.pop(_LEARNERS, None)
-        if variate is None or learners is None or variate.size != self._control.nbytes:
+
+        optimizer_state = dict(state)
+        variate = optimizer_state.pop(_VARIATE, None)
+        stored_parts = optimizer_state.pop(_LEARNERS, None)
+        if variate is None or stored_parts is None or variate.size != self._control.nbytes:
             raise ValueError(f"the state holds {', '.join(state) or 'nothing'}, and no control variate of this model")
-        self._mean.restore(rest)
+
+        self._mean.restore(optimizer_state)
         self._variate = variate
-        parts = json.loads(learners.tobytes())
+        parts = json.loads(stored_parts.tobytes())
         self._parts = {learner: Part(weight, number) for learner, (weight, number) in parts.items()}
 
     def _terms(self, uploads: Sequence[Staged]) -> list[Term]:
@@ -196,13 +198,18 @@ class Scaffold(ConfiguredRule):
         return Stamp.of(self._control.layout, self._variate).generation
 
     def _advance(self, terms: Sequence[Term]) -> None:
-        before = sum(part.weight for part in self._parts.values())
+        """Record the parts of the round's learners, and replace the control variate c.
+
+        The new one is (previous total weight · c + sum of the changes) / new total weight.
+        """
+        previous_total = sum(part.weight for part in self._parts.values())
         self._parts |= self._round.parts
         total = sum(part.weight for part in self._parts.values())
+
         variate = self._zero(self._generation)
         for sums in self._sums:
             segment = sums.encoded.segment
-            sums.mean(terms, total, segment.of(variate), segment.of(self._variate), before / total)
+            sums.mean(terms, total, segment.of(variate), segment.of(self._variate), previous_total / total)
         self._variate = variate
 
     def _begin_anew(self) -> None:
