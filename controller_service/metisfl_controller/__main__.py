@@ -33,6 +33,7 @@ def main() -> int:
     except SettingsError as error:
         print(f"metisfl_controller: {error}", file=sys.stderr)
         return ControllerExit.SETTINGS
+
     configure(settings.log_format, settings.log_level)
     # Imports hardly create garbage, and take a fifth longer with collections. The service enables them.
     gc.disable()
@@ -41,12 +42,13 @@ def main() -> int:
     sys.setswitchinterval(0.001)
     raise_limit()
     configure_libraries(os.environ)
+
     with ExitStack() as stack:
         try:
             folder = kernel_cache.prepare(os.environ)
             # The compiler process is only started if the cache is empty. Otherwise, it would have nothing to compile.
-            new = not any(folder.iterdir()) and _has_rounds(settings.federation_file)
-            compiler = stack.enter_context(CompilerProcess(settings.federation_file)) if new else None
+            needs_compiler = not any(folder.iterdir()) and _has_rounds(settings.federation_file)
+            compiler = stack.enter_context(CompilerProcess(settings.federation_file)) if needs_compiler else None
         except OSError as error:
             print(f"metisfl_controller: compiled kernels cannot be kept in NUMBA_CACHE_DIR: {error}", file=sys.stderr)
             return ControllerExit.UNEXPECTED

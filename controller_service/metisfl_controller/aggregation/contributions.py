@@ -134,9 +134,9 @@ class Contributions:
 
     def remove_all_but(self, *manifests: Buffer) -> None:
         """Remove files that are neither in use nor listed in one of the manifests."""
-        named = {kept.file for kept in self._of.values()}
+        needed_files = {entry.file for entry in self._of.values()}
         for manifest in manifests:
-            named |= {kept["file"] for kept in json.loads(manifest.tobytes()).values()}
+            needed_files |= {entry["file"] for entry in json.loads(manifest.tobytes()).values()}
         for path in self._directory.iterdir():
-            if path.name not in named:
+            if path.name not in needed_files:
                 path.unlink(missing_ok=True)

@@ -93,11 +93,12 @@ class Engine:
         over `kernels`."""
 
         def compile_all() -> None:
-            elsewhere = self._compiler.progress() if self._compiler else ()
-            cached = cached_kernels()
+            compiler_progress = self._compiler.progress() if self._compiler else ()
+            cached_before = cached_kernels()
             try:
-                for progress in runtime.compiling(kernels, elsewhere):
-                    if self._compiler or cached_kernels() > cached:
+                for progress in runtime.compiling(kernels, compiler_progress):
+                    # A growing cache shows that kernels are being compiled, and not only loaded.
+                    if self._compiler or cached_kernels() > cached_before:
                         self.compiling = progress
             finally:
                 self.compiling = None

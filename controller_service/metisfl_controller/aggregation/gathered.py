@@ -51,13 +51,13 @@ class Gathered:
     def inner_products(self) -> Floats:
         """The inner products of all pairs of updates, (K, K), in one pass over the uploads. If the norm of an update is
         out of the range of float64, its row and column contain infinities or NaN."""
-        found = np.zeros((len(self), len(self)))
+        gram_matrix = np.zeros((len(self), len(self)))
         for encoded in self._stepped():
             base = None if self.encoding.updates else self._base_of(encoded)
             source = Source.of(encoded, self.contents, [1.0] * len(self))
             for start, stop in self._tiles(encoded, read=[base]):
-                products.add_products(found, source, start, stop, base=base)
-        return found
+                products.add_products(gram_matrix, source, start, stop, base=base)
+        return gram_matrix
 
     def combine(self, weights: Floats, total: float, model: Buffer) -> None:
         """Write base + Σ_k weights[k] · update_k / total to the trainable floating-point tensors of a model.

@@ -92,7 +92,8 @@ def streams_that_fit(available: int, budget: int) -> int:
     Half of the memory that is left goes to these buffers. The kernel needs the other half for the same connections.
     """
     for_buffers = (available - budget - PROCESS_BYTES) // 2
-    return max(FEWEST_STREAMS, for_buffers // 2 // STREAM_BYTES)
+    for_each_direction = for_buffers // 2
+    return max(FEWEST_STREAMS, for_each_direction // STREAM_BYTES)
 
 
 @dataclass(frozen=True)

@@ -91,9 +91,9 @@ def kept_bytes(spec: AggregationSpec, layout: Layout, learners: int, transport: 
     if transport.scheme.facts.encrypted:
         return transport.stored(layout).nbytes
     # One update at a time is decoded to a whole model to store it.
-    written = layout.nbytes if spec.keep_updates else 0
-    summed = MaskedMean.kept_bytes(layout) if transport.scheme.facts.masked else 0
-    return rule_classes()[spec.rule].kept_bytes(spec, layout, learners) + written + summed
+    decoded_update_bytes = layout.nbytes if spec.keep_updates else 0
+    masked_sum_bytes = MaskedMean.kept_bytes(layout) if transport.scheme.facts.masked else 0
+    return rule_classes()[spec.rule].kept_bytes(spec, layout, learners) + decoded_update_bytes + masked_sum_bytes
 
 
 def stored_updates(spec: AggregationSpec, learners: int) -> int:

@@ -86,12 +86,14 @@ def largest_of(values: NDArray[Any]) -> float:
 
 
 def _largest_of(piece: NDArray[Any]) -> float:
+    """Return the largest absolute value in an array."""
     if np.issubdtype(piece.dtype, np.integer) or piece.dtype == np.bool_:
         return float(max(abs(int(piece.max())), abs(int(piece.min()))))
     # Without the sign, floats are ordered like their bits, and NumPy compares integers of any width quickly.
     bits = np.dtype(f"u{piece.dtype.itemsize}")
-    magnitude = bits.type(np.iinfo(bits).max >> 1)
-    return float((piece.view(bits) & magnitude).max().reshape(1).view(piece.dtype)[0])
+    without_sign = bits.type(np.iinfo(bits).max >> 1)
+    largest_bits = (piece.view(bits) & without_sign).max()
+    return float(largest_bits.reshape(1).view(piece.dtype)[0])
 
 
 def _source(encoded: EncodedSegment, terms: Sequence[Term]) -> tuple[Source, list[NDArray[Any]]]:

@@ -77,8 +77,12 @@ def delivered_by(text: bytes | None, uid: str) -> set[int]:
     """
     try:
         document = json.loads(text or b"{}")
-        ours = document.get("uid") == uid
-        return {int(version["version"]) for version in document.get("versions", []) if ours and "file" in version}
+        is_same_federation = document.get("uid") == uid
+        return {
+            int(version["version"])
+            for version in document.get("versions", [])
+            if is_same_federation and "file" in version
+        }
     except (ValueError, TypeError, KeyError, AttributeError):
         return set()
 

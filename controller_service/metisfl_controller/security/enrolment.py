@@ -88,10 +88,12 @@ class Enrolment:
         raise AssertionError("abort raises")
 
     async def _grant(self, caller: Peer, request: pb.EnrollRequest, key: str) -> Grant:
+        """Decide for which learner to issue a certificate: a learner renews its own, and other callers enrol."""
         identity = caller.identity
         if isinstance(identity, LearnerIdentity):
-            present = self.certificates.renew(caller.serial, caller.key, key, self.clock())
-            return Grant(present.group, present.ordinal, present.instance, caller.serial)
+            renewed = self.certificates.renew(caller.serial, caller.key, key, self.clock())
+            return Grant(renewed.group, renewed.ordinal, renewed.instance, caller.serial)
+
         self._check_bootstrap(caller.certificate)
         instance = request.instance[:MAX_INSTANCE_CHARACTERS]
         ordinal = request.ordinal if request.HasField("ordinal") else None
@@ -131,6 +133,7 @@ class Enrolment:
             self._waiting[group] -= 1
 
     async def _announced(self, group: str, ordinal: int | None, instance: str, key: str) -> int:
+        """Retry the enrolment until the operator has announced the pod, and return the learner's ordinal."""
         began = asyncio.get_running_loop().time()
         while True:
             await asyncio.sleep(_LOOK_SECONDS)

@@ -207,8 +207,9 @@ class IssuedCertificates:
         return [entry for entry in entries if entry.live(now)]
 
     def _revoke(self, now: float) -> list[Issued]:
-        found = [entry for learner in sorted(self.revoked) for entry in self._live(learner, now)]
-        revoked = [replace(entry, revoked_at=now) for entry in found]
+        """Mark the valid certificates of all revoked learners as revoked, and return the changed entries."""
+        still_valid = [entry for learner in sorted(self.revoked) for entry in self._live(learner, now)]
+        revoked = [replace(entry, revoked_at=now) for entry in still_valid]
         for entry in revoked:
             self._keep(entry)
         return revoked

@@ -78,12 +78,15 @@ class Attachments:
         return self._conductor.uploads.grant_in_advance(task_id, committed.uploads, committed.layout)
 
     def _model_for(self, version: int) -> Download | None:
-        """Return the download that the learner would request first for this version, or None if it is not at hand."""
+        """Return the download that the learner would request first for this version, or None if it is not at hand.
+
+        If steps between versions are served, this also records that the learner will hold this version.
+        """
         served = self._conductor.served
         if served.held is not None:
-            before = self._held
+            previous_checksum = self._held
             self._held = served.held.checksum_of(version)
-            return served.held.step(version, before)
+            return served.held.step(version, previous_checksum)
         return served.newest if served.newest is not None and served.newest.version == version else None
 
     async def _pieces_of(self, model: Download | None) -> list[bytes]:

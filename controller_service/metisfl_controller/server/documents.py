@@ -505,10 +505,12 @@ def _newest_totals(committed: CommittedState, metric: str) -> Iterator[tuple[Met
 
 
 def _confusion_matrices(committed: CommittedState) -> list[ConfusionMatrix]:
+    """Return the learners' noisy confusion matrix if it can be shown, or else the newest one of each source."""
     version, totals = committed.totals.get(MetricSource.LEARNERS, (0, {}))
     if (noisy := noisy_counts(totals)) is not None and noisy.estimates()["accuracy"].is_shown:
         counts, error = noisy.confusion_matrix()
         return [ConfusionMatrix(version=version, source=MetricSource.LEARNERS, counts=counts, error=error)]
+
     matrices = []
     for source, version, total in _newest_totals(committed, CONFUSION_MATRIX):
         rounded = [list(map(round, row)) for row in total.sums.tolist()]

@@ -172,15 +172,16 @@ class Events:
         return ChangesDocument(**changes)
 
     def _ends_by(self, known: _Known, document: FederationDocument) -> datetime | None:
+        """Return the time by which the run is expected to end, or None if there is none to send to the viewer."""
         now = datetime.fromtimestamp(self._conductor.clock(), UTC)
         limit = self._conductor.federation.spec.termination.max_duration_seconds
-        left = time_left(document, list(known.rounds.values()), limit, now)
+        remaining = time_left(document, list(known.rounds.values()), limit, now)
         if document.state.final:
             return None
-        if left is None:
+        if remaining is None:
             # An event cannot unset the time, so it is moved into the past, where the page does not show it.
             return known.ends_by and min(known.ends_by, now.replace(microsecond=0))
-        return (now + left).replace(microsecond=0)
+        return (now + remaining).replace(microsecond=0)
 
     def _add_learners(self, known: _Known, document: FederationDocument, found: dict[str, object]) -> None:
         """Add to `found` the learners and evaluators that have changed or are gone since this viewer's last event."""

@@ -273,6 +273,7 @@ class Servicer:
 
 
 async def _message_for(task: pb.Task, outbox: Outbox, attachments: Attachments | None) -> pb.Task | bytes:
+    """Return the message to write for a task: the task itself, or its bytes followed by an attached model."""
     pieces = await attachments.add_to(task) if attachments else []
     outbox.deduct_wait(task)
     return b"".join((task.SerializeToString(), *pieces)) if pieces else task

@@ -152,8 +152,10 @@ def _extend(stall: asyncio.Timeout) -> None:
     """Extend the time limit after receiving data. Setting the timer costs as much as processing a chunk, so this is not
     done for each one."""
     now = asyncio.get_running_loop().time()
-    when = stall.when()
-    if when is not None and when < now + STALLED_SECONDS * 59 / 60:
+    deadline = stall.when()
+
+    # The timer is only set again after a sixtieth of the limit has passed.
+    if deadline is not None and deadline < now + STALLED_SECONDS * 59 / 60:
         stall.reschedule(now + STALLED_SECONDS)
 
 

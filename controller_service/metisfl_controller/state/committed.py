@@ -121,6 +121,7 @@ class CommittedState:
             self.take_layout(snapshot.layout, snapshot.unsent)
         await self._restore_key_fingerprint()
         self.published_version = await self.published()
+
         self.code = CodeRecord(await self.in_store(self.store.history.learner_code))
         self.warnings.restore(await self.in_store(self.store.history.warnings))
         if self.store.changed_fields:
@@ -128,9 +129,11 @@ class CommittedState:
             await self.save_warnings()
         await self.find_best()
         self._warn_of_changed_code(await self.in_store(self.store.history.sources))
+
         await self._load_metrics()
         for record in await self.in_store(self.store.history.rounds):
             self._count(record)
+
         self.members = Members(await self.in_store(self.store.history.members))
         if self.outcome is None:
             self.members.mark_away({*self.members.known, *self.contributions})
@@ -175,6 +178,7 @@ class CommittedState:
         return "" if self.store.encryption is None else self.store.encryption.key_fingerprint
 
     def _warn_of_changed_code(self, sources: list[Source]) -> None:
+        """Warn if the run has used more than one edition of the learners' code, and otherwise withdraw the warning."""
         known = [source for source in sources if source.sha256]
         if len(known) < 2:
             self.warnings.withdraw(WarningReason.CODE_CHANGED, "")

@@ -134,11 +134,12 @@ def _leave_out(copy: Path, models: Path, state_copy: Path) -> list[_File]:
     with closing(sqlite3.connect(copy, isolation_level=None)) as database:
         database.execute("DROP TABLE IF EXISTS certificates")
         database.execute("DELETE FROM rule_states WHERE version < (SELECT max(version) FROM rule_states)")
+
         row = database.execute("SELECT version, sha256 FROM rule_states").fetchone()
         state = StoredState(*row) if row else None
         files = []
-        if state and (found := transferable_file(state, models, state_copy)):
-            path, sha256 = found
+        if state and (transferable := transferable_file(state, models, state_copy)):
+            path, sha256 = transferable
             database.execute("UPDATE rule_states SET sha256 = ?", (sha256,))
             files.append(_File(state.file, path, sha256))
         else:

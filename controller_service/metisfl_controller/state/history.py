@@ -96,13 +96,13 @@ class HistoryReader:
             "WHERE source = ? AND version >= ? AND version < ? ORDER BY version, name",
             (source, versions.start, versions.stop),
         )
-        private = self._private_metrics(source, versions)
-        found = []
+        private_metrics = self._private_metrics(source, versions)
+        metric_rows = []
         for version, name, value, conclusive, created_at in rows.fetchall():
-            found.append(MetricRow(version, name, value, conclusive, created_at))
-            if (mean := private.get(version, {}).get(name)) is not None:
-                found.append(MetricRow(version, f"error/{name}", mean.error or 0.0, conclusive, created_at))
-        return found
+            metric_rows.append(MetricRow(version, name, value, conclusive, created_at))
+            if (mean := private_metrics.get(version, {}).get(name)) is not None:
+                metric_rows.append(MetricRow(version, f"error/{name}", mean.error or 0.0, conclusive, created_at))
+        return metric_rows
 
     def learner_evaluations(self, since: int, limit: int) -> list[LearnerEvaluation]:
         """Metrics of each learner for at most `limit` evaluated versions from `since` on, oldest first."""

@@ -71,9 +71,11 @@ class KeptUpdates:
         for path in sorted(paths, key=lambda path: (path.parent.name, _age(path))):
             with suppress(FileNotFoundError):  # evicted meanwhile
                 stat = path.stat()
-                base = int(path.name[1:].partition("-")[0])
+
+                # A name begins with "v" and the base version, as in v000012-0001-01.
+                base_version = int(path.name[1:].partition("-")[0])
                 file = str(path.relative_to(self._directory))
-                kept.append(KeptUpdate(path.parent.name, base, file, stat.st_size, stat.st_mtime))
+                kept.append(KeptUpdate(path.parent.name, base_version, file, stat.st_size, stat.st_mtime))
         return kept
 
 

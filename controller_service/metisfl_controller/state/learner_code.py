@@ -41,11 +41,12 @@ class CodeRecord:
 
     def add(self, entry: LearnerCode, *, replace: bool) -> None:
         """Add an entry. With `replace`, the learner's earlier entries are forgotten."""
-        if before := self.latest(entry.learner):
-            self._users[before].remove(entry.learner)
-            if not self._users[before]:
-                del self._users[before]
+        if previous_sha256 := self.latest(entry.learner):
+            self._users[previous_sha256].remove(entry.learner)
+            if not self._users[previous_sha256]:
+                del self._users[previous_sha256]
         self._users[entry.sha256].add(entry.learner)
+
         earlier = [] if replace else self.of(entry.learner)
         self._entries[entry.learner] = [*earlier, entry]
         self.changed = True

@@ -101,11 +101,13 @@ class PublishedForm:
         for piece in _read(file, self._frozen_bytes):
             digest.update(piece)
             frozen_digest.update(piece)
-        found = frozen_digest.hexdigest()
-        if self._frozen is not None and found != self._frozen.sha256:
+
+        frozen_sha256 = frozen_digest.hexdigest()
+        if self._frozen is not None and frozen_sha256 != self._frozen.sha256:
             raise ValueError(
-                f"{FROZEN_FILE} is damaged: its SHA-256 is {found}, and {self._frozen.sha256} was committed"
+                f"{FROZEN_FILE} is damaged: its SHA-256 is {frozen_sha256}, and {self._frozen.sha256} was committed"
             )
+
         for piece in _read(file, self._tied_bytes):
             digest.update(piece)
         return digest

@@ -215,6 +215,7 @@ class Registry:
         return [learner for learner in self._by_lease.values() if self._is_outdated(learner)]
 
     def _is_outdated(self, learner: Learner) -> bool:
+        """Return whether a learner's parameters, role or partitions have changed since it joined."""
         group = learner.group
         if group not in self.parameters:
             return False
@@ -263,6 +264,7 @@ class Registry:
             index, count = (0, 1) if evaluator else (self.plan.index(group, ordinal), self.plan.count)
         except ValueError as error:
             self.refuse(group, ordinal, str(error))
+
         learner = self.learners.get(learner_id)
         if learner is None:
             learner = Learner(learner_id, group, ordinal, index, count, self.parameters[group])
@@ -272,6 +274,7 @@ class Registry:
         learner.evaluator = evaluator
         learner.parameters = self.parameters[group]
         learner.source_partitions = self.sources.partitions(group, ordinal)
+
         self.refusals.pop(learner_id, None)
         self._remove_lease(learner)
         learner.lease = secrets.token_urlsafe(24)

@@ -30,11 +30,11 @@ def read_request(directory: Path, newest: int | None) -> StoredRequest | None:
     """Return the stored request, or None if there is none or its model was not committed. `newest` is the newest
     version. Raises OSError."""
     try:
-        found = StoredRequest.model_validate_json(_file(directory).read_bytes())
+        request = StoredRequest.model_validate_json(_file(directory).read_bytes())
     except (FileNotFoundError, ValidationError):
         # The aggregator will repeat the request.
         return None
-    return found if newest is not None and found.base_version <= newest else None
+    return request if newest is not None and request.base_version <= newest else None
 
 
 def forget_request(directory: Path) -> None:

@@ -103,12 +103,13 @@ class Mlflow:
         }
         # Some servers, such as GitLab, ignore the filter and return all runs of the experiment.
         async for page in self._pages(self._post, "runs/search", search):
-            for found in page.get("runs", []):
-                tags = {each.get("key"): each.get("value") for each in found.get("data", {}).get("tags", [])}
+            for candidate in page.get("runs", []):
+                tags = {tag.get("key"): tag.get("value") for tag in candidate.get("data", {}).get("tags", [])}
                 if tags.get(UID_TAG) == self._uid:
-                    return found
-        run = {"run_name": self._name, "start_time": int(1000 * started_at), "tags": _pairs({UID_TAG: self._uid})}
-        return (await self._post("runs/create", experiment_id=experiment, **run))["run"]
+                    return candidate
+
+        new_run = {"run_name": self._name, "start_time": int(1000 * started_at), "tags": _pairs({UID_TAG: self._uid})}
+        return (await self._post("runs/create", experiment_id=experiment, **new_run))["run"]
 
     async def _log_spec(self, spec: FederationSpec, logged: Mapping[str, str]) -> None:
         """Log the spec's fields as parameters. These cannot be changed, so later values become tags."""
@@ -128,13 +129,14 @@ class Mlflow:
     async def _pages(
         self, request: Callable[..., Awaitable[Any]], path: str, query: Mapping[str, Any]
     ) -> AsyncIterator[Any]:
+        """Yield all pages of a response. Raises TrackingError if the server repeats a page token."""
         page = await request(path, **query)
-        tokens = set()
+        seen_tokens = set()
         yield page
         while token := page.get("next_page_token"):
-            if token in tokens:
+            if token in seen_tokens:
                 raise TrackingError(f"{self._url} returns the same page of {path} again and again")
-            tokens.add(token)
+            seen_tokens.add(token)
             page = await request(path, **query, page_token=token)
             yield page
 

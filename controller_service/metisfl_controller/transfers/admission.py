@@ -230,7 +230,9 @@ class Admission(Generic[Key]):
             self._judge(now)
         # Uploads that keep their slots for long do not keep the controller busy, so they do not count against the usual
         # number of slots. Others get spare slots instead of waiting for them.
-        decisions = self._admit_to_slots(self._usual - (len(self._held) - len(self._movable)), now)
+        busy_slots = len(self._held) - len(self._movable)
+        decisions = self._admit_to_slots(self._usual - busy_slots, now)
+
         if self._waiting and self._full(now) and now >= self._no_files_until:
             decisions += self._make_room()
             decisions += self._admit_to_files(now)

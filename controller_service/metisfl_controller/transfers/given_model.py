@@ -114,14 +114,14 @@ async def _download(
 
     log.info("fetching the initial model from %s", redacted(url))
     try:
-        file, announced = await download(url, headers, proxies, folder, log)
+        file, response_headers = await download(url, headers, proxies, folder, log)
     except DownloadError as error:
         raise GivenModelError(str(error)) from error
     try:
-        if trained and announced.get(VERSION_HEADER) == "0":
+        if trained and response_headers.get(VERSION_HEADER) == "0":
             raise GivenModelError("the only model is the untrained version 0")
-        found = await asyncio.to_thread(_digest, file)
-        _compare(found, sha256 or announced.get(SHA256_HEADER) or found)
+        actual_sha256 = await asyncio.to_thread(_digest, file)
+        _compare(actual_sha256, sha256 or response_headers.get(SHA256_HEADER) or actual_sha256)
     except BaseException:
         file.close()
         raise

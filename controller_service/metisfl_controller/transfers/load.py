@@ -26,8 +26,13 @@ class LoadMeter:
 
     def has_time_left(self) -> bool:
         """Whether the controller was mostly idle since `restart`."""
-        passed, loop, process = (now - then for now, then in zip(_clocks(), self._started, strict=True))
-        return loop < LOOP_SHARE * passed and process < PROCESS_SHARE * self._processors * passed
+        wall_seconds, loop_seconds, process_seconds = (
+            now - then for now, then in zip(_clocks(), self._started, strict=True)
+        )
+        return (
+            loop_seconds < LOOP_SHARE * wall_seconds
+            and process_seconds < PROCESS_SHARE * self._processors * wall_seconds
+        )
 
 
 def _clocks() -> tuple[float, float, float]:

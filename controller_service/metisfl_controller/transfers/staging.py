@@ -218,6 +218,7 @@ class StagingPool:
                     self._start_moving(slot)
 
     def _on_timer(self) -> None:
+        """Admit more of the waiting uploads if the controller has time left, also to files if the disk keeps up."""
         self._timer = None
         now = self._now
         if self._disk_calls > WRITERS:
@@ -309,10 +310,12 @@ class StagingPool:
             self.failure = error
 
     def _copy_to_file(self, slot: Slot, file: MappedFile) -> None:
+        """Begin to move an upload from memory to `file`, or close the file if the upload may no longer move."""
         if slot.has_left or not self._admission.may_move(slot):
             file.close()
             self._admission.stays(slot)
             return
+
         slot.stop_copying()
         memory = slot.buffer
         arrived = slot.received()

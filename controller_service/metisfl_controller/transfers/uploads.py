@@ -236,6 +236,7 @@ class Uploads:
         return staging
 
     def _pool_for(self, sections: Sections, model: Layout, before: StagingPool | None) -> StagingPool:
+        """Return the pool `before` if the memory plan is still the same, or else a new pool."""
         plan = self._memory.plan(model, upload_bytes=sections.nbytes)
         if before is not None and before.plan == plan:
             return before

@@ -40,6 +40,6 @@ class Span:
 
     def distances(self, coefficients: Floats) -> Floats:
         """‖u_k − v‖ for each update, (K,); infinite for those that are not `within`."""
-        along = self._products @ coefficients
-        squared = np.diagonal(self._products) - 2 * along + coefficients @ along
+        products_with_point = self._products @ coefficients
+        squared = np.diagonal(self._products) - 2 * products_with_point + coefficients @ products_with_point
         return np.where(self.within, np.sqrt(np.maximum(squared, 0.0)), np.inf)

@@ -137,10 +137,13 @@ class FedRec(WeightedMean):
         returns."""
         self.fold(last, base)
         self._bound = self._largest_sums()
+
+        # Recompute the sums from the files once the rounding errors of a segment may have grown too large.
         # Where all values are 0, such as the count of a frozen BatchNorm, nothing rounds.
-        worn = (self._rounded > 0) & (self._rounded >= 2 * self._recompute_every * self._bound)
-        if self._recompute_every == 0 or worn.any():
+        is_inexact = (self._rounded > 0) & (self._rounded >= 2 * self._recompute_every * self._bound)
+        if self._recompute_every == 0 or is_inexact.any():
             self._recompute()
+
         self._total = self._stepped_total = math.fsum(self._contributions.weights)
         model = super().finish(base)
         self._committed = self._contributions.sync()

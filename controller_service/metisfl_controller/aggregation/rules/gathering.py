@@ -64,7 +64,9 @@ class GatheringRule(ConfiguredRule):
     def kept_bytes(cls, spec: AggregationSpec, layout: Layout, learners: int) -> int:
         """Return the memory for one tile of sums and, if the rule compares updates, for their inner products."""
         tile = min(TILE, max(segment.elements for segment in layout.segments))
-        return 8 * tile + (products.nbytes(learners, tile) if cls.compares else 0)
+        sums_bytes = 8 * tile  # float64
+        products_bytes = products.nbytes(learners, tile) if cls.compares else 0
+        return sums_bytes + products_bytes
 
     def reset(self) -> None:
         """Do nothing, because these rules have no state."""
