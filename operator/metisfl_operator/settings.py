@@ -45,13 +45,15 @@ class NetworkSettings:
         if not text.strip():
             return None
         try:
-            found = json.loads(text)
-            parts = {key: tuple(value) for key, value in found.items()}
+            document = json.loads(text)
+            parts = {key: tuple(value) for key, value in document.items()}
         except (ValueError, AttributeError, TypeError) as error:
             raise SettingsError(f"METISFL_NETWORK_POLICIES is not a JSON object of lists: {error}") from error
+
         dns_ports = parts.pop("dnsPorts", cls.dns_ports)
         if not dns_ports or not all(isinstance(port, int) and 0 < port < 65536 for port in dns_ports):
             raise SettingsError("METISFL_NETWORK_POLICIES: dnsPorts must be a list of ports")
+
         known = {"httpFrom", "controllerEgress", "learnerEgress"}
         if not parts.keys() <= known or not all(isinstance(entry, dict) for part in parts.values() for entry in part):
             raise SettingsError(f"METISFL_NETWORK_POLICIES may hold {', '.join(sorted(known))}, each a list of objects")

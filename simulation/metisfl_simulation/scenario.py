@@ -116,6 +116,7 @@ class Scenario:
         return self.federation.model_copy(update={"spec": spec})
 
     def _size_problems(self) -> list[str]:
+        """Return why the federation cannot run with this number of clients, or an empty list if it can."""
         spec = self.federation.spec
         count = len(self.clients)
         if not count:
@@ -127,11 +128,14 @@ class Scenario:
                 f"privacy.differentialPrivacy with unit Learner draws from all {count} clients, but maxConnected is "
                 f"{self.capacity}; raise it, or simulate fewer clients"
             ]
+
         limit = f"maxConnected is {self.capacity}" if self.rotates else f"the population has {count} clients"
-        member = spec.selection.round_robin or spec.selection.power_of_choice or spec.selection.custom
-        wanted = max(member.learners if member else 0, spec.selection.min_learners or 0)
-        if wanted > self.capacity:
-            return [f"{limit}, but spec.selection needs {wanted} learners for a round"]
+        selection = spec.selection.round_robin or spec.selection.power_of_choice or spec.selection.custom
+        needed_for_round = max(selection.learners if selection else 0, spec.selection.min_learners or 0)
+        if needed_for_round > self.capacity:
+            return [f"{limit}, but spec.selection needs {needed_for_round} learners for a round"]
+
+        # Validate the spec as if its groups had only the clients that are connected at once.
         sizes = self._connected_sizes
         if max(sizes.values()) <= _MAX_REPLICAS:
             try:

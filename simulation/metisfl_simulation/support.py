@@ -30,11 +30,13 @@ def _refused(path: str, value: Any) -> Iterator[tuple[str, str]]:
     """
     if value is False:
         return
-    rows = {row.path: row.in_simulations for row in ROWS if row.path == path or row.path.startswith(f"{path}.")}
-    decision, *others = set(rows.values()) or {NEEDS_A_RUN}
-    if isinstance(decision, str) and not others:
+
+    # A decision that is a string is the reason for a refusal.
+    decisions = {row.path: row.in_simulations for row in ROWS if row.path == path or row.path.startswith(f"{path}.")}
+    decision, *other_decisions = set(decisions.values()) or {NEEDS_A_RUN}
+    if isinstance(decision, str) and not other_decisions:
         yield path, decision
-    elif path not in rows:
+    elif path not in decisions:
         members = value if isinstance(value, list) else [value]
         for member in members:
             for key, inner in member.items():

@@ -11,14 +11,17 @@ from metisfl.sites.record import LIMITS, NOUNS, Link
 
 
 def left_of(link: Link) -> dict[str, Any]:
-    """The state of a state directory's record, as JSON values. `limit` and `left` are None without a limit. Raises
-    RecordError."""
+    """Return how much of each limit a state directory's record has used and has left, as JSON values.
+
+    `limit` and `left` are None without a limit. Raises RecordError.
+    """
     record = link.record
     state = dict[str, Any]()
     counts = record.counts()
     for kind, name in LIMITS.items():
         limit = link.limits.get(name)
         state[kind] = {"used": counts[kind], "limit": limit, "left": limit and max(0, limit - counts[kind])}
+
     if (policy := link.limits.get("differentialPrivacy")) is not None:
         accounts = record.budget.read()
         limit = float(policy["maxEpsilon"])

@@ -36,12 +36,12 @@ def apply(
     Returns the problems. Raises KubeError if the API server does not respond.
     """
     refused: list[Problem] = []
-    lacking: dict[str, set[str]] = {"PersistentVolumeClaim": set(), "Secret": set()}
+    not_created: dict[str, set[str]] = {"PersistentVolumeClaim": set(), "Secret": set()}
     wanted = list(manifests)
     for manifest in wanted:
         kind = manifest["kind"]
         name = manifest["metadata"]["name"]
-        if kind == "StatefulSet" and _mounts_any(manifest, lacking):
+        if kind == "StatefulSet" and _mounts_any(manifest, not_created):
             continue
         current = observed.child(kind, name)
         if kind == "StatefulSet" and current is not None and gains_templates(manifest, current):
@@ -49,8 +49,9 @@ def apply(
             current = None
         if problem := _refusal(kube, owner, manifest, current, answers):
             refused.append(problem)
-            if kind in lacking and current is None:
-                lacking[kind].add(name)
+            if kind in not_created and current is None:
+                not_created[kind].add(name)
+
     if prune:
         _prune(kube, owner, observed, wanted)
     return refused
@@ -72,10 +73,14 @@ def _refusal(
     content = {key: value for key, value in manifest.items() if key != "apiVersion"}
     if current is not None and (holds(content, current) or answers.unchanged(content, current)):
         return None
-    if current is None and (found := kube.get(kind, owner.namespace, name)) and not owned_by(found, owner):
-        if not made_by_statefulset(found, manifest, owner):
-            return conflict(kind, found, owner)
-        manifest = fit_claim(manifest, found)
+
+    # An object of this name may exist without an owner, or with another one. Only a claim that the federation's
+    # StatefulSet has made may be used.
+    if current is None and (existing := kube.get(kind, owner.namespace, name)) and not owned_by(existing, owner):
+        if not made_by_statefulset(existing, manifest, owner):
+            return conflict(kind, existing, owner)
+        manifest = fit_claim(manifest, existing)
+
     try:
         answer = kube.apply(manifest)
         if has_additions(manifest, answer):

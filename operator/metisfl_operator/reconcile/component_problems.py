@@ -31,17 +31,19 @@ def component_problems(situation: Situation, component: str, *, evaluators: bool
     learners: Sequence[LearnerDocument] = ()
     if document is not None and component == names.LEARNER:
         learners = document.evaluators if evaluators else document.learners
-    at_work = {learner.id for learner in learners if learner.connected}
-    evaluating = {group.name for group in situation.federation.spec.evaluator_groups}
-    found: list[Problem | None] = []
+    connected = {learner.id for learner in learners if learner.connected}
+    evaluator_groups = {group.name for group in situation.federation.spec.evaluator_groups}
+
+    # Find the problems of each pod.
+    problems: list[Problem | None] = []
     with_problems: set[str] = set()
     evicted = {problem.subject: problem for problem in repeated_evictions(situation)}
     for pod in observed.pods_of(component):
         learner = pods.learner_id(pod, owner.name)
-        if (_group_of(pod) in evaluating) != evaluators:
+        if (_group_of(pod) in evaluator_groups) != evaluators:
             continue
         problem = evicted.get(pods.name_of(pod))
-        if problem is None and learner not in at_work:
+        if problem is None and learner not in connected:
             problem = (
                 pods.pod_problem(pod, observed.events_of(pod))
                 or pods.not_scheduled(pod, situation.now)
@@ -49,18 +51,22 @@ def component_problems(situation: Situation, component: str, *, evaluators: bool
             )
         if problem:
             with_problems.add(learner)
-        found.append(problem)
-    explained = {problem.subject for problem in found if problem}
+        problems.append(problem)
+
+    # Add the problems of StatefulSets and groups.
+    explained = {problem.subject for problem in problems if problem}
     explained |= {pods.name_of(pod) for pod in observed.pods if pods.runs(pod)}
-    found.extend(_workload_problems(situation, component, explained, evaluators=evaluators))
+    problems.extend(_workload_problems(situation, component, explained, evaluators=evaluators))
     if component == names.LEARNER and not evaluators:
-        found += group_problems(observed)
-    found += [
+        problems += group_problems(observed)
+
+    # Add the learners that the controller has lost although their pods show no problem.
+    problems += [
         Problem(Reason.LEARNER_LOST, learner.id, learner.message)
         for learner in learners
         if learner.message and not learner.connected and learner.id not in with_problems
     ]
-    return [problem for problem in found if problem]
+    return [problem for problem in problems if problem]
 
 
 def _workload_problems(
@@ -86,21 +92,24 @@ def causes_of_failure(situation: Situation, known: str) -> list[Problem]:
     already mentions are left out.
     """
     observed = situation.observed
-    evaluating = {group.name for group in situation.federation.spec.evaluator_groups}
-    training = [pod for pod in observed.pods_of(names.LEARNER) if _group_of(pod) not in evaluating]
+    evaluator_groups = {group.name for group in situation.federation.spec.evaluator_groups}
+    training_pods = [pod for pod in observed.pods_of(names.LEARNER) if _group_of(pod) not in evaluator_groups]
     current = [each for each in component_problems(situation, names.LEARNER) if each.reason is not Reason.LEARNER_LOST]
-    earlier = filter(None, map(pods.pod_problem, [*training, *observed.pods_below]))
-    of_evaluators = {names.learners_name(situation.owner.name, group) for group in evaluating}
+    earlier = filter(None, map(pods.pod_problem, [*training_pods, *observed.pods_below]))
+
+    # The name of a pod is that of its StatefulSet, a hyphen and an ordinal.
+    evaluator_sets = {names.learners_name(situation.owner.name, group) for group in evaluator_groups}
     reported = {(each.subject, each.reason) for each in current}
     removed = [
         each
         for each in all_removals(situation)
-        if each.subject.rpartition("-")[0] not in of_evaluators and (each.subject, each.reason) not in reported
+        if each.subject.rpartition("-")[0] not in evaluator_sets and (each.subject, each.reason) not in reported
     ]
+
     causes: list[Problem] = []
     for problem in (*current, *removed, *earlier):
-        named = problem.words[-_TELLING_CHARACTERS:] in known
-        if not named and not any(problem.message in each.message for each in causes):
+        is_known = problem.words[-_TELLING_CHARACTERS:] in known
+        if not is_known and not any(problem.message in each.message for each in causes):
             causes.append(problem)
     return causes
 

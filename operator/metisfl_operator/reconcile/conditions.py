@@ -179,6 +179,7 @@ def _progressing(situation: Situation, controller: Judgement, learners: Judgemen
     if situation.refused:
         worst = situation.refused[0]
         return Judgement(False, worst.reason, "; ".join(problem.message for problem in situation.refused))
+
     if situation.stage is Lifecycle.SUSPENDED:
         return Judgement(False, Reason.SUSPENDED, "spec.suspend is true")
     if situation.stage is Lifecycle.QUEUED:
@@ -189,12 +190,15 @@ def _progressing(situation: Situation, controller: Judgement, learners: Judgemen
         if failed and failed.status == ConditionStatus.TRUE:
             return Judgement(False, Reason.FAILED, failed.message)
         return Judgement(False, Reason.COMPLETED, _completed(situation))
+
+    # The federation should be running, so its controller or its learners may hold it up.
     if document is None:
         if controller.reason == Reason.STARTING:
             return Judgement(True, Reason.WAITING_FOR_CONTROLLER, controller.message)
         return Judgement(False, controller.reason, controller.message)
     if learners.reason == Reason.EVICTED or (document.state in _BEFORE_TRAINING and learners.reason not in _NO_PROBLEM):
         return Judgement(False, learners.reason, learners.message)
+
     unit = situation.federation.spec.protocol.type.unit
     total = f" of {document.max_rounds}" if document.max_rounds else ""
     message = document.message or f"{unit.capitalize()} {document.current_round}{total}"
@@ -296,19 +300,21 @@ def _outcome(situation: Situation) -> list[Condition]:
     document = situation.document
     kinds = (ConditionType.COMPLETE, ConditionType.FAILED)
     if document is None:
-        said = [find(situation.previous.conditions, kind) for kind in kinds]
-        if all(said):
-            return [condition for condition in said if condition]
+        last_reported = [find(situation.previous.conditions, kind) for kind in kinds]
+        if all(last_reported):
+            return [condition for condition in last_reported if condition]
+
     state = document.state if document else None
     message = (document.message if document else "") or "The run has ended"
-    word = _valid_reason(document.reason) if document else ""
+    reported_reason = _valid_reason(document.reason) if document else ""
+
     complete = Judgement(False, Reason.IN_PROGRESS, "The run has not ended")
     failed = Judgement(False, Reason.NOT_FAILED, "The run has not failed")
     if state is FederationState.COMPLETE:
-        complete = Judgement(True, word or Reason.COMPLETED, message)
+        complete = Judgement(True, reported_reason or Reason.COMPLETED, message)
     elif state is FederationState.FAILED:
         complete = Judgement(False, Reason.FAILED, "The run has failed")
-        failed = Judgement(True, word or Reason.FAILED, _with_causes(situation, message))
+        failed = Judgement(True, reported_reason or Reason.FAILED, _with_causes(situation, message))
     return [dated(ConditionType.COMPLETE, complete, situation), dated(ConditionType.FAILED, failed, situation)]
 
 

@@ -17,33 +17,37 @@ _IDS = ("runAsUser", "runAsGroup", "fsGroup")
 
 def settings_in_use(kube: Kube, owner: Owner, spec: FederationSpec, current: PodSettings) -> PodSettings:
     """Return the settings that the existing pods show, and take the others from `current`. Raises KubeError."""
-    given = spec.model_dump(mode="json", by_alias=True, exclude_none=True)
-    found: dict[str, Any] = {}
-    for template, options, learner_image in _templates(kube, owner.namespace, owner.name, given):
+    spec_json = spec.model_dump(mode="json", by_alias=True, exclude_none=True)
+    in_use: dict[str, Any] = {}
+    for template, options, learner_image in _templates(kube, owner.namespace, owner.name, spec_json):
         pod = template["spec"]
         for container in pod["containers"]:
             if container["name"] == names.CONTROLLER:
-                variables = {each["name"]: each.get("value") for each in container["env"]}
-                found["log_format"] = variables.get(ControllerVariable.LOG_FORMAT, current.log_format)
-                found["image_pull_policy"] = container["imagePullPolicy"]
+                variables = {variable["name"]: variable.get("value") for variable in container["env"]}
+                in_use["log_format"] = variables.get(ControllerVariable.LOG_FORMAT, current.log_format)
+                in_use["image_pull_policy"] = container["imagePullPolicy"]
                 if container["startupProbe"]["periodSeconds"] > 1:
-                    found["template_version"] = 1
+                    in_use["template_version"] = 1
                 if not options.get("image"):
-                    found["controller_image"] = container["image"]
+                    in_use["controller_image"] = container["image"]
             elif container["name"] in (names.LEARNER, names.AGGREGATOR) and not learner_image:
-                found["learner_image"] = container["image"]
+                in_use["learner_image"] = container["image"]
+
+        # A user or group ID that the spec does not set came from the operator's settings.
         for key in _IDS:
             if key not in options.get("securityContext", ()):
-                found["run_as_user"] = pod["securityContext"].get(key)
+                in_use["run_as_user"] = pod["securityContext"].get(key)
+
         # Operators before 0.5.0 added no common labels, annotations or pull secret. Newer pods can have them, and get
         # here if the recorded settings were deleted with their ConfigMap.
         for part in ("labels", "annotations"):
             present = template["metadata"].get(part, {})
-            candidates = found.get(part, getattr(current, part))
-            found[part] = {key: present[key] for key in candidates if key in present}
+            candidates = in_use.get(part, getattr(current, part))
+            in_use[part] = {key: present[key] for key in candidates if key in present}
+
         has_secret = {"name": names.pull_secret(owner.name)} in pod.get("imagePullSecrets", ())
-        found["pull_secret"] = found.get("pull_secret") or has_secret
-    return current.model_copy(update=found)
+        in_use["pull_secret"] = in_use.get("pull_secret") or has_secret
+    return current.model_copy(update=in_use)
 
 
 def _templates(kube: Kube, namespace: str, name: str, spec: Manifest) -> Iterator[tuple[Manifest, Manifest, str]]:

@@ -68,47 +68,52 @@ def rollout(
     spec = federation.spec
     configuration = observed.child("ConfigMap", names.controller_name(owner.name))
     stored = _annotations(configuration)
-    before = (accepted_federation(configuration) or federation).spec.termination
-    edited = _EDITED in stored or before != spec.termination
+    accepted_termination = (accepted_federation(configuration) or federation).spec.termination
+    edited = _EDITED in stored or accepted_termination != spec.termination
     retried = is_retried(spec, configuration)
-    continued = int(stored[CONTINUE_ANNOTATION]) if stored.get(CONTINUE_ANNOTATION, "").isdecimal() else None
+
+    # The annotation holds a Unix time. An ending before that time has been continued, and no longer counts.
+    continue_before = int(stored[CONTINUE_ANNOTATION]) if stored.get(CONTINUE_ANNOTATION, "").isdecimal() else None
     ending = Ending.of(observed.document, previous)
-    if ending is not None and ending.is_before(continued):
+    if ending is not None and ending.is_before(continue_before):
         ending = None
 
     if spec.parent is not None:
         # The parent chooses the code. New code is also another try for a group that has failed by itself.
         frozen = _ending_of_parent(observed) is not None and not retried
         source = _source(kube, owner, federation, stored, frozen=frozen)
-        goes_on = retried or (ending is not None and source is not None and source.name != stored.get(_PINNED))
+        continues_now = retried or (ending is not None and source is not None and source.name != stored.get(_PINNED))
     else:
         if ending is None:
-            goes_on = False
+            continues_now = False
         elif ending.complete:
-            goes_on = edited and continues(ending.reason, ending.rounds, before, spec.termination)
+            continues_now = edited and continues(ending.reason, ending.rounds, accepted_termination, spec.termination)
         else:
-            goes_on = retried
-        source = _source(kube, owner, federation, stored, frozen=ending is not None and not goes_on, fresh=goes_on)
-    if goes_on:
+            continues_now = retried
+        source = _source(
+            kube, owner, federation, stored, frozen=ending is not None and not continues_now, fresh=continues_now
+        )
+
+    if continues_now:
         times = [each.next_second for each in (ending, _ending_of_parent(observed)) if each]
         if spec.parent:  # A group may end at any moment after its parent, so it continues in any case.
             times.append(int(now.timestamp()))
-        continued = max(*times, continued or 0)
+        continue_before = max(*times, continue_before or 0)
 
-    edition = Edition(source, continued)
+    edition = Edition(source, continue_before)
     marks = {
         _PINNED: source.name if source else None,
         _RETRY: spec.retry_requested_at,
         _EDITED: "true" if edited else None,
         CONTINUE_ANNOTATION: edition.annotations.get(CONTINUE_ANNOTATION),
     }
-    not_continued = _any_differs(observed.pods, edition, CONTINUE_ANNOTATION, now)
+    has_other_continuation = _any_differs(observed.pods, edition, CONTINUE_ANNOTATION, now)
     has_other_code = _any_differs([*observed.pods, *observed.pods_below], edition, SOURCE_ANNOTATION, now)
     return Rollout(
         edition=edition,
         annotations={key: value for key, value in marks.items() if value is not None},
-        held=not_continued or has_other_code,
-        continuing=goes_on or (not_continued and continued is not None and ending is None),
+        held=has_other_continuation or has_other_code,
+        continuing=continues_now or (has_other_continuation and continue_before is not None and ending is None),
     )
 
 
@@ -131,11 +136,12 @@ def _source(
         return Source.of(owner, pinned) if pinned else None
     if reference is None:
         return None
+
     read = kube.get if fresh or pinned is None else kube.peek
-    found = read("ConfigMap", owner.namespace, reference.name)
-    if found is None and pinned is not None and origin_of(pinned) == reference.name:
-        found = pinned
-    return Source.of(owner, found) if found else None
+    config_map = read("ConfigMap", owner.namespace, reference.name)
+    if config_map is None and pinned is not None and origin_of(pinned) == reference.name:
+        config_map = pinned
+    return Source.of(owner, config_map) if config_map else None
 
 
 def _ending_of_parent(observed: Observed) -> Ending | None:

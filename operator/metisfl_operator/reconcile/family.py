@@ -32,26 +32,39 @@ def following_parent(
     document = observed.document
     if parent is None or federation.spec.parent is None:
         return observed, previous
+
     # Show the parent's round. The group's controller counts model versions, and makes two in each of the parent's
     # rounds.
     document = document and document.model_copy(update={"current_round": parent.current_round or 0})
-    ending = Ending.of(None, parent)
-    if ending is None or ending.is_before(continue_before):
+    parent_ending = Ending.of(None, parent)
+    if parent_ending is None or parent_ending.is_before(continue_before):
         return replace(observed, document=document), previous
-    message = f"its parent {federation.spec.parent.federation} has ended: {ending.reason}"
+
+    # The parent has ended, so the group's document ends too.
+    message = f"its parent {federation.spec.parent.federation} has ended: {parent_ending.reason}"
     if document is not None and not document.state.final:
-        state = FederationState.COMPLETE if ending.complete else FederationState.FAILED
-        ended = {"state": state, "reason": RunReason.PARENT_ENDED, "message": message, "completion_time": ending.time}
+        state = FederationState.COMPLETE if parent_ending.complete else FederationState.FAILED
+        ended = {
+            "state": state,
+            "reason": RunReason.PARENT_ENDED,
+            "message": message,
+            "completion_time": parent_ending.time,
+        }
         document = document.model_copy(update=ended)
-    own = Ending.of(None, previous)
+
+    # A group that has ended by itself keeps its conditions. Any other inherits those of its parent.
+    own_ending = Ending.of(None, previous)
     outcomes = _outcomes(previous)
-    if own is None:
+    if own_ending is None:
         outcomes = [_inherited(condition, message) for condition in _outcomes(parent)]
     # Editing a group's spec never continues its run, so its end also applies to its current generation.
     current = [
         each.model_copy(update={"observed_generation": federation.metadata.generation or 0}) for each in outcomes
     ]
-    status = {"conditions": [*without_ending(previous).conditions, *current], "completion_time": (own or ending).time}
+    status = {
+        "conditions": [*without_ending(previous).conditions, *current],
+        "completion_time": (own_ending or parent_ending).time,
+    }
     return replace(observed, document=document), previous.model_copy(update=status)
 
 

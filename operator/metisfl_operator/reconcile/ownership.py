@@ -39,25 +39,28 @@ def take_over(kube: Kube, owner: Owner, federation: Federation) -> Problem | Non
     configuration = kube.peek("ConfigMap", owner.namespace, name)
     if configuration is not None and owned_by(configuration, owner):
         return None
+
+    # Check the proof.
     configuration = kube.get("ConfigMap", owner.namespace, name)
-    before = accepted_federation(configuration) if configuration and _is_left(configuration, owner) else None
-    if before is None or before.metadata.name != owner.name or before.metadata.uid is None:
+    earlier = accepted_federation(configuration) if configuration and _is_left(configuration, owner) else None
+    if earlier is None or earlier.metadata.name != owner.name or earlier.metadata.uid is None:
         return _incomplete_restore(kube, owner, federation)
-    if changes := immutable_changes(before, federation):
+    if changes := immutable_changes(earlier, federation):
         words = (
             f"is left from a federation of this name with another spec ({'; '.join(changes)}); to take over its "
             "volumes and certificates, create this federation again with that spec, or else choose another name"
         )
         return Problem(Reason.NAME_CONFLICT, f"ConfigMap {name}", words)
+
     selector = f"{names.LABEL_FEDERATION}={owner.name}"
     listed = [{**each, "kind": kind} for kind in OWNED_KINDS for each in kube.search(kind, owner.namespace, selector)]
-    left = [each for each in listed if _is_left(each, owner)]
+    left_behind = [each for each in listed if _is_left(each, owner)]
     # The controller's ConfigMap is taken over last. If this pass is interrupted, the next one then still finds it
     # without an owner, and completes the work.
-    left.sort(key=lambda each: (each["kind"], each["metadata"]["name"]) == ("ConfigMap", name))
-    for each in left:
-        _own(kube, owner, each, before.metadata.uid)
-    log.info("%s/%s: took over %d objects without an owner", owner.namespace, owner.name, len(left))
+    left_behind.sort(key=lambda each: (each["kind"], each["metadata"]["name"]) == ("ConfigMap", name))
+    for each in left_behind:
+        _own(kube, owner, each, earlier.metadata.uid)
+    log.info("%s/%s: took over %d objects without an owner", owner.namespace, owner.name, len(left_behind))
     return None
 
 

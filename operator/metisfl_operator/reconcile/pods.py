@@ -66,20 +66,22 @@ def pod_problem(pod: Manifest, events: Iterable[Manifest] = ()) -> Problem | Non
     """
     if "deletionTimestamp" in pod["metadata"]:
         return None
-    if found := _of_node(pod):
-        return found
+    if problem := _of_node(pod):
+        return problem
+
     scheduled = _condition(pod, "PodScheduled")
     if scheduled.get("reason") == "SchedulerError":
         return _container_problem(pod, Reason.UNSCHEDULABLE, scheduled.get("message", "the scheduler has failed"))
     if scheduled.get("status") == "False" and scheduled.get("reason") == "Unschedulable":
         return _container_problem(pod, Reason.UNSCHEDULABLE, scheduled.get("message", "not scheduled yet"))
+
     for status in pod.get("status", {}).get("initContainerStatuses", []):
-        if found := _of_container(pod, status, Reason.INIT_CONTAINER_FAILED):
-            return replace(found, words=f"init container {status.get('name')}: {found.words}")
+        if problem := _of_container(pod, status, Reason.INIT_CONTAINER_FAILED):
+            return replace(problem, words=f"init container {status.get('name')}: {problem.words}")
     for status in pod.get("status", {}).get("containerStatuses", []):
-        found = _of_container(pod, status)
-        if found:
-            return found
+        problem = _of_container(pod, status)
+        if problem:
+            return problem
     if not runs(pod) and not runs(pod, "initContainerStatuses"):
         return _of_setup(pod, [event for event in events if event.get("reason") in _SETUP_EVENTS])
     return None
@@ -158,16 +160,19 @@ def _of_container(pod: Manifest, status: Manifest, exit_reason: Reason | None = 
     waiting = status.get("state", {}).get("waiting", {})
     if waiting.get("reason") not in _USUAL_WAITS:
         words = waiting.get("message") or waiting["reason"]
-        kind = Reason.IMAGE_PULL_FAILED if _IMAGE_ERRORS.search(waiting["reason"]) else Reason.CONTAINER_CONFIG_INVALID
-        return _container_problem(pod, kind, f"image {status.get('image', '')}: {words}")
-    ended = status.get("state", {}).get("terminated") or status.get("lastState", {}).get("terminated")
-    if not ended or ended.get("exitCode") == 0:
+        wait_reason = (
+            Reason.IMAGE_PULL_FAILED if _IMAGE_ERRORS.search(waiting["reason"]) else Reason.CONTAINER_CONFIG_INVALID
+        )
+        return _container_problem(pod, wait_reason, f"image {status.get('image', '')}: {words}")
+
+    termination = status.get("state", {}).get("terminated") or status.get("lastState", {}).get("terminated")
+    if not termination or termination.get("exitCode") == 0:
         return None
-    code = int(ended.get("exitCode", 1))
-    words = _last_output(ended.get("message") or "")
-    if ended.get("reason") == "OOMKilled":
+    code = int(termination.get("exitCode", 1))
+    words = _last_output(termination.get("message") or "")
+    if termination.get("reason") == "OOMKilled":
         return _container_problem(pod, Reason.OUT_OF_MEMORY, "killed for using more memory than its limit allows")
-    if ended.get("reason") in ("ContainerCannotRun", "StartError"):
+    if termination.get("reason") in ("ContainerCannotRun", "StartError"):
         return _container_problem(pod, Reason.CONTAINER_CONFIG_INVALID, words)
     reason = exit_reason or _exit_reason(pod, status, code)
     return _container_problem(pod, reason, f"exit code {code}: {words or 'no message'}")

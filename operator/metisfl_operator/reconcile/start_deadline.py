@@ -27,15 +27,18 @@ def checked(
 ) -> FederationStatus:
     """Return `status`, marked as failed if the start deadline has just passed, and unchanged otherwise."""
     seconds = federation.spec.start_deadline_seconds
-    by_type = {each.type: each for each in status.conditions}
-    stops = [by_type[kind] for kind in _STOPS if kind in by_type]
+    by_type = {condition.type: condition for condition in status.conditions}
+    clock_stoppers = [by_type[kind] for kind in _STOPS if kind in by_type]
     has_started = status.start_time or (document and (document.start_time or document.state.final))
     if seconds is None or has_started or federation.spec.suspend or ConditionType.FAILED not in by_type:
         return status
-    if any(each.status == ConditionStatus.TRUE for each in stops):
+
+    # The deadline does not run while one of these conditions is true, and counts from their latest change.
+    if any(condition.status == ConditionStatus.TRUE for condition in clock_stoppers):
         return status
-    if now < max(each.last_transition_time for each in stops) + timedelta(seconds=seconds):
+    if now < max(condition.last_transition_time for condition in clock_stoppers) + timedelta(seconds=seconds):
         return status
+
     causes = (by_type[kind].message for kind in (ConditionType.PROGRESSING, ConditionType.LEARNERS_READY))
     message = f"The first round has not begun within {seconds} seconds: {'; '.join(dict.fromkeys(causes))}"
     now = now.replace(microsecond=0)

@@ -144,10 +144,13 @@ def _evaluators(situation: Situation) -> EvaluatorsStatus | None:
     previous = situation.previous.evaluators
     if not spec.evaluator_groups:
         return None
+
     desired = spec.awaited_evaluators if situation.stage.learners_run else 0
     evaluators = document.evaluators if document else []
     ready = sum(evaluator.connected for evaluator in evaluators)
-    metrics, version = (previous.metrics, previous.version) if previous else ([], None)
+
+    metrics = previous.metrics if previous else []
+    version = previous.version if previous else None
     if document is not None and document.evaluator_metrics:
         metrics = _metrics(document.evaluator_metrics, _target(situation))
         version = document.evaluator_metrics[0].version

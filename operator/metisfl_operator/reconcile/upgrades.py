@@ -59,14 +59,20 @@ def upgrade_of(
     current = PodSettings.of(settings, owner)
     configuration = observed.child("ConfigMap", names.controller_name(owner.name))
     kept = _stored(configuration) or settings_in_use(kube, owner, spec, current)
+
+    # A group follows its parent.
     if spec.parent is not None:
-        of_parent = kube.peek("ConfigMap", owner.namespace, names.controller_name(spec.parent.federation))
-        return Upgrade(_stored(of_parent) or kept)
-    seen = _annotation(configuration, REQUEST_ANNOTATION)
-    request = _annotation(manifest, REQUEST_ANNOTATION) or seen
-    is_requested = request != seen and configuration is not None
+        parent_configuration = kube.peek("ConfigMap", owner.namespace, names.controller_name(spec.parent.federation))
+        return Upgrade(_stored(parent_configuration) or kept)
+
+    # A new value of the annotation asks for an upgrade.
+    last_request = _annotation(configuration, REQUEST_ANNOTATION)
+    request = _annotation(manifest, REQUEST_ANNOTATION) or last_request
+    is_requested = request != last_request and configuration is not None
     if settings.upgrade_at_once or is_requested or not _has_started(owner, observed, previous):
         return Upgrade(current, request)
+
+    # Otherwise, the settings stay, except for images that no pod uses.
     kept = kept.model_copy(update=current.model_dump(include=_unused_images(spec)))
     return Upgrade(kept, request, None if kept == current else _available(owner, kept, current))
 

@@ -35,8 +35,10 @@ def exposure(owner: Owner, federation: Federation) -> list[Manifest]:
 
 
 def exposed(federation: Federation, service: Manifest | None) -> str | None:
-    """host:port that sites connect to; None if there is no address yet. `service`: the exposing Service, as
-    observed."""
+    """Return the host:port that sites connect to, or None if there is no address yet.
+
+    `service` is the exposing Service, as observed.
+    """
     expose = federation.spec.controller.expose
     host = expose.host
     port = expose.port

@@ -92,9 +92,11 @@ class Link:
     async def download(self, number: int, *, trains: bool, unrounded: bool = False) -> Version:
         """Return a model version. Each is decoded once, and kept as long as a task refers to it."""
         held = self.calls.held_step(number, b"") if trains else None
-        key = number, held is not None, unrounded
-        if (version := self._versions.get(key)) is not None:
+        cache_key = number, held is not None, unrounded
+        if (version := self._versions.get(cache_key)) is not None:
             return version
+
+        # Receive and decode the version as a learner would.
         served = await self.calls.version(number, unrounded=unrounded)
         assert served is not None, "the controller serves the versions of its tasks"
         download = Download(number, served.sections)
@@ -102,7 +104,7 @@ class Link:
             if isinstance(message, bytes) and isinstance(chunk := _decode(message), ChunkFrame):
                 download.chunk(chunk)
         assert download.arriving.received == download.arriving.nbytes
-        self._newest = self._versions[key] = Version(download.received())
+        self._newest = self._versions[cache_key] = Version(download.received())
         return self._newest
 
     def report(self, learner: Learner, task: pb.Task, done: Executed) -> None:

@@ -77,14 +77,18 @@ async def _findings(conductor: Conductor, folder: RunFolder | None) -> Findings:
     """Return the controller's documents. With a `folder`, also save the published and the best model in it."""
     committed = conductor.committed
     store = committed.store
+
+    # Only some learners are listed: evaluators first, and then those that have contributed most.
     busiest = sorted(
         conductor.registry.learners.values(),
         key=lambda each: (not each.evaluator, -committed.contributions.get(each.id, 0)),
     )
     listed = {learner.id: learner for learner in islice(busiest, MAX_LISTED)}
+
     published = await committed.published()
     document = documents.federation_document(conductor, published, listed.values())
     evaluations = await committed.in_store(lambda: store.history.learner_evaluations(evaluated_version(document), 1))
+
     model = best = None
     if folder is not None and document.global_model is not None:
         model = await committed.in_store(partial(_save, store, document.global_model.version, folder.model))
@@ -92,6 +96,7 @@ async def _findings(conductor: Conductor, folder: RunFolder | None) -> Findings:
         best = await committed.in_store(partial(_save, store, document.best.version, folder.best))
     elif folder is not None:
         folder.best.unlink(missing_ok=True)  # A resumed simulation may have an earlier one.
+
     return Findings(
         document=document,
         rounds=[

@@ -39,6 +39,9 @@ _WITHOUT_SIZES = (
 With these, only clients that get a task need to be measured.
 """
 
+_MEASURE_AHEAD_FACTOR = 4
+"""The number of upcoming clients whose data is measured in advance, as a multiple of `Learners.ahead`."""
+
 
 class Simulation:
     """Runs a conductor that has been started, until its federation has ended."""
@@ -96,21 +99,24 @@ class Simulation:
         await self._count_rounds()
         self._tally.forget_uncommitted()
         if self._version:
+            # A resumed simulation continues at the time at which its last round ended.
             committed = self._conductor.committed
-            (last,) = await committed.in_store(partial(committed.store.history.rounds, self._version - 1))
-            self._clock.now = self._waiting_since = round(last.ended_at - self._clock.epoch, 6)
+            (last_round,) = await committed.in_store(partial(committed.store.history.rounds, self._version - 1))
+            self._clock.now = self._waiting_since = round(last_round.ended_at - self._clock.epoch, 6)
         self._tally.save()
         self._clock.at(self._clock.now + TICK_SECONDS, self._tick)
         await self._connect_evaluators()
+
         try:
             while await self._step():
                 action = self._clock.advance()
-                if (waiting := action()) is not None:
-                    await waiting
+                if (awaitable := action()) is not None:
+                    await awaitable
         except (asyncio.CancelledError, LearnerEndedError):
             await self._conductor.settle()
             await self._count_rounds()
             raise
+
         for session in self._sessions:
             self._tasks.abort(session)
         self._tally.save()
@@ -164,25 +170,27 @@ class Simulation:
     # ---- messages of the controller
 
     def _receive(self, session: Session, message: pb.Task | Exception) -> None:
-        if isinstance(message, StreamRefusedError) or (
-            isinstance(message, pb.Task) and message.kind not in (pb.TASK_KIND_WAIT, pb.TASK_KIND_STOP)
-        ):
+        """Queue a refusal, or a task other than to wait or stop, for `_read_inbox`. Ignore all other messages."""
+        needs_action = isinstance(message, pb.Task) and message.kind not in (pb.TASK_KIND_WAIT, pb.TASK_KIND_STOP)
+        if needs_action or isinstance(message, StreamRefusedError):
             self._inbox.append((session, message))
 
     async def _read_inbox(self) -> None:
+        """Handle the controller's queued messages, which start or discard tasks. Raises SimulationError."""
         messages = self._inbox
         self._inbox = []
         await self._learners.measure([session.client for session, _ in messages if session.client is not None])
+
         for session, message in messages:
             if isinstance(message, Exception):
                 raise SimulationError(f"the controller refused {session.learner.id}: {message}")
-            running = session.work.task.task_id if session.work else None
+            running_task_id = session.work.task.task_id if session.work else None
             if message.kind == pb.TASK_KIND_DISCARD:
-                if running == message.task_id:
+                if running_task_id == message.task_id:
                     self._tasks.abort(session)
             elif message.kind not in ACTIVITIES:
                 raise SimulationError(f"tasks of kind {pb.TaskKind.Name(message.kind)} cannot be simulated")
-            elif session.responds and running != message.task_id and self._machine.phase is not Phase.ENDED:
+            elif session.responds and running_task_id != message.task_id and self._machine.phase is not Phase.ENDED:
                 await self._start(session, message)
 
     async def _start(self, session: Session, task: pb.Task) -> None:
@@ -204,24 +212,33 @@ class Simulation:
 
     async def _connect_clients(self) -> bool:
         """Connect available clients up to the simulation's capacity, and return whether any has connected."""
-        # Every client that connects during the last evaluation is asked, too, so that would never end.
+        # The last evaluation asks every client that connects, so it would never end if new ones kept arriving.
         if self._machine.phase is Phase.EVALUATING and self._sessions:
             return False
-        room = self._scenario.capacity - len(self._sessions)
+
+        free_places = self._scenario.capacity - len(self._sessions)
         arriving: list[int] = []
-        while len(arriving) < room and (client := self._pool.take(self._clock.now)) is not None:
+        while len(arriving) < free_places and (client := self._pool.take(self._clock.now)) is not None:
             arriving.append(client)
+
         if arriving and self._measures_all:
-            await self._learners.measure(arriving, self._pool.upcoming(4 * self._learners.ahead))
+            next_clients = self._pool.upcoming(_MEASURE_AHEAD_FACTOR * self._learners.ahead)
+            await self._learners.measure(arriving, next_clients)
+
         for client in sorted(arriving):
-            session = Session(client, self._version)
-            self._sessions[session] = None
-            group, ordinal = self._scenario.clients.identity(client)
-            self._join(session, group, ordinal, self._learners.sizes(client))
-            _, available_until = self._scenario.clients.window(client, self._clock.now)
-            if math.isfinite(available_until):
-                self._clock.at(available_until, partial(self._end_availability, ref(session)))
+            self._connect_client(client)
         return bool(arriving)
+
+    def _connect_client(self, client: int) -> None:
+        """Let a client join the federation, and schedule its disconnection for when it stops being available."""
+        session = Session(client, self._version)
+        self._sessions[session] = None
+        group, ordinal = self._scenario.clients.identity(client)
+        self._join(session, group, ordinal, self._learners.sizes(client))
+
+        _, available_until = self._scenario.clients.window(client, self._clock.now)
+        if math.isfinite(available_until):
+            self._clock.at(available_until, partial(self._end_availability, ref(session)))
 
     def _join(self, session: Session, group: str, ordinal: int, sizes: tuple[int, int]) -> None:
         session.learner = self._link.join(group, ordinal, sizes, partial(self._receive, session))

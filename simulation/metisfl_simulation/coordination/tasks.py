@@ -172,21 +172,25 @@ class Tasks:
             running.task.task_id = task.task_id
             return
         self.abort(session)
-        down = self._begin_download(session, task)
+
+        bytes_down = self._begin_download(session, task)
         version = None
         if task.kind != pb.TASK_KIND_INITIALISE:
             trains = task.kind == pb.TASK_KIND_TRAIN
             version = await self._link.download(task.model_version, trains=trains, unrounded=task.unrounded)
-        work = session.work = self._timed(session, task, version, down)
-        work.bytes_down = down
+        work = session.work = self._timed(session, task, version, bytes_down)
+        work.bytes_down = bytes_down
         self._link.show(session.learner, ACTIVITIES[task.kind])
+
         lost_at = work.lost_at = self._time_of_loss(work)
         if lost_at is not None:
             self._clock.at(lost_at, partial(self._lose, work))
+
         # A learner reports its metrics before it trains, so they count even if its update never does. One job for both
         # is faster, and is enough if the round is going to wait for the update.
         in_time = not task.deadline_seconds or work.ends_at - work.began_at < task.deadline_seconds
-        reports_early = task.evaluate and work.trains and not (self._waits_for_all and in_time and lost_at is None)
+        update_will_count = self._waits_for_all and in_time and lost_at is None
+        reports_early = task.evaluate and work.trains and not update_will_count
         # A private training is charged when it begins, also if it is lost or late.
         if reports_early or task.HasField("privacy"):
             self._schedule(work, work.downloaded_at, evaluate=task.evaluate, train=False)
@@ -203,7 +207,7 @@ class Tasks:
     def submit_ahead(self) -> None:
         """Give the workers the jobs whose results are needed next."""
         while self._unsubmitted and self._at_workers < self._learners.ahead * self._learners.together:
-            step = heapq.heappop(self._unsubmitted)[2]
+            _, _, step = heapq.heappop(self._unsubmitted)
             if step.work.step is step:
                 self._submit(step)
 
@@ -226,19 +230,24 @@ class Tasks:
         client = session.client
         if client is None or version is None:
             return Work(session, task, version, now, now, now, now)
-        line = self._clients.bytes_per_second.item(client)
-        downloaded_at = now + down / line
+
+        bytes_per_second = self._clients.bytes_per_second.item(client)
+        downloaded_at = now + down / bytes_per_second
         if task.kind == pb.TASK_KIND_EVALUATE:
             return Work(session, task, version, now, downloaded_at, downloaded_at, downloaded_at)
+
         batches = planned_batches(task, session.learner.train_examples)
         trainings = 2 if task.local_baseline else 1
         trained_at = downloaded_at + batches * trainings * self._clients.batch_seconds.item(client)
-        ends_at = trained_at + self._traffic.up / line
+        ends_at = trained_at + self._traffic.up / bytes_per_second
         return Work(session, task, version, now, downloaded_at, trained_at, ends_at, batches)
 
     def _time_of_loss(self, work: Work) -> float | None:
+        """Draw whether the client disappears during a training task, and return the time of that, or None."""
         client = work.session.client
-        if not work.trains or client is None or 100 * self._rng.random() >= self._clients.lost_percent.item(client):
+        if not work.trains or client is None:
+            return None
+        if 100 * self._rng.random() >= self._clients.lost_percent.item(client):
             return None
         return work.began_at + self._rng.random() * (work.ends_at - work.began_at)
 
@@ -272,23 +281,28 @@ class Tasks:
         """
         work = step.work
         job = step.job
-        if work.step is not step:
+        if work.step is not step:  # The task has ended since this step was scheduled.
             return
-        task = TaskId.parse(work.task.task_id)
-        if job.train and self._link.calls.comes_too_early(task):
+        task_id = TaskId.parse(work.task.task_id)
+        if job.train and self._link.calls.comes_too_early(task_id):
             self._clock.at(self._clock.now + TICK_SECONDS, partial(self._complete, step))
             return
+
         submitted = self._submit(step)
         done = await submitted.result()
         self._forget_step(work)
         # Keep the state before the controller can commit the update, so that an interrupt cannot leave a version
         # without it.
         submitted.keep_state(done.state if done.state_if_accepted is None else done.state_if_accepted)
+
+        # A job that only began a training task is followed by the training, unless the client will be lost.
         if work.trains and not job.train and not done.failure:
             self._link.report(work.session.learner, work.task, done)
             if work.lost_at is None:
                 self._schedule(work, work.ends_at, evaluate=False, train=True, charge=done.charge)
             return
+
+        # The task is over. Report it, and deliver its result.
         self._end(work)
         self._link.report(work.session.learner, work.task, done)
         if done.failure and work.trains and not done.budget_spent:
@@ -298,11 +312,15 @@ class Tasks:
             self._link.calls.leave(work.session.learner, done.failure)
             if work.session.client is not None:  # a run continues without an evaluator
                 raise LearnerEndedError(f"{job.learner} ended: {done.fatal}")
-        elif done.uploads and not await self._upload(work, task, done):
+        elif done.uploads and not await self._upload(work, task_id, done):
             self._tally.refused(work.task.task_id)
             submitted.keep_state(done.state)
 
     async def _upload(self, work: Work, task: TaskId, done: jobs.Executed) -> bool:
+        """Upload a task's results, and return whether the controller has accepted all of them.
+
+        A training is also counted in the tally, and its report gets the simulated duration.
+        """
         if work.trains:
             assert work.session.client is not None
             report = done.uploads[-1].header.report

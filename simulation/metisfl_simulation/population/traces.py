@@ -77,40 +77,50 @@ def _first_line(lines: Iterable[str]) -> tuple[int, str]:
 
 
 def _parsed(text: str) -> dict[str, NDArray[np.float64]]:
+    """Parse the text of a trace file, and return the values of each known column by its name.
+
+    Raises ValueError if the file is malformed, or if a row is a summary such as a total, and not a client.
+    """
     lines = io.StringIO(text)
     header_number, header = _first_line(lines)
     separator = max(",;\t|", key=header.count)
     headings = next(csv.reader([header], delimiter=separator, skipinitialspace=True), [])
     names = [_column(heading.strip()) for heading in headings]
     _check_header(names)
-    columns = {at: array("d") for at, name in enumerate(names) if name in _COLUMNS}
+
+    columns = {position: array("d") for position, name in enumerate(names) if name in _COLUMNS}
     rows = csv.reader(lines, delimiter=separator, skipinitialspace=True)
-    labels: dict[int, str] = {}
+    summary_labels: dict[int, str] = {}
     line_numbers = array("q")
-    ignored = [at for at in range(len(names)) if at not in columns]
+    label_positions = [position for position in range(len(names)) if position not in columns]
     for row in rows:
         if not any(map(str.strip, row)):
             continue
         line = header_number + rows.line_num
         if len(row) != len(names):
             raise ValueError(f"line {line} has {len(row)} values, but there are {len(names)} columns")
-        label = " ".join(row[at].strip() for at in ignored).strip()
+
+        # The cells of the other columns form the row's label, which may mark it as a summary.
+        label = " ".join(row[position].strip() for position in label_positions).strip()
         # Most names end with a digit, and the search is slow.
         if (not label[-1:].isdigit() or " " in label) and _LABEL.search(label):
             if summaries.is_plain_label(label):
                 raise ValueError(_SUMMARY.format(line))
-            labels[len(line_numbers)] = label
+            summary_labels[len(line_numbers)] = label
+
         line_numbers.append(line)
-        for at, values in columns.items():
-            values.append(_value(row[at], names[at], line, separator))
+        for position, values in columns.items():
+            values.append(_value(row[position], names[position], line, separator))
     if not any(columns.values()):
         raise ValueError("the file has no rows below its header")
-    found = {names[at]: np.array(values) for at, values in columns.items()}
-    arrays = list(found.values())
-    for summary in (summaries.labelled_summary(labels, arrays), summaries.unlabelled_total(arrays)):
+
+    # Refuse a row whose values summarize the other rows.
+    by_name = {names[position]: np.array(values) for position, values in columns.items()}
+    arrays = list(by_name.values())
+    for summary in (summaries.labelled_summary(summary_labels, arrays), summaries.unlabelled_total(arrays)):
         if summary is not None:
             raise ValueError(_SUMMARY.format(line_numbers[summary]))
-    return found
+    return by_name
 
 
 def _column(written: str) -> str:

@@ -120,23 +120,28 @@ class Workers:
                 worker.stop()
 
     async def _work(self, worker: Worker) -> None:
-        last: Version | None = None
+        """Run queued requests on one worker, several at a time, and send it a model version only if it lacks it.
+
+        If the worker is lost, its requests are handed to `_repeat`, and WorkerLostError is raised.
+        """
+        held_version: Version | None = None
         while True:
             first = await self._queue.get()
             if first.answer.done():
                 continue
+
             requests = self._with_next(first)
             version = first.version
             try:
                 several = Several([request.job for request in requests], _TOGETHER_SECONDS)
-                self._distribute(await worker.run(several, None if version is last else version), requests)
+                self._distribute(await worker.run(several, None if version is held_version else version), requests)
             except WorkerLostError as error:
                 for request in requests:
-                    if len(requests) == 1:
+                    if len(requests) == 1:  # Among several requests, the one that caused the loss is not known.
                         request.attempts += 1
                     self._repeat(request, error)
                 raise
-            last = version or last
+            held_version = version or held_version
 
     def _with_next(self, first: _Request) -> list[_Request]:
         """Return `first`, and the next requests for the same version that a worker can get with it."""

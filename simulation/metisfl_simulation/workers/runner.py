@@ -138,6 +138,10 @@ class Runner:
         return jobs.Measurements(sizes, time.perf_counter() - began)
 
     def _execute(self, job: jobs.Execute) -> jobs.Executed:
+        """Run a job on its learner, and return the results with the learner's new state.
+
+        If the learner's work fails, the failure is part of the results.
+        """
         began = time.perf_counter()
         done = jobs.Executed(failures=job.failures)
         task = job.task
@@ -147,11 +151,13 @@ class Runner:
             prepared.context.warnings.round = task.round
             self._load_frozen(prepared, task)
             done.setup_seconds = time.perf_counter() - began
+
             pays_for_training = task.HasField("privacy") and not job.train
             pays_for_metrics = job.evaluate and prepared.context.private_metrics
             budget = None
             if pays_for_training or pays_for_metrics:
                 budget = (self._terms_of(job.learner), _folder(prepared))
+
             steps = local_steps(task, prepared, budget)
             try:
                 self._work(steps, job, done)
@@ -163,6 +169,8 @@ class Runner:
                 done.failures = failure.in_a_row
                 done.budget_spent = failure.budget_spent
             done.training_seconds = time.perf_counter() - began - done.setup_seconds
+
+            # Collect the warnings and the state that the job has left.
             message = WarningSender(prepared.context.warnings, share_text=True).attach(pb.LearnerMessage())
             done.warnings = list(message.warnings)
             done.state = read_state(_folder(prepared))

@@ -61,6 +61,7 @@ class SharingConnection:
         """The other side's segments that this side no longer reads. The garbage collector adds to it, in any thread."""
 
     def send(self, message: object) -> None:
+        """Send a message, with its large arrays in one segment of shared memory."""
         arrays: list[memoryview] = []
 
         def stays_in_message(buffer: pickle.PickleBuffer) -> bool:
@@ -75,17 +76,24 @@ class SharingConnection:
         if not arrays:
             self.connection.send(_Envelope(pickled, -1, sizes, returned, []))
             return
+
+        # Keep a few spare segments of exactly the needed size, and close the others.
         *starts, nbytes = _starts(sizes)
-        fitting = [number for number in self._spare if len(self._own[number]) == nbytes][-_SPARE_SEGMENTS:]
-        closed = [number for number in self._spare if number not in fitting]
-        for number in closed:
+        reusable = [number for number in self._spare if len(self._own[number]) == nbytes][-_SPARE_SEGMENTS:]
+        to_close = [number for number in self._spare if number not in reusable]
+        for number in to_close:
             del self._own[number]
-        number, file = (fitting.pop(), None) if fitting else self._create(nbytes)
-        self._spare = fitting
+        file: BinaryIO | None = None
+        if reusable:
+            number = reusable.pop()
+        else:
+            number, file = self._create(nbytes)
+        self._spare = reusable
+
         for start, array in zip(starts, arrays, strict=True):
             self._own[number][start : start + array.nbytes] = array
-        self.connection.send(_Envelope(pickled, number, sizes, returned, closed))
-        if file is not None:
+        self.connection.send(_Envelope(pickled, number, sizes, returned, to_close))
+        if file is not None:  # The receiver needs the handle of a new segment.
             with file:
                 send_handle(self.connection, file.fileno(), None)
 

@@ -107,15 +107,19 @@ def replace_tmp(paths: Collection[Path]) -> bool:
     """
     needed = {*paths, *(Path(os.path.realpath(path)) for path in paths)}
     in_use = {folder for path in needed for folder in (path, *path.parents)}
-    spare = [folder for folder in _SPARE_FOLDERS if folder.is_dir() and not folder.is_symlink()]
-    spare = [folder for folder in spare if folder not in in_use and needed.isdisjoint(folder.parents)]
-    if TMP in needed or TMP.is_symlink() or not spare:
+
+    # A folder is spare if it neither contains a needed path nor lies in one.
+    spare_folders = [folder for folder in _SPARE_FOLDERS if folder.is_dir() and not folder.is_symlink()]
+    spare_folders = [folder for folder in spare_folders if folder not in in_use and needed.isdisjoint(folder.parents)]
+    if TMP in needed or TMP.is_symlink() or not spare_folders:
         return False
-    _bind(TMP, spare[0])
+
+    old_tmp = spare_folders[0]
+    _bind(TMP, old_tmp)
     _mount_empty(TMP)
     for path in in_use:
         if path.parent == TMP and not path.exists():
-            path.symlink_to(spare[0] / path.name)
+            path.symlink_to(old_tmp / path.name)
     return True
 
 

@@ -55,14 +55,19 @@ class RecordServer:
                     connection.recv(1)
 
     def _answer(self, request: str, path: Path, content: bytes, stack: ExitStack) -> bytes:
-        is_set = path.parent == self._sets and re.fullmatch("[0-9a-f]{64}", path.name)
+        """Carry out a confined learner's request to lock, read or write a file of the record.
+
+        Returns the content of a file that is read, and otherwise no bytes. A lock is held until `stack` is closed.
+        Raises PermissionError if the request is not allowed.
+        """
+        is_row_set = path.parent == self._sets and re.fullmatch("[0-9a-f]{64}", path.name)
         if request == Request.LOCK and path == self._record.budget.path.with_suffix(".lock"):
             stack.enter_context(record_files.locked(path))
             self._set_locked(True)
             stack.callback(self._set_locked, False)
-        elif request == Request.READ and (is_set or path in self._rules):
+        elif request == Request.READ and (is_row_set or path in self._rules):
             return path.read_bytes()
-        elif request == Request.WRITE and (is_set or path in self._rules):
+        elif request == Request.WRITE and (is_row_set or path in self._rules):
             with self._changing:
                 if not (self._is_locked and self._only_adds(path, content)):
                     raise PermissionError("a confined study can only add to the record")
@@ -109,8 +114,10 @@ def _accounts_grow(old: Any, new: Any) -> bool:
     if not all(isinstance(name, str) for account in after for name in account.key):
         return False
     return all(
-        now.key == then.key and now.person in (then.person, None) and (now.divergences >= then.divergences).all()
-        for then, now in zip(before, after, strict=False)
+        new_account.key == old_account.key
+        and new_account.person in (old_account.person, None)
+        and (new_account.divergences >= old_account.divergences).all()
+        for old_account, new_account in zip(before, after, strict=False)
     )
 
 

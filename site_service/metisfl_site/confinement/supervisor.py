@@ -104,24 +104,28 @@ def confine(
     """Fork into a confined learner and a supervisor.
 
     This function returns only in the learner. The supervisor serves the learner's sockets, moves its model to `output`
-    when it ends, and exits with its status. The parent serves it, moves its model to `output`, and exits like it.
+    when it ends, and exits with its status.
 
     Raises ConfinementError and OSError.
     """
-    found = probe()
-    check_accepted(found.gaps, confinement.accepted_gaps, "--accept-gap")
-    network = is_script and Gap.SCRIPT_NETWORK in found.gaps & {*confinement.accepted_gaps}
-    if is_script and Gap.SCRIPT_NETWORK in found.gaps and not network:
+    machine = probe()
+    check_accepted(machine.gaps, confinement.accepted_gaps, "--accept-gap")
+    has_network = is_script and Gap.SCRIPT_NETWORK in machine.gaps & {*confinement.accepted_gaps}
+    if is_script and Gap.SCRIPT_NETWORK in machine.gaps and not has_network:
         _say(NO_RANKS)
-    applied = described(found.gaps if network else found.gaps - {Gap.SCRIPT_NETWORK})
+    description = described(machine.gaps if has_network else machine.gaps - {Gap.SCRIPT_NETWORK})
+
     state_dir.mkdir(mode=0o700, parents=True, exist_ok=True)
     if output is not None:  # An error is better now than at the end of the federation.
         output.mkdir(parents=True, exist_ok=True)
         tempfile.TemporaryFile(dir=output).close()
+
     with ExitStack() as stack:
         sockets = Path(tempfile.mkdtemp(prefix="metisfl-"))
         stack.callback(shutil.rmtree, sockets, ignore_errors=True)
         (sockets / "tmp").symlink_to(state_dir / "tmp")
+
+        # The supervisor serves one socket for each handler. An environment variable tells the learner its path.
         handlers = {LearnerVariable.RELAY: Relay(endpoint, os.environ, _say).handle}
         if record is not None:
             handlers[LearnerVariable.RECORD_KEEPER] = RecordServer(record).handle
@@ -131,6 +135,7 @@ def confine(
             readable.append(protected)
         paths = {name: sockets / str(number) for number, name in enumerate(handlers)}
         listeners = {name: stack.enter_context(_listener(path)) for name, path in paths.items()}
+
         writable = [*system.devices(), *confinement.writable, *paths.values(), state_dir]
         if confinement.code is not None:
             writable.append(confinement.code)
@@ -138,15 +143,16 @@ def confine(
             readable=readable,
             writable=writable,
             hidden=confinement.hidden,
-            namespaces=found.namespaces,
-            network=network,
-            isolated=found.isolated,
+            namespaces=machine.namespaces,
+            network=has_network,
+            isolated=machine.isolated,
         )
         sandbox.check()
         if is_script and system.has_nvidia_gpu() and not sandbox.names_threads:
             _say(NO_CUDA)
         _check_reach(sandbox, confinement)
-        _say(f"the learner is {applied}")
+        _say(f"the learner is {description}")
+
         if sys.platform == "linux":
             kernel.prctl(kernel.SET_CHILD_SUBREAPER, 1)
         group = _own_group(stack)
@@ -154,10 +160,12 @@ def confine(
         signal.pthread_sigmask(signal.SIG_BLOCK, FORWARDED)
         child = os.fork()
         if child != 0:
+            # This is the supervisor.
             for name, listener in listeners.items():
                 serve(listener, handlers[name])
             status = _wait(child)
         else:
+            # This is the learner. It leaves the cleanup to the supervisor.
             stack.pop_all()
             for listener in listeners.values():
                 listener.close()
@@ -166,7 +174,7 @@ def confine(
             os.chdir(confinement.code or os.curdir)
             variables = {name: os.environ[name] for name in confinement.variables if name in os.environ}
             variables |= {str(name): str(path) for name, path in paths.items()}
-            return Inside(state_dir, sockets, variables | {LearnerVariable.CONFINEMENT: applied})
+            return Inside(state_dir, sockets, variables | {LearnerVariable.CONFINEMENT: description})
     sys.exit(_finish(status, state_dir, output))
 
 
@@ -230,11 +238,13 @@ def _wait(child: int) -> int:
     for number in FORWARDED:
         signal.signal(number, lambda number, _: _signal(child, number))
     signal.pthread_sigmask(signal.SIG_UNBLOCK, FORWARDED)
+
     ended, wait_status = os.wait()
     while ended != child:
         ended, wait_status = os.wait()
     for number in FORWARDED:
         signal.signal(number, signal.SIG_IGN)
+
     # The children of each ended process become children of this one.
     while orphans := _children():
         for orphan in orphans:
@@ -254,27 +264,34 @@ def _children() -> list[int]:
 
 
 def _finish(status: int, state_dir: Path, output: Path | None) -> int:
-    """Move the learner's models to `output`, and return the status to exit with. If a signal has ended the learner,
-    this process raises the same one."""
+    """Move the learner's models to `output`, and return the status to exit with.
+
+    A negative `status` is the signal that has ended the learner. This process then raises the same one.
+    """
     if output is not None:
+        published = state_dir / PUBLISHED_FOLDER
         try:
-            if os.path.lexists(state_dir / PUBLISHED_FOLDER / MODEL_FILE) and output != state_dir / PUBLISHED_FOLDER:
+            if os.path.lexists(published / MODEL_FILE) and output != published:
                 (output / BEST_FILE).unlink(missing_ok=True)  # It belongs to the model that is replaced.
             for name in (MODEL_FILE, BEST_FILE, PERSONAL_FILE):
                 _deliver(state_dir, output / name)
         except OSError as error:
-            problem = f"the model cannot be moved from {state_dir / PUBLISHED_FOLDER} to {output}: {error}"
+            problem = f"the model cannot be moved from {published} to {output}: {error}"
             _say(problem)
             status = LearnerExit.SETTINGS
             with suppress(OSError):
                 write_outcome(state_dir / OUTCOME_FILE, JoinOutcome.ERROR, problem)
+
     if status < 0:
         with suppress(OSError):  # SIGKILL has no handler.
             signal.signal(-status, signal.SIG_DFL)
         signal.raise_signal(-status)
     elif status == 0 and os.environ.get(LearnerVariable.PARK_AFTER_STOP) == "true" and _has_ended(state_dir):
+        # Stay idle until this process is told to stop.
         signal.signal(signal.SIGTERM, lambda *_: None)
         signal.pause()
+
+    # Shells report the end by a signal as 128 plus the signal's number.
     return status if status >= 0 else 128 - status
 
 
@@ -284,22 +301,29 @@ def _has_ended(state_dir: Path) -> bool:
 
 
 def _deliver(state_dir: Path, target: Path) -> None:
-    """Move a file that the learner has published to `target`.
+    """Move the file of the same name as `target` from the learner's published folder to `target`, if it exists.
 
-    The learner does not write to the target folder itself, because that folder may hold its policy.
+    The learner does not write to the target folder itself, because that folder may hold its policy. Raises OSError.
     """
     source = state_dir / PUBLISHED_FOLDER / target.name
     if source == target or not os.path.lexists(source):
         return
-    folder = os.open(source.parent, os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW)
+
+    # The learner could replace the folder with a link, so open it once, and reach the file only through it.
+    published_folder = os.open(source.parent, os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW)
     try:
         remove_left_overs(target)
-        with regular_file(Path(target.name), folder) as model, replacing(target) as copy:
+        with regular_file(Path(target.name), published_folder) as model, replacing(target) as copy:
             shutil.copyfileobj(model, copy)
-        os.unlink(target.name, dir_fd=folder)
+        os.unlink(target.name, dir_fd=published_folder)
     finally:
-        os.close(folder)
+        os.close(published_folder)
     _say(f"the model has been moved to {target}")
+    _correct_path_in_outcome(state_dir, source, target)
+
+
+def _correct_path_in_outcome(state_dir: Path, source: Path, target: Path) -> None:
+    """Replace the path `source` with `target` in the message of the learner's outcome file."""
     outcome = read_outcome(state_dir / OUTCOME_FILE)
     if outcome is not None:
         kind, message = outcome

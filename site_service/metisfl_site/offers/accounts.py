@@ -90,33 +90,45 @@ class Account:
         approved = [offer for offer in folder.approved() if not period.ends_before(offer.issued)]
         now = datetime.now(UTC)
         served = folder.is_served()
-        named = labels(studies)
+        label_by_key = labels(studies)
+
         accounts = []
         for study in sorted(studies, key=lambda each: each.offer.issued):
-            own = [entry for entry in entries if entry.study == study.id]
+            study_entries = [entry for entry in entries if entry.study == study.id]
             try:
                 sent = sent_phrases(_during(period, _ledger(folder.workplace(study.key), study)))
             except (OSError, ledger.LedgerError) as error:
                 sent = [NOT_KNOWN]
-                problems.append(f"the ledger of {named[study.key]} cannot be read: {error}")
-            if period.is_limited and not sent and not any(period.includes(entry.at) for entry in own):
+                problems.append(f"the ledger of {label_by_key[study.key]} cannot be read: {error}")
+            if period.is_limited and not sent and not any(period.includes(entry.at) for entry in study_entries):
+                # The study was not active in the period.
                 continue
             offers = [offer for offer in approved if offer.study_id == study.id]
             state = study.state(now, served=served)
             accounts.append(
-                StudyAccount(study=study, label=named[study.key], state=state, entries=own, approved=offers, sent=sent)
+                StudyAccount(
+                    study=study,
+                    label=label_by_key[study.key],
+                    state=state,
+                    entries=study_entries,
+                    approved=offers,
+                    sent=sent,
+                )
             )
+
         entries = [entry for entry in entries if period.includes(entry.at)]
         problems.extend(_unknown_studies(folder, studies, entries))
-        left = {}
+
+        limits_left = {}
         for dataset in site.spec.datasets:
             try:
-                left[dataset] = limits.of_dataset(folder, site, dataset)
+                limits_left[dataset] = limits.of_dataset(folder, site, dataset)
             except OfferError as error:
                 problems.append(f"the limits of {dataset} are not known: {error}")
+
         weakened = [each for each in entries if each.kind is Event.WEAKENED]
         return cls(
-            site=site, at=now, studies=accounts, limits=left, problems=problems, weakened=weakened, period=period
+            site=site, at=now, studies=accounts, limits=limits_left, problems=problems, weakened=weakened, period=period
         )
 
     @property

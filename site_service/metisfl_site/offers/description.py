@@ -102,10 +102,12 @@ def describe(folder: SiteFolder, site: Site, note: Callable[[str], None]) -> Des
             spent=[limit.name for limit in limits.of_dataset(folder, site, name) if limit.share_left <= 0],
             has_model_key=dataset.model_key is not None,
         )
+
     # In reverse, because the first of two installations is the one that is imported.
-    found = reversed([each for each in distributions() if each.name])
-    packages = {str(canonicalize_name(each.name)): each.version for each in found}
+    installed = reversed([package for package in distributions() if package.name])
+    packages = {str(canonicalize_name(package.name)): package.version for package in installed}
     modules = {"metisfl", "metisfl_learner", *filter(str.isidentifier, packages_distributions())}
+
     spec = DescriptionSpec(
         written=datetime.now(UTC).replace(microsecond=0),
         datasets=datasets,

@@ -104,8 +104,11 @@ class SiteFolder:
     # ---- offers
 
     def fetch(self, site: Site, refused: MutableSet[tuple[str, str]]) -> Iterator[str]:
-        """Store the new offers of the inbox. Yields a line for each problem. `refused`: the entries of the index that
-        need not be read again; it is kept up to date."""
+        """Store the new offers of the inbox, and yield a line for each problem.
+
+        `refused` holds the entries of the index, as pairs of study and checksum, that need not be read again. This
+        method adds newly refused entries to it, and removes those that are no longer listed.
+        """
         location = site.spec.inbox if "://" in site.spec.inbox else str(self.root / site.spec.inbox)
         inbox = Inbox(location, site.metadata.name)
         try:
@@ -113,13 +116,14 @@ class SiteFolder:
         except OfferError as error:
             yield f"the inbox cannot be used: {error}"
             return
+
         refused &= set(index.items())
-        for study, listed in index.items():
-            if (study, listed) in refused:
+        for study, listed_checksum in index.items():
+            if (study, listed_checksum) in refused:
                 continue
             sealed = None
             try:
-                if not self._has_read(study, listed):
+                if not self._has_read(study, listed_checksum):
                     sealed = inbox.get(study)
                     self.receive(site, study, sealed, datetime.now(UTC))
             except InboxError as error:
@@ -129,8 +133,8 @@ class SiteFolder:
                 yield f"the offer of {study}, or its withdrawal, cannot be stored: {why}"
             except OfferError as error:
                 # With another checksum, the file may still be on its way into the inbox.
-                if sealed is None or checksum(sealed) == listed:
-                    refused.add((study, listed))
+                if sealed is None or checksum(sealed) == listed_checksum:
+                    refused.add((study, listed_checksum))
                 yield f"the offer of {study} is refused: {error}"
 
     def _has_read(self, study: str, listed: str) -> bool:
@@ -351,27 +355,34 @@ class SiteFolder:
 
     def _record(self, *keys: str, entries: Iterable[journal.Entry] = ()) -> None:
         """Bring the journal up to date, like `record`. The caller must hold the folder's lock."""
-        kept = self.entries()
+        recorded = self.entries()
         now = datetime.now(UTC)
-        unrecorded = {file.stem for file in self.root.glob("approved/*.json")}
-        unrecorded -= {entry.offer for entry in kept if entry.kind is journal.Event.APPROVED}
+        unrecorded_digests = {file.stem for file in self.root.glob("approved/*.json")}
+        unrecorded_digests -= {entry.offer for entry in recorded if entry.kind is journal.Event.APPROVED}
+
         # A folder of release 0.3.0 has approvals, and no journal.
-        if unrecorded:
+        if unrecorded_digests:
             studies, _ = self.studies()
         else:
             studies = [self.study(key) for key in keys]
         due = [entry for study in studies for entry in journal.entries_of(study, self.decided(study), now)]
-        if unrecorded:
+        if unrecorded_digests:
             due.sort(key=lambda entry: entry.at or now)
-        unrecorded -= {entry.offer for entry in due if entry.kind is journal.Event.APPROVED and entry.code}
-        earlier = []
-        if unrecorded:
-            earlier = [journal.earlier_approval(offer) for offer in self.approved() if offer.digest in unrecorded]
+
+        # Approved offers that no study accounts for any more get entries of their own.
+        unrecorded_digests -= {entry.offer for entry in due if entry.kind is journal.Event.APPROVED and entry.code}
+        earlier_approvals = []
+        if unrecorded_digests:
+            earlier_approvals = [
+                journal.earlier_approval(offer) for offer in self.approved() if offer.digest in unrecorded_digests
+            ]
+
+        # Append each entry only once.
         file = LedgerFile(self.root / journal.FILE)
-        known = {entry.key for entry in kept}
-        for entry in (*earlier, *due, *entries):
-            if entry.key not in known:
-                known.add(entry.key)
+        recorded_keys = {entry.key for entry in recorded}
+        for entry in (*earlier_approvals, *due, *entries):
+            if entry.key not in recorded_keys:
+                recorded_keys.add(entry.key)
                 file.append(entry.kind, entry.model_dump(mode="json", exclude_defaults=True, exclude={"kind"}))
         for study in studies:
             self._keep_decision(study)

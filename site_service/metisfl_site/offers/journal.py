@@ -77,19 +77,27 @@ def entries_of(study: Study, decided: Offer | None, now: datetime) -> Iterator[E
     received = study.received
     decision = study.decision
     progress = study.progress
+
+    # The last decision.
     if decision is not None:
         kind = Event.RESUMED if decision.command == "resume" else Event(decision.state.value)
-        unknown = {} if decided else {"offer": decision.digest, "code": ""}
-        yield _entry(decided or offer, kind, "decided", decision.at, by=decision.by).model_copy(update=unknown)
+        corrections = {} if decided else {"offer": decision.digest, "code": ""}
+        yield _entry(decided or offer, kind, "decided", decision.at, by=decision.by).model_copy(update=corrections)
+
+    # The end of the run.
     if progress is not None and progress.state in FINAL:
-        ran = decided if decided and decision and decision.at == progress.decided else offer
+        offer_that_ran = decided if decided and decision and decision.at == progress.decided else offer
         # The key omits the study's ID, which can change when a new decision replaces one about another run.
         key = f"{study.key} {progress.state} {progress.decided.isoformat()}"
-        yield _entry(ran, Event(progress.state.value), "", progress.since).model_copy(update={"key": key})
+        yield _entry(offer_that_ran, Event(progress.state.value), "", progress.since).model_copy(update={"key": key})
+
+    # The offer that waits for a decision. Its key changes each time the site is asked again.
     if study.state(now) is State.WAITING:
         times = (each.isoformat() for each in (decision and decision.at, received.asked_again) if each)
         key = f"{offer.study_id} offered {offer.digest} {' '.join(times)}"
         yield _entry(offer, Event.WAITING, "", offer.issued).model_copy(update={"key": key})
+
+    # The withdrawal, and the removal of the study's files.
     for kind, at in ((Event.WITHDRAWN, received.withdrawn), (Event.CLEANED, received.cleaned)):
         if at is not None:
             yield _entry(offer, kind, kind, at)
@@ -118,10 +126,11 @@ def is_objected_to(offer: Offer, entries: Sequence[Entry]) -> bool:
     name = offer.terms.study
     objects_to_code = False
     objects_to_name = False
-    studies = {entry.study for entry in entries if entry.kind is Event.APPROVED and entry.code == code}
+    studies_with_code = {entry.study for entry in entries if entry.kind is Event.APPROVED and entry.code == code}
+
     for entry in entries:
         if entry.kind in OBJECTIONS:
-            if entry.code == code or entry.study in studies:
+            if entry.code == code or entry.study in studies_with_code:
                 objects_to_code = True
             if entry.name == name:
                 objects_to_name = True

@@ -79,20 +79,24 @@ def _discover(folder: SiteFolder) -> _Location:
     links = _links(folder)
     if not links:
         return _Location(folder=default)
-    used = [Path(link.folder).absolute() for link in links.values() if any(map(_exists, link.record.parts))]
-    chosen, *others = dict.fromkeys([*used, default])
+
+    used_folders = [Path(link.folder).absolute() for link in links.values() if any(map(_exists, link.record.parts))]
+    chosen, *other_folders = dict.fromkeys([*used_folders, default])
     files = set[str]()
     for dataset in {link.dataset for link in links.values()}:
         record = Record(chosen, dataset)
-        for other in filter(_exists, others):
+        for other in filter(_exists, other_folders):
             record.merge(Record(other, dataset))
         files.update(part.name for part in record.parts if _exists(part))
+
+    # A study that has answered must be in the record. Otherwise, what it has spent would be forgotten.
     for state_dir, link in links.items():
         if not Record(chosen, link.dataset).has_counted(link.id) and ledger.has_answered(state_dir):
             raise OfferError(
                 f"the record of what study {state_dir.parent.name} has spent was in {link.folder}, and is missing. "
                 f'Restore it from a backup or, if it has moved, write {{"folder": "PATH"}} into {folder.root / FILE}'
             )
+
     location = _Location(folder=chosen, files=sorted(files))
     _write(folder, location)
     return location

@@ -114,6 +114,7 @@ def lacking_data(folder: SiteFolder, site: Site, offer: Offer) -> list[Lack]:
     if not data and terms.analyses:
         problem = f"data set {terms.dataset} has no parameter data, which names its file"
         return [Lack(problem, problem)]
+
     # Other code may take the parameter for an address or a name.
     looks_like_path = "/" in data or "." in data
     if "://" in data or not (terms.analyses or looks_like_path):
@@ -121,6 +122,8 @@ def lacking_data(folder: SiteFolder, site: Site, offer: Offer) -> list[Lack]:
     if not os.access(folder.root / data, os.R_OK):
         problem = f"{data} does not exist, or this user cannot read it"
         return [Lack(problem, problem)]
+
+    # Check the table's content in a child process, if the packages that read tables are installed.
     if terms.table is None or not all(map(find_spec, TABLES)):
         return []
     privacy = terms.differential_privacy
@@ -164,18 +167,20 @@ def needed_modules(terms: StudyTerms, files: Mapping[str, bytes], *, optional: b
 
     With `optional`, modules that are imported in a `try` statement are included.
     """
-    classes = [terms.entrypoint, *(str(getattr(each, "entrypoint", None) or "") for each in terms.analyses or ())]
-    names = {each.partition(":")[0] for each in classes if each}
+    entrypoints = [terms.entrypoint, *(str(getattr(entry, "entrypoint", None) or "") for entry in terms.analyses or ())]
+    names = {entry.partition(":")[0] for entry in entrypoints if entry}
     sources = (content for path, content in files.items() if path.endswith(".py"))
     names.update(name for source in sources for name in _imported(source, optional=optional))
     for name in sorted(names):
         names.update(_of_adapter(name))
+
     if terms.table:
         names.update(TABLES)
     if terms.scheme is Scheme.CKKS:
         names.update(CKKS)
-    own = {PurePosixPath(path).parts[0].removesuffix(".py") for path in files if path.endswith(".py")}
-    return sorted({name.partition(".")[0] for name in names} - own - {"__main__"})
+
+    own_modules = {PurePosixPath(path).parts[0].removesuffix(".py") for path in files if path.endswith(".py")}
+    return sorted({name.partition(".")[0] for name in names} - own_modules - {"__main__"})
 
 
 def closest(offer: Offer, approved: Sequence[Offer]) -> Offer | None:
@@ -252,14 +257,16 @@ def _imported(source: bytes, *, at_once: bool = False, optional: bool = True) ->
             tree = ast.parse(source)
     except (SyntaxError, ValueError, RecursionError, MemoryError):
         return
-    tried: set[ast.AST] = set()
+
+    in_try_blocks: set[ast.AST] = set()
     if not optional:
         for attempt in ast.walk(tree):
             if isinstance(attempt, ast.Try) and attempt.handlers:
-                tried.update(attempt.body)
+                in_try_blocks.update(attempt.body)
+
     nodes: Sequence[ast.AST] = tree.body
     if not at_once:
-        nodes = [node for node in ast.walk(tree) if node not in tried]
+        nodes = [node for node in ast.walk(tree) if node not in in_try_blocks]
     for node in nodes:
         if isinstance(node, ast.Import):
             yield from (alias.name for alias in node.names)

@@ -108,18 +108,24 @@ class Received(SpecModel):
         # On a full disk, only the time of a withdrawal is kept, and it is read again.
         if not (isinstance(message, Withdrawal) and message.issued == self.withdrawn):
             check_follows(message, self.withdrawn or self.offer.issued)
+
         earlier = [*(self.earlier_checksums or ()), self.checksum][-_KEPT_CHECKSUMS:]
-        seen = self.model_copy(update={"checksum": checksum, "earlier_checksums": earlier})
+        updated = self.model_copy(update={"checksum": checksum, "earlier_checksums": earlier})
         if isinstance(message, Withdrawal):
-            return seen.model_copy(update={"withdrawn": message.issued})
+            return updated.model_copy(update={"withdrawn": message.issued})
+
         # Refuse another offer with the same short digest. Such an offer is easy to construct, and a steward who means
         # to approve the earlier one would approve it instead.
         if any(each != message.digest and each[:SHORT_DIGEST] == message.short_digest for each in self.digests):
             raise OfferError("it differs from an earlier offer, and its digest begins alike")
+
+        # The site is asked again, unless the same offer is only renewed while it is still valid.
         digests = sorted({*self.digests, message.digest})
-        renews = message.digest == self.offer.digest and not self.withdrawn and message.issued < self.offer.expires
-        asked = self.asked_again if renews else message.issued
-        return seen.model_copy(update={"offer": message, "digests": digests, "withdrawn": None, "asked_again": asked})
+        only_renews = message.digest == self.offer.digest and not self.withdrawn and message.issued < self.offer.expires
+        asked_again = self.asked_again if only_renews else message.issued
+        return updated.model_copy(
+            update={"offer": message, "digests": digests, "withdrawn": None, "asked_again": asked_again}
+        )
 
 
 class Decider(SpecModel):
@@ -234,7 +240,7 @@ class Study:
         return State.EXPIRED if expired and not self.has_started else State.APPROVED
 
     def remark(self, now: datetime, *, served: bool = True) -> str:
-        """What a steward should know besides the state. It can quote the learner's errors."""
+        """Return what a steward should know besides the state, if anything. It can quote the learner's errors."""
         state = self.state(now, served=served)
         result = self.result
         if self._is_untold:
@@ -243,11 +249,15 @@ class Study:
             return "its files were removed" + (", so only a new run can continue it" if state is State.WAITING else "")
         if state in REJECTED:
             return ""
+
+        # Explain why a study waits although the site has decided on it before.
         if state is State.WAITING and self.decision and self.decision.digest == self.offer.digest:
             has_ended = self.progress is not None and self.progress.state in FINAL
             return f"it was offered again after {'its end' if has_ended else 'a withdrawal or a change'}"
         if state is State.WAITING and self.decision:
             return f"the offer has changed since it was {self.decision.state}"
+
+        # The learner's last message applies only while the study is in the state that it reported.
         if result is None or state is not result.state:
             return ""
         if state is State.UNREACHABLE and result.since:
@@ -349,14 +359,15 @@ def meant(text: str, studies: Sequence[Study], now: datetime, digest: str = "") 
     If several have that name, it is the one with this digest, or else the only one that is not closed. Raises
     OfferError if there is no such study, or if several remain.
     """
-    named = [study for study in studies if text in (study.id, study.name)]
-    if not named:
+    matching = [study for study in studies if text in (study.id, study.name)]
+    if not matching:
         known = ", ".join(labels(studies).values()) or "none"
         raise OfferError(f"this site has no offer of a study {text!r}; it has: {known}")
-    with_digest = [study for study in named if study.has_digest(digest)]
-    not_closed = [study for study in named if study.state(now) not in CLOSED]
-    for found in (named, with_digest, not_closed):
-        if len(found) == 1:
-            return found[0]
-    choices = (f"{each.id} ({each.state(now)}, offered on {each.offer.issued:%Y-%m-%d})" for each in named)
+
+    with_digest = [study for study in matching if study.has_digest(digest)]
+    not_closed = [study for study in matching if study.state(now) not in CLOSED]
+    for candidates in (matching, with_digest, not_closed):
+        if len(candidates) == 1:
+            return candidates[0]
+    choices = (f"{each.id} ({each.state(now)}, offered on {each.offer.issued:%Y-%m-%d})" for each in matching)
     raise OfferError(f"several studies are named {text}; name one of them: {', '.join(choices)}")

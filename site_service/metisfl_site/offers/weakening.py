@@ -99,27 +99,31 @@ RULES: Mapping[str, _IsWeaker] = {
 
 
 def weaker(old: _Settings, new: _Settings, prefix: str = "") -> Iterator[str]:
-    """Yield a phrase for each setting that protects less in `new` than in `old`."""
+    """Yield a phrase for each setting that protects less in `new` than in `old`.
+
+    A setting without a rule in `RULES` counts if it has changed at all. Sections are compared recursively, and
+    `prefix` is the path of the current one, with a trailing dot.
+    """
     for key in dict.fromkeys([*old, *new]):
         path = prefix + key
         before = old.get(key)
-        now = new.get(key)
+        after = new.get(key)
         # Adding a privacy budget where there was none is never weaker, whatever its values are.
-        if before == now or (before is None and path == "policy.differentialPrivacy"):
+        if before == after or (before is None and path == "policy.differentialPrivacy"):
             continue
-        if path not in RULES and isinstance(before or now, dict):
+        if path not in RULES and isinstance(before or after, dict):
             if not before:
                 # The fields of a section that was empty count as not set, and those of a new section as new.
-                before = dict.fromkeys(now or ()) if key in old else {}
-            yield from weaker(before, now or {}, f"{path}.")
+                before = dict.fromkeys(after or ()) if key in old else {}
+            yield from weaker(before, after or {}, f"{path}.")
         elif path not in RULES:
             # A release that adds a setting does not make the site weaker.
             if key in old:
                 yield f"{path} has changed"
-        elif RULES[path](before, now):
+        elif RULES[path](before, after):
             # Commands may contain tokens.
             is_command = path in ("launcher", "notify")
-            yield f"{path} has changed" if is_command else f"{path} was {_shown(before)} and is {_shown(now)}"
+            yield f"{path} has changed" if is_command else f"{path} was {_shown(before)} and is {_shown(after)}"
 
 
 def _shown(value: object) -> str:
@@ -130,38 +134,44 @@ def _shown(value: object) -> str:
 def record(folder: SiteFolder, site: Site) -> None:
     """Record the settings that have become weaker, before a learner gets them. Raises OfferError and OSError."""
     file = folder.root / FILE
-    now = _settings(folder, site)
+    current = _settings(folder, site)
     try:
         stored = json.loads(file.read_bytes())
         since = stored["since"]
-        changes = list(_changes(stored, now))
+        changes = list(_changes(stored, current))
     except FileNotFoundError:
         stored = {"datasets": {}}
         since = ""
         changes = []
     except (ValueError, KeyError, TypeError, AttributeError, ArithmeticError) as error:
         raise DamageError(f"{file} is damaged; check the limits in site.yaml, and then remove this file") from error
-    at = datetime.now(UTC)
+
+    # Log the changes, and add them to the journal.
+    now_utc = datetime.now(UTC)
     entries = []
     for dataset, phrases in changes:
         subject = f"the limits of data set {dataset}" if dataset else "the site's settings"
         text = f"{subject} are weaker than before: {'; '.join(phrases)}"
         _log.warning("%s", escaped(text))
-        entries.append(Entry(kind=Event.WEAKENED, key=f"{since} {text}", at=at, dataset=dataset, text=text))
+        entries.append(Entry(kind=Event.WEAKENED, key=f"{since} {text}", at=now_utc, dataset=dataset, text=text))
     if entries:
         folder.record(entries=entries)
+
     # Data that is no longer served is remembered, because it may come back with weaker limits.
     replaced = {
         f"{name} as it was for {_data(earlier)}": earlier
         for name, earlier in stored["datasets"].items()
-        if _data(earlier) and _data(earlier) != _data(now["datasets"].get(name, earlier))
+        if _data(earlier) and _data(earlier) != _data(current["datasets"].get(name, earlier))
     }
-    datasets = stored["datasets"] | replaced | now["datasets"]
-    if (stored.get("site"), stored["datasets"]) != (now["site"], datasets):
-        write_private(file, json.dumps({"since": at.isoformat(), "site": now["site"], "datasets": datasets}).encode())
+    datasets = stored["datasets"] | replaced | current["datasets"]
+    if (stored.get("site"), stored["datasets"]) != (current["site"], datasets):
+        write_private(
+            file, json.dumps({"since": now_utc.isoformat(), "site": current["site"], "datasets": datasets}).encode()
+        )
 
 
 def _settings(folder: SiteFolder, site: Site) -> dict[str, Any]:
+    """Return the site's own settings and those of each data set as JSON values, in the form that is compared."""
     spec = site.spec.model_dump(mode="json", by_alias=True)
     datasets = spec.pop("datasets")
     for name, dataset in datasets.items():
@@ -172,10 +182,12 @@ def _settings(folder: SiteFolder, site: Site) -> dict[str, Any]:
             dataset["policy"]["rowSets"] = "Distinct"  # It can also be the default.
         if data := dataset["parameters"].get("data"):
             dataset["parameters"]["data"] = str((folder.root / data).resolve())
+
     if not site.spec.confines:  # Everything is open then, so that requiring confinement with gaps is not weaker.
         spec["acceptedGaps"] = spec["variables"] = None
         for dataset in datasets.values():
             dataset["readable"] = None
+
     # Only whether there are commands matters for `notify`.
     return {"site": spec | {"notify": bool(spec["notify"])}, "datasets": datasets}
 
@@ -196,13 +208,14 @@ def _changes(old: _Settings, new: _Settings) -> Iterator[tuple[str, list[str]]]:
     """
     if phrases := list(weaker(old["site"], new["site"])):
         yield "", phrases
+
     for name, dataset in new["datasets"].items():
         data = _data(dataset)
-        own = old["datasets"].get(name)
-        phrases = list(weaker(own, dataset)) if own else []
-        if data and (own is None or _data(own) != data):
-            for other, earlier in old["datasets"].items():
+        same_name = old["datasets"].get(name)
+        phrases = list(weaker(same_name, dataset)) if same_name else []
+        if data and (same_name is None or _data(same_name) != data):
+            for earlier_name, earlier in old["datasets"].items():
                 if _data(earlier) == data:
-                    phrases += [f"compared with {other}, {phrase}" for phrase in weaker(earlier, dataset)]
+                    phrases += [f"compared with {earlier_name}, {phrase}" for phrase in weaker(earlier, dataset)]
         if phrases:
             yield name, phrases

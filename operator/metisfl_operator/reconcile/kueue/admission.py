@@ -85,15 +85,19 @@ class Gate:
         """
         if "parent" in self.manifest["spec"]:
             return Admission(placement=Placement.of(self.manifest))
-        stored = Placement.of(self.observed.child("ConfigMap", names.controller_name(self.owner.name)))
-        runs_outside = stored is None and stage.learners_run and self._has_started and not continuing
+
+        stored_placement = Placement.of(self.observed.child("ConfigMap", names.controller_name(self.owner.name)))
+        runs_outside = stored_placement is None and stage.learners_run and self._has_started and not continuing
         if not self._queue or not self.kube.serves(WORKLOAD):
             if self.requires_queue:
-                return self._without_required_queue(stage, stored, runs_outside=runs_outside, complete=complete)
-            return self._ignored(_NO_KUEUE) if self._queue else self._without_queue(stored)
+                return self._without_required_queue(
+                    stage, stored_placement, runs_outside=runs_outside, complete=complete
+                )
+            return self._ignored(_NO_KUEUE) if self._queue else self._without_queue(stored_placement)
         if runs_outside and not self._workload:
             return self._ignored("the federation was already running; suspend and resume it to put it into the queue")
-        placement = stored or Placement()
+
+        placement = stored_placement or Placement()
         try:
             if obstacles:
                 # The federation that has the initial model may need this very quota to start its controller.
@@ -104,23 +108,25 @@ class Gate:
                 return self._admit(placement)
             return Admission(self._leave(stage, complete), placement)
         except (_UnusableError, ConflictError, KubeError) as error:
+            refusal_codes = (400, 403, 422)  # Bad Request, Forbidden and Unprocessable Entity
             # An error of the API server itself must not stop pods that were admitted.
-            if isinstance(error, KubeError) and error.code not in (400, 403, 422):
+            if isinstance(error, KubeError) and error.code not in refusal_codes:
                 raise
             return Admission(Judgement(stage.learners_run, Reason.QUEUE_UNUSABLE, self._told(str(error))), placement)
 
     def ignored_labels(self) -> list[str]:
-        """A warning for each of Kueue's labels that had no effect in `admission`."""
-        found = [*self._ignored_labels]
+        """Return a warning for each of Kueue's labels that had no effect in `admission`."""
+        warnings = [*self._ignored_labels]
         if _LABEL_TIME_LIMIT in self._labels:
-            found.insert(0, f"{_LABEL_TIME_LIMIT} has no effect; set spec.termination.maxActiveSeconds")
+            warnings.insert(0, f"{_LABEL_TIME_LIMIT} has no effect; set spec.termination.maxActiveSeconds")
         if LABEL_PRIORITY in self._labels and not self._queue:
-            found.append(f"{LABEL_PRIORITY} has no effect without {LABEL_QUEUE}")
+            warnings.append(f"{LABEL_PRIORITY} has no effect without {LABEL_QUEUE}")
+
         for part in ("podLabels", "podAnnotations"):
             keys = {key for pod in pods_of(self.manifest["spec"]) for key in pod.get(part, ())}
             advice = f"is not supported in {part}; only the Federation's own labels put it into a queue"
-            found += [f"{key} {advice}" for key in sorted(keys) if key.startswith(f"{KUEUE}/")]
-        return [f"{Reason.LABEL_IGNORED}: {each}" for each in found]
+            warnings += [f"{key} {advice}" for key in sorted(keys) if key.startswith(f"{KUEUE}/")]
+        return [f"{Reason.LABEL_IGNORED}: {warning}" for warning in warnings]
 
     def _without_queue(self, stored: Placement | None) -> Admission:
         was_queued = stored is not None or find(read_status(self.manifest).conditions, ConditionType.QUEUED)
@@ -208,8 +214,15 @@ class Gate:
         return has_stopped(self.kube, self.owner, self.now, only_learners=only_learners)
 
     def _placement(self, workload: Workload, pod_sets: list[Manifest]) -> Placement:
+        """Return where the admitted pods must run, according to their flavours and to Kueue's admission checks.
+
+        Raises _UnusableError if Kueue has assigned a topology.
+        """
         assigned = {each["name"]: each for each in workload.status["admission"]["podSetAssignments"]}
-        checks = [one for each in workload.status.get("admissionChecks", ()) for one in each.get("podSetUpdates", ())]
+        check_updates = [
+            update for check in workload.status.get("admissionChecks", ()) for update in check.get("podSetUpdates", ())
+        ]
+
         updates = {}
         for pod_set in pod_sets:
             name = pod_set["name"]
@@ -217,10 +230,13 @@ class Gate:
             if "topologyAssignment" in assignment:
                 raise _UnusableError("topology-aware scheduling is not supported; use flavours without topologyName")
             flavours = sorted(set(assignment.get("flavors", {}).values()))
-            specs = [self._read("ResourceFlavor", each).get("spec", {}) for each in flavours]
-            nodes = [{"nodeSelector": each.get("nodeLabels"), "tolerations": each.get("tolerations")} for each in specs]
-            from_checks = [update for update in checks if update["name"] == name]
-            updates[name] = combined(pod_set, nodes + from_checks)
+            flavour_specs = [self._read("ResourceFlavor", each).get("spec", {}) for each in flavours]
+            from_flavours = [
+                {"nodeSelector": each.get("nodeLabels"), "tolerations": each.get("tolerations")}
+                for each in flavour_specs
+            ]
+            from_checks = [update for update in check_updates if update["name"] == name]
+            updates[name] = combined(pod_set, from_flavours + from_checks)
         return Placement(self.owner.name, workload.admission, updates)
 
     def _priority(self, pod_sets: list[Manifest]) -> Manifest:

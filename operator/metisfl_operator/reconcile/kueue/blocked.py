@@ -30,18 +30,22 @@ def while_blocked(
     A mistake in an edit does not stop pods that are admitted. Otherwise, the federation leaves the queue, because it
     could not use any quota.
     """
-    before = find(read_status(manifest).conditions, ConditionType.QUEUED)
-    if before is None:
+    queued = find(read_status(manifest).conditions, ConditionType.QUEUED)
+    if queued is None:
         return None
-    unchanged = Judgement(before.status == ConditionStatus.TRUE, before.reason, before.message)
-    if before.reason in (Reason.QUEUE_IGNORED, Reason.NO_QUOTA_NEEDED):
+    unchanged = Judgement(queued.status == ConditionStatus.TRUE, queued.reason, queued.message)
+    if queued.reason in (Reason.QUEUE_IGNORED, Reason.NO_QUOTA_NEEDED):
         return unchanged
+
+    # Leave admitted pods running.
     found = kube.get(WORKLOAD, owner.namespace, name_of(owner))
     workload = None if found is None else Workload(found)
-    if workload and workload.is_admitted and before.reason == Reason.ADMITTED and not manifest["spec"].get("suspend"):
+    if workload and workload.is_admitted and queued.reason == Reason.ADMITTED and not manifest["spec"].get("suspend"):
         controller = kube.get("StatefulSet", owner.namespace, names.controller_name(owner.name))
         if controller and controller["spec"]["replicas"]:
             return unchanged
+
+    # Stop the pods, and give up the quota once they are gone.
     stop(kube, owner)
     if not has_stopped(kube, owner, now):
         return Judgement(True, Reason.RELEASING_QUOTA, f"The pods stop and free their quota: {problem}")

@@ -56,15 +56,22 @@ class Placement:
         """Return a StatefulSet or a group's Federation with this placement. Other objects are returned as they are."""
         if not self.federation or manifest["kind"] not in ("StatefulSet", KIND):
             return manifest
+
         label = {LABEL_QUOTA: self.federation}
         meta = manifest["metadata"]
         group = meta["labels"].get(names.LABEL_GROUP)
         meta = {**meta, "labels": meta["labels"] | label}
+
+        # The Federation of a group gets its part of the placement as annotations.
         if manifest["kind"] == KIND:
             renamed = names_in_parent(group).items()
-            theirs = {own: self.pod_sets[name] for own, name in renamed if name in self.pod_sets}
-            annotations = Placement(self.federation, pod_sets=theirs).annotations
+            group_pod_sets = {
+                name_in_group: self.pod_sets[name] for name_in_group, name in renamed if name in self.pod_sets
+            }
+            annotations = Placement(self.federation, pod_sets=group_pod_sets).annotations
             return {**manifest, "metadata": {**meta, "annotations": annotations}}
+
+        # A StatefulSet gets the placement in its pod template.
         update = self.pod_sets.get(of_learners(group) if group else names.CONTROLLER, {})
         template = manifest["spec"]["template"]
         merged = _merged([_placing_fields(template), update, {"labels": label}])

@@ -107,17 +107,21 @@ class Workload:
         if not self.is_active:
             cause = self.condition("Evicted").get("message") or "spec.active is false"
             return "Deactivated", f"{cause}; delete Workload {self.manifest['metadata']['name']} to queue again"
+
         evicted = self.condition("Evicted") if self.holds("Evicted") else {}
         if self.has_quota and not evicted:
-            checks = [each for each in self.status.get("admissionChecks", ()) if each.get("state") != "Ready"]
-            waits = "; ".join(
-                f"admission check {each['name']}: {each.get('message') or each.get('state')}" for each in checks
+            unready_checks = [each for each in self.status.get("admissionChecks", ()) if each.get("state") != "Ready"]
+            details = "; ".join(
+                f"admission check {each['name']}: {each.get('message') or each.get('state')}" for each in unready_checks
             )
-            return "UnsatisfiedAdmissionChecks", waits or "quota is reserved, and Kueue has not admitted it yet"
+            return "UnsatisfiedAdmissionChecks", details or "quota is reserved, and Kueue has not admitted it yet"
+
+        # An eviction explains more than a pending reservation, so its reason and its message come first.
         pending = {} if self.has_quota else self.condition("QuotaReserved")
         messages = dict.fromkeys(each["message"] for each in (evicted, pending) if each.get("message"))
         reason = (evicted or pending).get("reason", "")
-        if not re.fullmatch("[A-Za-z][A-Za-z0-9]{0,62}", reason):
+        is_valid_reason = re.fullmatch("[A-Za-z][A-Za-z0-9]{0,62}", reason) is not None
+        if not is_valid_reason:
             reason = "Pending"
         return reason, "; ".join(messages) or "Kueue has not looked at it yet; if this lasts, check that Kueue runs"
 

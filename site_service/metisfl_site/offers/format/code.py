@@ -50,11 +50,13 @@ def unpack(files: Mapping[str, bytes], folder: Path) -> None:
 
 
 def _check_names(names: list[str]) -> None:
+    """Raise OfferError unless each name is a safe relative path that collides with no other file or folder."""
     for name in names:
         if {"", ".", ".."} & set(name.split("/")) or "\\" in name or ":" in name:
             raise OfferError(f"the code has the path {name[:80]!r}, which is not a file inside its folder")
         if not name.isprintable() or len(name.encode()) > _MAX_NAME_BYTES:
             raise OfferError(f"the code has the path {name[:80]!r}, which is too long or has control characters")
+
     # Some file systems do not tell these apart, and one file would replace another that the steward has read.
     paths = [PurePosixPath(unicodedata.normalize("NFC", name).casefold()) for name in names]
     taken = {folder for path in paths for folder in path.parents}

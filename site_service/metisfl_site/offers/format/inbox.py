@@ -60,18 +60,21 @@ class Inbox:
     site: str
 
     def index(self, *, expected: bool = False) -> dict[str, str]:
-        """Return the checksum of each file in the inbox, by the study's ID, or by its name if it is listed without an
-        ID.
+        """Return the checksum of each file in the inbox, by the study's ID.
 
-        `expected` says that the site has had offers before. A missing index is then an error.
+        A file that is listed without an ID, as release 0.3.0 does, is returned by the study's name. `expected` says
+        that the site has had offers before. A missing index is then an error.
         """
         by_name = self._listed(_BY_NAME)
         if by_name is None:
             if expected:
                 raise InboxError(f"{self._shown}/{_BY_NAME} is not found; ask the coordinator whether it has moved")
             return {}
+
+        # A file that both indexes list has the same checksum in both, and is returned once, by its ID.
         by_id = self._listed(_BY_ID, optional=True) or {}
-        return {name: listed for name, listed in by_name.items() if listed not in by_id.values()} | by_id
+        only_by_name = {name: sha256 for name, sha256 in by_name.items() if sha256 not in by_id.values()}
+        return only_by_name | by_id
 
     def ids(self, name: str) -> list[str]:
         """Return the ids of the studies with this name or id."""
@@ -93,7 +96,8 @@ class Inbox:
             by_id = self._to_extend(_BY_ID)
             if study != name:
                 self._add(_BY_ID, study, sealed)
-            if not withdraws or study not in by_id or by_name.get(name) == by_id[study]:
+            name_lists_other_study = study in by_id and by_name.get(name) != by_id[study]
+            if not (withdraws and name_lists_other_study):
                 self._add(_BY_NAME, name, sealed)
 
     def has(self, study: str, sealed: bytes, *, withdraws: bool = False) -> bool:
@@ -103,8 +107,8 @@ class Inbox:
         """
         by_name = self._listed(_BY_NAME) or {}
         by_id = self._listed(_BY_ID) or {}
-        is_named = withdraws or by_name.get(study.partition(".")[0]) in by_id.values()
-        return is_named and by_id.get(study) == checksum(sealed) and self._read(f"{study}.offer") == sealed
+        name_is_listed = withdraws or by_name.get(study.partition(".")[0]) in by_id.values()
+        return name_is_listed and by_id.get(study) == checksum(sealed) and self._read(f"{study}.offer") == sealed
 
     @contextmanager
     def _alone(self) -> Iterator[None]:
@@ -154,11 +158,13 @@ class Inbox:
             raise
         if content is None:
             return None
+
         lines = content.decode(errors="replace").splitlines()
-        found = [_LINE.fullmatch(line.strip()) for line in lines if line.strip()]
-        if not all(found) or len(found) > MAX_STUDIES:
+        matches = [_LINE.fullmatch(line.strip()) for line in lines if line.strip()]
+        if not all(matches) or len(matches) > MAX_STUDIES:
             raise InboxError(f"{self._shown}/{index} is not an index of at most {MAX_STUDIES} offers")
-        return {each[1]: each[2] for each in found if each}
+        # The groups of a match are the study and its checksum.
+        return {entry[1]: entry[2] for entry in matches if entry}
 
     @property
     def _shown(self) -> str:

@@ -173,19 +173,22 @@ def unseal(sealed: bytes, coordinator: Ed25519PublicKey, site: X25519PrivateKey)
         raise OfferError(TOO_LARGE)
     if not sealed.startswith(_FORMAT) or len(sealed) < _HEADER + _SIGNATURE:
         raise OfferError("it is damaged, or has the format of a later release")
+
+    # The header is the format's marker and three public keys. The signature is at the file's end.
     header = sealed[:_HEADER]
     signed = sealed[:-_SIGNATURE]
-    signer, recipient, once = (header[start : start + _KEY] for start in range(len(_FORMAT), _HEADER, _KEY))
+    signer, recipient, ephemeral_key = (header[start : start + _KEY] for start in range(len(_FORMAT), _HEADER, _KEY))
     if signer != coordinator.public_bytes_raw():
         raise OfferError("it is not signed with the key in spec.coordinator")
     try:
         coordinator.verify(sealed[-_SIGNATURE:], signed)
         if recipient != site.public_key().public_bytes_raw():
             raise OfferError("it is encrypted for another site's key")
-        cipher = _cipher(site.exchange(X25519PublicKey.from_public_bytes(once)), header)
+        cipher = _cipher(site.exchange(X25519PublicKey.from_public_bytes(ephemeral_key)), header)
         content = cipher.decrypt(_NONCE, signed[_HEADER:], header)
     except (InvalidSignature, InvalidTag, ValueError) as error:
         raise OfferError("it is damaged, or was changed after it was signed") from error
+
     model = Withdrawal if content.startswith(b'{"withdrawn":') else Offer
     try:
         return model.model_validate_json(content)

@@ -67,21 +67,30 @@ class DataWatch:
         return not site.spec.confines and path is not None and path.is_dir() and os.access(path, os.W_OK)
 
     def compare(self, site: Site, study: Study) -> None:
-        """Tell the steward if the study has answered from other data than it gets now, and remember the present data.
-        An export with the same content is not a change. Raises OfferError and OSError."""
-        file = self._folder.root / "progress" / f"{study.key}.data"
+        """Tell the steward if the study has answered from other data than it gets now.
+
+        The present data is remembered for the next call. An export with the same content is not a change. Raises
+        OfferError and OSError.
+        """
+        identity_file = self._folder.root / "progress" / f"{study.key}.data"
         content_file = self._folder.root / "progress" / f"{study.key}.content"
-        now = self.identity(site, study).encode()
-        before = file.read_bytes() if file.exists() else now
-        if (now == before and content_file.exists()) or self.is_changing(site, study):
+        identity = self.identity(site, study).encode()
+        earlier_identity = identity_file.read_bytes() if identity_file.exists() else identity
+        if (identity == earlier_identity and content_file.exists()) or self.is_changing(site, study):
             return
+
         path = self._path(site, study)
         content = b"" if path is None else _content(path).encode()
         is_identical = bool(content) and content_file.exists() and content_file.read_bytes() == content
-        if now != before and not is_identical and has_answered(self._folder.workplace(study.key) / "state"):
+        if (
+            identity != earlier_identity
+            and not is_identical
+            and has_answered(self._folder.workplace(study.key) / "state")
+        ):
             self.tell(study)
+
         write_private(content_file, content)
-        write_private(file, now)
+        write_private(identity_file, identity)
 
     def tell(self, study: Study) -> None:
         """Record in the journal that the study's data has changed. Raises OfferError and OSError."""
@@ -94,10 +103,15 @@ class DataWatch:
         return self._folder.root / dataset.parameters["data"]
 
     def _look(self, site: Site, study: Study) -> _Seen:
+        """Return the identity of the study's data, and when it was last seen to change.
+
+        The answer for a folder is cached, for a multiple of the time that it took to examine the folder.
+        """
         path = self._path(site, study)
         began = time.monotonic()
         if path is None:
             return _Seen("", -math.inf, math.inf)
+
         seen = self._seen.get(path)
         if seen is None or began >= seen.valid_until:
             identity = _identity(path)

@@ -72,34 +72,40 @@ class Plan:
         """Return the plan for a learner that takes part in the study. Raises OfferError and OSError."""
         offer = study.offer
         terms = offer.terms
-        place = folder.workplace(study.key)
+        workplace = folder.workplace(study.key)
         dataset = site.spec.datasets.get(terms.dataset)
         if dataset is None:
             raise OfferError(f"site.yaml has no data set {terms.dataset}")
+
+        # Collect the options of `metisfl join`.
         parameters = folder.parameters(dataset)
-        options = [f"--policy={place / 'policy.yaml'}", f"--output={place}"]
+        options = [f"--policy={workplace / 'policy.yaml'}", f"--output={workplace}"]
         records = record_of(folder, site, terms.dataset).folder
         has_copy = allowed_columns.of_study(site, offer) is not None
         if has_copy:
-            options.append(f"--copy-columns={place / allowed_columns.FOLDER}")
+            options.append(f"--copy-columns={workplace / allowed_columns.FOLDER}")
+
         confinement = None
         if site.spec.confines:
-            given = confining.of_study(folder, site, dataset, place, has_copy=has_copy)
-            confinement = given.model_dump_json(by_alias=True)
-            options.append(f"--confinement={place / _CONFINEMENT}")
+            confinement_spec = confining.of_study(folder, site, dataset, workplace, has_copy=has_copy)
+            confinement = confinement_spec.model_dump_json(by_alias=True)
+            options.append(f"--confinement={workplace / _CONFINEMENT}")
         else:
             options += [f"--parameters={name}={value}" for name, value in parameters.items()]
+
         options += _key_options(folder, dataset, terms)
         options += _sharing_options(dataset)
         if terms.script is None:
             options.append(f"--entrypoint={terms.entrypoint}")
         else:
             options += ["--", *_script_launcher(site), f"./{terms.script.file}", *terms.script.arguments]
-        paths = {"{study}": str(place), "{records}": str(records), "{data}": parameters.get("data", "")}
+
+        # Put the site's launcher and the environment before the command.
+        paths = {"{study}": str(workplace), "{records}": str(records), "{data}": parameters.get("data", "")}
         launcher = _launcher(site, paths, terms.dataset)
         # A launcher need not pass variables on, and a learner with other records would begin its limits anew.
         variables = ("env", f"{LearnerVariable.BUDGET_DIR}={records}", "PYTHONDONTWRITEBYTECODE=1")
-        command = (*launcher, *variables, *_join(place), *options)
+        command = (*launcher, *variables, *_join(workplace), *options)
         return cls(command=command, policy=policy_file(folder, site, offer), records=records, confinement=confinement)
 
     @classmethod
@@ -254,20 +260,23 @@ class Learner:
         self._show_output()
         if self._deadline is None or time.monotonic() < self._deadline:
             # A launcher may end at once, while the learner still tells the controller that it leaves.
-            behind_launcher = self.is_stopping and self.plan.policy is not None and self.plan.command[0] != "env"
-            if status is None or (behind_launcher and self._outcome() is None):
+            stops_behind_launcher = self.is_stopping and self.plan.policy is not None and self.plan.command[0] != "env"
+            if status is None or (stops_behind_launcher and self._outcome() is None):
                 return None
+
         self._stack.close()
         outcome, message = self._outcome() or (JoinOutcome.ERROR, self._cause(status))
         _log.info("%s: the learner has ended with exit status %s", self._state_dir.parent.name, status)
         if outcome in _STATES:
             return Ending(_STATES[outcome], message)
+
+        # The outcome names no state, so the exit status decides whether the learner may be started again.
         if status is None or status <= 0:
             return Ending(None, message, lasting=status != 0)
-        meaning = LearnerExit(status)
-        if meaning is LearnerExit.UNREACHABLE:
+        exit_reason = LearnerExit(status)
+        if exit_reason is LearnerExit.UNREACHABLE:
             return Ending(None, message, lasting=False)
-        may_succeed_later = meaning.temporary or meaning is LearnerExit.UNEXPECTED
+        may_succeed_later = exit_reason.temporary or exit_reason is LearnerExit.UNEXPECTED
         return Ending(None if may_succeed_later else State.FAILED, message)
 
     def _show_output(self) -> None:

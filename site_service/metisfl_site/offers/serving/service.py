@@ -185,8 +185,9 @@ class Service:
         """Stop a learner that is outdated, or else report how it is doing."""
         running = self._learners[study.key]
         learner = running.learner
-        started = running.study
-        if study.work(now) is not running.work or study.in_force != started.in_force:
+        study_at_start = running.study
+        is_outdated = study.work(now) is not running.work or study.in_force != study_at_start.in_force
+        if is_outdated:
             has_left = study.state(now) in (*REJECTED, State.WITHDRAWN) and running.work is Work.LEARN
             learner.stop("Left" if has_left else None)
         elif running.work is Work.LEARN and not learner.is_stopping:
@@ -194,7 +195,7 @@ class Service:
             with suppress(OfferError, OSError):
                 plan = Plan.to_join(self._folder, self._site, study)
             # Another address or certificate matters to a learner that has not reached its controller.
-            if plan != learner.plan or study.offer.bundle != started.offer.bundle:
+            if plan != learner.plan or study.offer.bundle != study_at_start.offer.bundle:
                 learner.stop()
             elif self._data.identity(self._site, study) != running.data:
                 self._follow_data(running)
@@ -235,10 +236,13 @@ class Service:
         """
         work = study.work(now)
         progress = study.progress
+
+        # No learner is needed, so a stored state that says that one runs is out of date.
         if work is not Work.LEARN and progress and progress.state in (State.RUNNING, State.UNREACHABLE):
             self._unwritten[study.key] = progress.model_copy(update={"state": State.APPROVED, "message": ""})
         if work is None or time.monotonic() < self._not_before.get(_attempt(study), 0):
             return
+
         if work is Work.LEARN:
             if not self._has_valid_settings:
                 self._report(study, _without_learner(study), "it waits, because site.yaml is invalid")
@@ -248,6 +252,7 @@ class Service:
             except OfferError as error:
                 self._report(study, _without_learner(study), str(error))
                 raise
+
         running = {key: each.learner for key, each in sorted(self._learners.items()) if each.work is Work.LEARN}
         if work is Work.TELL or len(running) < self._site.spec.max_running:
             self._start(study, work)
@@ -274,15 +279,19 @@ class Service:
         If it cannot be started, that is handled as a failed learner.
         """
         folder = self._folder
-        place = self._folder.workplace(study.key)
+        workplace = self._folder.workplace(study.key)
         try:
             make_plan = Plan.to_join if work is Work.LEARN else Plan.to_tell
             plan = make_plan(folder, self._site, study)
+
             # In release 0.3.0, a study replaced another one of the same name.
             if study.progress and study.progress.started_uid and not study.has_started:
-                if place.exists():
-                    place.rename(place.with_name(f"{study.key}.{study.progress.started_uid}.{int(time.time())}"))
+                if workplace.exists():
+                    workplace.rename(
+                        workplace.with_name(f"{study.key}.{study.progress.started_uid}.{int(time.time())}")
+                    )
                 self._report(study, State.APPROVED, uid="")
+
             if work is Work.LEARN:
                 self._compare_settings()
                 if changed_columns.admit(folder, self._site, study):
@@ -291,12 +300,13 @@ class Service:
                 applied = confining.applied(self._site, study.offer.terms)
                 self._report(study, state, uid=study.offer.terms.federation_uid, confinement=applied)
             self._save(study.key)
-            place.parent.mkdir(mode=0o700, exist_ok=True)
-            data = self._data.identity(self._site, study)
+
+            workplace.parent.mkdir(mode=0o700, exist_ok=True)
+            data_identity = self._data.identity(self._site, study)
             if work is Work.LEARN:
                 self._data.compare(self._site, study)
-            learner = Learner(place, study.offer, plan)
-            self._learners[study.key] = _Started(learner=learner, study=study, at=time.monotonic(), data=data)
+            learner = Learner(workplace, study.offer, plan)
+            self._learners[study.key] = _Started(learner=learner, study=study, at=time.monotonic(), data=data_identity)
             self._answered[study.key] = time.monotonic()
         except (OfferError, OSError) as error:
             self._ended(study, work, Ending(State.FAILED, f"the learner cannot be started: {error}"))
@@ -322,17 +332,22 @@ class Service:
                 self._data.compare(self._site, study)
 
     def _ended(self, study: Study, work: Work, ending: Ending) -> None:
+        """Report how a study's process has ended, or schedule another attempt if that leaves its state open."""
         assert study.decision is not None
         attempt = _attempt(study)
+
+        # Decide the study's new state. None means that the work is tried again.
         state = ending.state
         if work is Work.TELL:
             state = study.decision.state if ending.has_told else None
         elif state is None and ending.lasting and self._failures[attempt] + 1 >= _MAX_ATTEMPTS:
             state = State.FAILED
+
         if state is None:
             self._not_before[attempt] = time.monotonic() + _RETRIES.delay(self._failures[attempt])
             if ending.lasting or work is Work.TELL:
                 self._failures[attempt] += 1
+
         _log.info("%s", escaped(f"{study.key}: {ending.message[:_MAX_MESSAGE]}"))
         if work is Work.LEARN:
             self._report(study, state or _without_learner(self._study(study.key)), ending.message)
@@ -427,10 +442,12 @@ class Service:
         site = self._site
         if study.state(datetime.now(UTC)) is not State.WAITING or "approve" not in study.commands(datetime.now(UTC)):
             return
+
         # An offer that was not approved is reviewed again when the journal has grown.
-        review_of = (study.offer.digest, len(self._folder.entries()))
-        if review_of in self._reviewed:
+        review_key = (study.offer.digest, len(self._folder.entries()))
+        if review_key in self._reviewed:
             return
+
         fits = self._is_known(study) and review.fits(self._folder, site, study)
         fits = fits and not row_sets.preview(self._folder, site, study.offer).refused
         # The comparisons take seconds, in which the steward may have edited site.yaml or revoked the code.
@@ -439,7 +456,7 @@ class Service:
         if fits and self._is_known(study):
             self._folder.decide(key, "approve", study.offer.digest, Decider(automatic=True))
             _log.info("%s is approved, because its code is known and its settings are within the policy", key)
-        self._reviewed.add(review_of)
+        self._reviewed.add(review_key)
 
     def _is_known(self, study: Study) -> bool:
         """Return whether the study's code is already approved.
@@ -451,10 +468,14 @@ class Service:
         studies, unreadable = self._folder.studies()
         self._folder.record(*(each.key for each in studies))
         entries = self._folder.entries()
+
         paused = (each for each in studies if each.decision and each.decision.state is State.PAUSED)
-        held = (self._folder.decided(each) or each.offer for each in paused)
-        if unreadable or any(each.terms.study == study.name or each.code_digest == offer.code_digest for each in held):
+        paused_offers = (self._folder.decided(each) or each.offer for each in paused)
+        if unreadable or any(
+            each.terms.study == study.name or each.code_digest == offer.code_digest for each in paused_offers
+        ):
             return False
+
         standing = journal.standing(self._folder.approved(), entries)
         return not journal.is_objected_to(offer, entries) and review.is_known(offer, standing)
 

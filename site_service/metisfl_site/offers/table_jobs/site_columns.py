@@ -45,26 +45,33 @@ def described(parameters: Mapping[str, str], policy: PolicySpec) -> dict[str, An
     file = Path(parameters["data"])
     options = FileOptions().overridden_by(parameters)
     rules = policy.table or TablePolicy()
+
+    # Read the headings, and guess the type of each column.
     drafted = {comparable(each["name"]): each for each in draft(file, None, options, _ignore)["columns"]}
     sheet = examples_of(file, Request([], options, _ignore, _ignore, logged(_ignore)), [])
     renamed = {comparable(each.heading): each.name for each in options.columns.values() if each.heading}
     names = [renamed.get(comparable(each)) or " ".join(each.split()) for each in sheet.headings if each.strip()]
     if _may_be_a_record(names, drafted):
         raise TableError("a heading looks like a value, so the first row may be data; if it is, set table.names")
+
+    # Describe only the columns that the policy allows.
     allowed_names = names if rules.columns is None else [*rules.columns, rules.person or ""]
     allowed = set(map(comparable, allowed_names))
-    shown = [name for name in names if comparable(name) in allowed]
-    columns = {name: {"name": name, "type": drafted.get(comparable(name), {}).get("type", "Other")} for name in shown}
+    shown_names = [name for name in names if comparable(name) in allowed]
+    columns = {
+        name: {"name": name, "type": drafted.get(comparable(name), {}).get("type", "Other")} for name in shown_names
+    }
+
     # Which values are frequent is an exact statistic, and some policies allow none.
     if policy.send_statistics and policy.differential_privacy is None:
         categories = [
             ColumnSpec.model_validate(drafted[comparable(name)] | {"name": name})
-            for name in shown
+            for name in shown_names
             if columns[name]["type"] == "Category" and comparable(name) != comparable(rules.person or "")
         ]
         if categories:
             identify = partial(_persons, person=rules.person)
-            least = max(LEAST_COUNT, rules.min_count)
+            least_count = max(LEAST_COUNT, rules.min_count)
             rows = read_rows(file, categories, options, _ignore, identify=identify, others=names)
             assert rows.digests is not None
             for column in categories:
@@ -72,7 +79,7 @@ def described(parameters: Mapping[str, str], policy: PolicySpec) -> dict[str, An
                 columns[column.name]["values"] = [
                     value
                     for code, value in enumerate(column.values or ())
-                    if _are_many(rows.digests, np.flatnonzero(codes == code), least)
+                    if _are_many(rows.digests, np.flatnonzero(codes == code), least_count)
                 ]
     return {"rows": size_of(len(sheet.rows)), "columns": list(columns.values())}
 

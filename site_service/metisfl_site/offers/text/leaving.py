@@ -136,18 +136,20 @@ def _sums(terms: StudyTerms, dataset: Dataset) -> Iterator[str]:
 
 
 def _statistics(terms: StudyTerms) -> Iterator[str]:
+    """Yield the rows that describe what the study's criteria and column statistics reveal about the site's table."""
     if (terms.where and terms.has_statistics) or any(terms.where or each.where for each in terms.analyses or ()):
         yield row("criteria", "how many rows each has excluded, even if few; results merge small counts")
     if not terms.has_statistics or terms.table is None:
         return
-    how = "masked" if terms.scheme.facts.masked else "not masked"
+
+    masking = "masked" if terms.scheme.facts.masked else "not masked"
     if terms.table.is_private:
-        yield row("statistics", f"counts, means and spreads of the columns, with noise from this site, {how}")
+        yield row("statistics", f"counts, means and spreads of the columns, with noise from this site, {masking}")
         return
-    what = "counts, means, spreads and histograms of the columns"
+    contents = "counts, means, spreads and histograms of the columns"
     if terms.table.person:
-        what += ", and of the rows per person"
-    yield row("statistics", f"{what}, {how}; table.minCount is {terms.table.min_count}")
+        contents += ", and of the rows per person"
+    yield row("statistics", f"{contents}, {masking}; table.minCount is {terms.table.min_count}")
     yield row("trust", _TRUSTED)
     yield row("limits", "bins, and a column that is constant at each site, can show one site's counts")
 

@@ -53,23 +53,28 @@ class Reading:
         served = folder.is_served()
         state = study.state(now, served=served)
         remarks = [study.remark(now, served=served)]
-        code = offer.code_digest
+        code_digest = offer.code_digest
+
         entries = []
         try:
             folder.record(study.key)
             entries = folder.entries()
         except (OfferError, OSError) as error:
             remarks.append(f"earlier decisions are not shown: {error}")
+
         can_approve = "approve" in study.commands(now) and state not in UNDER_WAY
         refusals = review.conflicts(folder, site, offer, started=study.has_started)
-        unbound = review.unbound_columns(folder, site, offer)
-        conflicts = [*(review.Lack(each, each) for each in refusals), *unbound]
+        unbound_columns = review.unbound_columns(folder, site, offer)
+        conflicts = [*(review.Lack(each, each) for each in refusals), *unbound_columns]
+
+        # Describe what the study may do at this site.
         gaps = confining.gaps_of(site, offer.terms, folder) if site.spec.confines else None
         is_confined = gaps is not None and Gap.FILES not in gaps
         rights = [summary.ONLY_BUILT_IN] if offer.is_built_in else list(confining.rights(gaps))
         rights += _applied(study)
-        if not unbound:
+        if not unbound_columns:
             rights += _about_copy(folder, site, offer, is_confined=is_confined)
+
         decisions = [entry for entry in entries if entry.kind in DECISIONS]
         return cls(
             site=site,
@@ -80,7 +85,7 @@ class Reading:
             can_approve=can_approve,
             dataset=site.spec.datasets.get(offer.terms.dataset, Dataset()),
             earlier=review.closest(offer, folder.approved()),
-            decisions=[entry for entry in decisions if entry.name == study.name or entry.code == code],
+            decisions=[entry for entry in decisions if entry.name == study.name or entry.code == code_digest],
             conflicts=conflicts,
             lacking=review.lacking_data(folder, site, offer),
             packages=review.missing_packages(offer),

@@ -107,12 +107,14 @@ def changed_terms(terms: StudyTerms, earlier: StudyTerms) -> list[str]:
 
 
 def _difference(name: str, old: bytes | None, new: bytes | None) -> Iterator[str]:
+    """Yield lines that show how one file has changed. `old` is None for a new file, and `new` for a removed one."""
     if old is None:
         yield f"  new file {name}"
     elif new is None:
         yield f"  removed file {name}"
     else:
         yield f"  changed file {name}"
+
     before = _lines(old or b"")
     after = _lines(new or b"")
     if old and new and before == after:
@@ -121,7 +123,7 @@ def _difference(name: str, old: bytes | None, new: bytes | None) -> Iterator[str
         yield from (f"    +{line}" for line in after)
     else:
         diff = list(difflib.unified_diff(before, after, lineterm=""))
-        yield from (f"    {line}" for line in diff[2:])
+        yield from (f"    {line}" for line in diff[2:])  # The first two lines would name the files.
 
 
 def _lines(content: bytes) -> list[str]:
