@@ -54,13 +54,14 @@ def _sources(root: Path, first: str) -> dict[str, bytes]:
         # which may take part together.
         name = str(_file_of(root, first))
         return {name: _read(root / name)}
+
     sources: dict[str, bytes] = {}
     pending = [first]
     seen = set()
     while pending:
         module = pending.pop()
-        top = module.partition(".")[0]
-        is_library = top in _OWN_PACKAGES or (root.name in _INSTALLED and top != package)
+        top_package = module.partition(".")[0]
+        is_library = top_package in _OWN_PACKAGES or (root.name in _INSTALLED and top_package != package)
         if not module or module in seen or is_library:
             continue
         seen.add(module)
@@ -91,6 +92,7 @@ def _imported(source: bytes, package: list[str]) -> Iterator[str]:
             case ast.Import(names=names):
                 yield from (alias.name for alias in names)
             case ast.ImportFrom(module=module, names=names, level=level):
+                # A relative import starts in this package, and goes up by one for each further dot.
                 base = package[: len(package) - level + 1] if level else []
                 if module:
                     base = [*base, module]

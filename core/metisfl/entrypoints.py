@@ -137,6 +137,7 @@ def users_frames(frames: Iterable[traceback.FrameSummary]) -> list[traceback.Fra
 
 
 def _outside_this_project(frames: Iterable[traceback.FrameSummary]) -> list[traceback.FrameSummary]:
+    """Return the frames that belong neither to MetisFL's packages nor to INTERMEDIARIES. Examples are kept."""
     packages = tuple(f"{sys.modules[name].__path__[0]}{os.sep}" for name in _PACKAGES if name in sys.modules)
     outside = []
     for frame in frames:

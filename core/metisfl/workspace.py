@@ -45,15 +45,17 @@ def prepare(source: Path, files: Path, packages: Path) -> str | None:
         archive.extractall(files)
     if not (source / REQUIREMENTS).exists():
         return None
+
     python = _create_environment(packages)
     pins = dict(line.split("==") for line in (source / CONSTRAINTS).read_text(encoding="utf-8").split())
-    in_image = {}
+    image_versions = {}
     for name in pins:
         if installed := _installed_version(name):
-            in_image[name] = installed
+            image_versions[name] = installed
+
     # The image's versions are preferred, so that NumPy or PyTorch are not downloaded again as somebody's dependency.
-    error = _install(python, source / REQUIREMENTS, pins | in_image, files)
-    if in_image and "ResolutionImpossible" in error:
+    error = _install(python, source / REQUIREMENTS, pins | image_versions, files)
+    if image_versions and "ResolutionImpossible" in error:
         error = _install(python, source / REQUIREMENTS, pins, files)
     return f"{error}\n{_ADVICE}" if error else None
 

@@ -53,18 +53,18 @@ class RoundLog:
 
         This saves the controller work, which for each round grows with the number of learners.
         """
-        before = self._as_of
+        previous = self._as_of
         known = min(len(self._rounds), document.committed_rounds)
-        old = max(0, known - RECENT)
-        if before is None or document.evaluator_metrics or document.committed_rounds < before.committed_rounds:
-            return old
-        if document.metrics == before.metrics:
+        before_recent = max(0, known - RECENT)
+        if previous is None or document.evaluator_metrics or document.committed_rounds < previous.committed_rounds:
+            return before_recent
+        if document.metrics == previous.metrics:
             return known
-        if not before.metrics:
-            return old
+        if not previous.metrics:
+            return before_recent
         # Learners evaluate one version after the other.
-        first = min(metric.version for metric in (*before.metrics, *document.metrics))
-        return max(old, min(known, first - 1))
+        oldest_version = min(metric.version for metric in (*previous.metrics, *document.metrics))
+        return max(before_recent, min(known, oldest_version - 1))
 
     @property
     def known(self) -> Sequence[RoundDocument]:

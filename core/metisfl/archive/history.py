@@ -26,20 +26,23 @@ def check_history(path: Path, manifest: Manifest) -> None:
     anything but tables and their indexes.
     """
     with _opened(path) as database:
-        if (found := state_format(database)) != manifest.format:
-            raise ArchiveError(f"{HISTORY} has format {found}, but the manifest says {manifest.format}")
-        named = dict(_named(database))
-    if manifest.version is None and named:
+        if (history_format := state_format(database)) != manifest.format:
+            raise ArchiveError(f"{HISTORY} has format {history_format}, but the manifest says {manifest.format}")
+        in_history = dict(_named(database))
+
+    if manifest.version is None and in_history:
         raise ArchiveError(f"{HISTORY} lists models, and the manifest names no version")
-    if manifest.version is not None and f"{MODELS}/{model_file(manifest.version)}" not in named:
+    if manifest.version is not None and f"{MODELS}/{model_file(manifest.version)}" not in in_history:
         raise ArchiveError(f"{HISTORY} does not list version {manifest.version}, the newest in the manifest")
-    members = {member.name: member.sha256 for member in manifest.members if member.name != HISTORY}
-    for name in sorted(named.keys() | members.keys()):
-        if name not in members:
+
+    # The history and the manifest must list the same files, with the same digests.
+    in_manifest = {member.name: member.sha256 for member in manifest.members if member.name != HISTORY}
+    for name in sorted(in_history.keys() | in_manifest.keys()):
+        if name not in in_manifest:
             raise ArchiveError(f"{HISTORY} lists {name}, which the archive does not contain")
-        if name not in named:
+        if name not in in_history:
             raise ArchiveError(f"it contains {name}, which {HISTORY} does not list")
-        if named[name] != members[name]:
+        if in_history[name] != in_manifest[name]:
             raise ArchiveError(f"the SHA-256 of {name} in {HISTORY} differs from the manifest")
 
 

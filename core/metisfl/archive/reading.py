@@ -78,6 +78,8 @@ def unpack(source: Source, directory: Path, sha256: str | None = None) -> Manife
     """
     if (directory / HISTORY).exists() or (directory / MODELS).exists():
         raise ArchiveError(f"{directory} already contains the state of a federation")
+
+    # Unpack into a folder of its own, and move the files into place once they have been checked.
     unfinished = directory / UNFINISHED
     hashed = _Hashed(source)
     shutil.rmtree(unfinished, ignore_errors=True)

@@ -67,13 +67,17 @@ class Budget:
         of its even share, the noise is planned for fewer rounds. Raises BudgetSpentError if not even one is left.
         """
         capacity = self._capacity
-        usable = (capacity > self.spent) & self._enforced
-        left = (capacity - self.spent)[usable]
-        affordable = math.floor(np.max(left / capacity[usable], initial=0) * rounds / MIN_SHARE)
-        if not affordable:
+        is_usable_order = (capacity > self.spent) & self._enforced
+        budget_left = (capacity - self.spent)[is_usable_order]
+        affordable_rounds = math.floor(np.max(budget_left / capacity[is_usable_order], initial=0) * rounds / MIN_SHARE)
+        if not affordable_rounds:
             raise BudgetSpentError
-        per_step = left * (1 - _MARGIN) / (steps * min(rounds_left, affordable))
-        limits = list(zip(ORDERS[usable].tolist(), per_step.tolist(), strict=True))
+
+        # At each order, one step may spend an equal part of what is left.
+        per_step = budget_left * (1 - _MARGIN) / (steps * min(rounds_left, affordable_rounds))
+        limits = list(zip(ORDERS[is_usable_order].tolist(), per_step.tolist(), strict=True))
+
+        # Bisect on a logarithmic scale. A noise multiplier fits if it keeps the limit of at least one order.
         low = MIN_NOISE
         high = MAX_NOISE
         while high / low > 1 + _MARGIN:

@@ -46,22 +46,26 @@ def _gaussian(variance: int) -> int:
 def _laplace(scale: int) -> int:
     """Draw an integer x with a probability in proportion to exp(−|x| / scale)."""
     while True:
+        # Draw the remainder of |x| / scale by rejection, and then its quotient from a geometric distribution.
         magnitude = randbelow(scale)
-        negative = randbelow(2)
+        is_negative = randbelow(2)
         if not _exp_coin(magnitude, scale):
             continue
         while _exp_coin(1, 1):
             magnitude += scale
-        if magnitude or not negative:  # Otherwise, 0 would be twice as likely.
-            return -magnitude if negative else magnitude
+        if magnitude or not is_negative:  # Otherwise, 0 would be twice as likely.
+            return -magnitude if is_negative else magnitude
 
 
 def _exp_coin(numerator: int, denominator: int) -> bool:
-    """True with the probability exp(−numerator / denominator)."""
+    """Return True with the probability exp(−numerator / denominator)."""
+    # exp(−x) = exp(−1) · exp(1 − x), which reduces x to at most 1.
     while numerator > denominator:
         if not _exp_coin(1, 1):
             return False
         numerator -= denominator
+
+    # Draw k succeeds with the probability x / k. The first failure is an odd draw with the probability exp(−x).
     draws = 1
     while randbelow(denominator * draws) < numerator:
         draws += 1

@@ -19,32 +19,36 @@ _OVERDUE_MARGIN = timedelta(seconds=5)
 def time_left(
     document: FederationDocument, rounds: Sequence[RoundDocument], max_seconds: int | None, now: datetime
 ) -> timedelta | None:
-    """The time for the remaining rounds at the pace of the latest ones, or the rest of the time limit if that is less.
-    The pace does not apply while the federation waits for learners, is paused, or a round is overdue. None if unknown.
-    A target metric may end the federation earlier."""
-    waits = document.state is FederationState.WAITING_FOR_LEARNERS or document.reason == RunReason.PAUSED
+    """Estimate how long the federation will still run. Returns None if that is unknown.
+
+    This is the time for the remaining rounds at the pace of the latest ones, or the rest of the time limit if that is
+    less. The pace does not apply while the federation waits for learners, is paused, or a round is overdue. A target
+    metric may end the federation earlier.
+    """
+    is_waiting = document.state is FederationState.WAITING_FOR_LEARNERS or document.reason == RunReason.PAUSED
     bounds = []
     recent = rounds[-_RECENT_ROUNDS:]
     # The rounds' times may be kept secret, and then give no pace.
-    if recent and not waits and document.max_rounds and recent[-1].ended_at > recent[0].started_at:
+    if recent and not is_waiting and document.max_rounds and recent[-1].ended_at > recent[0].started_at:
         pace = _pace(recent)
         since_last_round = now - recent[-1].ended_at
-        running = since_last_round if document.round else timedelta()
-        remaining = document.max_rounds - document.committed_rounds
+        in_current_round = since_last_round if document.round else timedelta()
+        rounds_left = document.max_rounds - document.committed_rounds
         if since_last_round <= _overdue(pace):
-            bounds.append(max(pace * remaining - min(running, pace), timedelta()))
+            bounds.append(max(pace * rounds_left - min(in_current_round, pace), timedelta()))
+
     if max_seconds is not None and document.start_time is not None:
         bounds.append(max(document.start_time + timedelta(seconds=max_seconds) - now, timedelta()))
     return min(bounds, default=None)
 
 
 def _pace(rounds: Sequence[RoundDocument]) -> timedelta:
-    """The mean time from the end of one round to the next, without rounds that were overdue, as when a site pauses."""
-    ends = [rounds[0].started_at, *(each.ended_at for each in rounds)]
-    times = [later - earlier for earlier, later in pairwise(ends)]
-    median = sorted(times)[(len(times) - 1) // 2]
-    usual = [each for each in times if each <= _overdue(median)]
-    return sum(usual, timedelta()) / len(usual)
+    """Return the mean time between the ends of rounds, without those that were overdue, as when a site pauses."""
+    ends = [rounds[0].started_at, *(round_.ended_at for round_ in rounds)]
+    durations = [later - earlier for earlier, later in pairwise(ends)]
+    median = sorted(durations)[(len(durations) - 1) // 2]
+    usual_durations = [span for span in durations if span <= _overdue(median)]
+    return sum(usual_durations, timedelta()) / len(usual_durations)
 
 
 def _overdue(pace: timedelta) -> timedelta:

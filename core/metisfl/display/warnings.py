@@ -49,12 +49,16 @@ class NewWarnings:
         return (warning.reason, warning.learner) in self._shown
 
     def lines(self, warnings: Iterable[WarningDocument]) -> list[str]:
-        """The lines for new warnings, which then count as shown. A message is not repeated for another learner."""
-        known = {(each.reason, each.message) for each in self.shown}
-        new = [each for each in warnings if not self.has_shown(each)]
-        self._shown |= {(each.reason, each.learner): each for each in new}
+        """Return the lines for new warnings, which then count as shown.
+
+        A message is not repeated for another learner.
+        """
+        shown_messages = {(entry.reason, entry.message) for entry in self.shown}
+        new_warnings = [entry for entry in warnings if not self.has_shown(entry)]
+        self._shown |= {(entry.reason, entry.learner): entry for entry in new_warnings}
+
         shortened = []
-        for warning in new:
-            is_known = (warning.reason, warning.message) in known
+        for warning in new_warnings:
+            is_known = (warning.reason, warning.message) in shown_messages
             shortened.append(warning.model_copy(update={"message": "as above"}) if is_known else warning)
         return [f"warning: {line}" for line in warning_lines(shortened)]

@@ -41,17 +41,19 @@ def decrypt_file(source: Path, target: Path, key: ModelKey, version: int | None 
         with source.open("rb") as file:
             metadata = dict(read_header(file).metadata or {})
             tensors = mapped(file)
+
         encrypted = encryption_in(metadata)
         if encrypted is None:
             raise EncryptionError("it is not encrypted")
         if encrypted.key_fingerprint != key.fingerprint:
             raise EncryptionError(f"it needs the model key {encrypted.key_fingerprint}, and this is {key.fingerprint}")
-        stored = encrypted_layout(encrypted.scheme, encrypted.layout)
-        if TENSOR not in tensors or Layout.of({TENSOR: tensors[TENSOR]}, frozen={TENSOR}) != stored:
-            raise EncryptionError(f"it is damaged: it should have {stored.nbytes} encrypted bytes")
+        expected_layout = encrypted_layout(encrypted.scheme, encrypted.layout)
+        if TENSOR not in tensors or Layout.of({TENSOR: tensors[TENSOR]}, frozen={TENSOR}) != expected_layout:
+            raise EncryptionError(f"it is damaged: it should have {expected_layout.nbytes} encrypted bytes")
         model = encrypted.layout.views(_decrypted(key, tensors.pop(TENSOR), encrypted, version))
     except (ValueError, TypeError) as error:
         raise EncryptionError(f"cannot decrypt {source}: {error}") from error
+
     del metadata[METADATA_KEY]
     # The controller has written the ties, so they must not replace a decrypted tensor.
     tied = {name: model[same_as] for name, same_as in encrypted.ties.items() if name not in model}

@@ -37,6 +37,7 @@ def _fingerprints(kind: type[Extension]) -> dict[str, bytes]:
 
 
 def _shared(kind: type[Extension]) -> Iterator[tuple[str, object]]:
+    """Yield a description and the value of each class attribute of `kind`, and of the global data of its methods."""
     for owner in kind.__mro__:
         if owner in Extension.__mro__:
             continue

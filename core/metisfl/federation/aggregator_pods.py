@@ -25,13 +25,14 @@ def pod_settings(group: LearnerGroup, controller: ControllerSpec) -> Settings:
     # The placement fields all come from one source, because the group's node selector and the controller's affinity
     # could contradict each other.
     group_is_placed = any(getattr(group, name) for name in _PLACEMENT)
-    placed: PodOptions = group if group_is_placed else controller
+    placement_source: PodOptions = group if group_is_placed else controller
+
     secrets = group.image_pull_secrets if aggregator.image_pull_secrets is None else aggregator.image_pull_secrets
-    names = dict.fromkeys(secret.name for secret in (*controller.image_pull_secrets, *secrets))
+    secret_names = dict.fromkeys(secret.name for secret in (*controller.image_pull_secrets, *secrets))
     fields = {
-        **placed.model_dump(by_alias=True, include=_PLACEMENT),
+        **placement_source.model_dump(by_alias=True, include=_PLACEMENT),
         **aggregator.model_dump(by_alias=True, include=_PLACEMENT, exclude_none=True),
-        "imagePullSecrets": [{"name": name} for name in names],
+        "imagePullSecrets": [{"name": name} for name in secret_names],
         "aggregatorResources": _basic(group.resources) if aggregator.resources is None else aggregator.resources,
     }
     if group.scheduler_name is not None:

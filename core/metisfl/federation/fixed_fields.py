@@ -58,16 +58,17 @@ def check_resumed(stored: FixedValues, federation: Federation, *, has_model: boo
     Until there is a model, fields may change, so that a wrong entrypoint can be corrected. Those of an aggregator's
     group are derived from its parent's, and follow them. Neither may lose a protection.
     """
-    now = fixed_values(federation)
+    current = fixed_values(federation)
     stored = _with_later_fields(stored)
-    if _unit(stored) and _unit(now):  # Earlier releases did not record this field, and `_changes` would ignore it.
+    if _unit(stored) and _unit(current):  # Earlier releases did not record this field, and `_changes` would ignore it.
         noise = {"sharedNoise": None, **stored["privacy"]["differentialPrivacy"]}
         stored = {**stored, "privacy": {**stored["privacy"], "differentialPrivacy": noise}}
-    changes = list(_changes(_with_buffer_size(stored), _with_buffer_size(now)))
-    derived = federation.spec.parent is not None
-    if _lost_protection(stored, now) or (changes and has_model and not derived):
+
+    changes = list(_changes(_with_buffer_size(stored), _with_buffer_size(current)))
+    is_aggregator_group = federation.spec.parent is not None
+    if _lost_protection(stored, current) or (changes and has_model and not is_aggregator_group):
         raise FixedFieldsError(f"fixed fields have changed: {'; '.join(changes)}")
-    return [] if derived else changes
+    return [] if is_aggregator_group else changes
 
 
 def check_adopted(stored: FixedValues, federation: Federation) -> list[str]:
@@ -215,6 +216,7 @@ def _changes(old: FixedValues, new: FixedValues, prefix: str = "") -> Iterator[s
 
 
 def _changed_columns(old: list[dict[str, Any]], new: list[dict[str, Any]]) -> str:
+    """List the columns that were added, removed or changed. If there are none, only their order differs."""
     before = {column["name"]: _without_unset(column) for column in old}
     after = {column["name"]: _without_unset(column) for column in new}
     names = [repr(name) for name in before | after if before.get(name) != after.get(name)]

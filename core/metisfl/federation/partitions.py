@@ -132,21 +132,24 @@ class PartitionPlan(BaseModel):
 
     def _with_room(self, group: str, wanted: int) -> Self:
         """The plan with partitions for `wanted` learners of a group, as far as there are any left."""
+        # Fill the group's blocks in turn, and add new ones. A later block is named after its first learner's ordinal.
         plan = self
-        name = group
-        first = 0
+        block_name = group
+        first_ordinal = 0
         while True:
-            offset = plan.offsets.get(name, plan._first_free)
+            offset = plan.offsets.get(block_name, plan._first_free)
             room = plan._end(offset) - offset
-            size = min(max(wanted - first, 0), room)
-            if name not in plan.offsets and size <= 0:
+            size = min(max(wanted - first_ordinal, 0), room)
+            if block_name not in plan.offsets and size <= 0:
                 return plan
-            size = max(size, plan.sizes.get(name, 0))
-            offsets = {**plan.offsets, name: offset}
-            sizes = {**plan.sizes, name: size}
+
+            # A block never shrinks.
+            size = max(size, plan.sizes.get(block_name, 0))
+            offsets = {**plan.offsets, block_name: offset}
+            sizes = {**plan.sizes, block_name: size}
             plan = plan.model_copy(update={"offsets": offsets, "sizes": sizes})
-            first += size
-            name = f"{group}{_BLOCK_SEPARATOR}{first}"
+            first_ordinal += size
+            block_name = f"{group}{_BLOCK_SEPARATOR}{first_ordinal}"
 
     @property
     def _first_free(self) -> int:

@@ -54,26 +54,27 @@ class Sources:
         if group not in self._groups:
             return {}
         planned = (self.plan.index(group, ordinal), self.plan.count)
-        found = {}
+        partitions = {}
         for name, block in self._blocks[group].items():
             if block is None:
                 continue
             index = 0 if block == _WHOLE else block.first + ordinal
             if (index, block.total) != planned:
-                found[name] = PartitionSpec.model_construct(index=index, count=block.total)
-        return found
+                partitions[name] = PartitionSpec.model_construct(index=index, count=block.total)
+        return partitions
 
     def possibly_shared(self, group: str) -> list[str]:
         """Return the parameters with which the spec gives one absolute path to a learner of this external group and to
         other learners. Only the sites know whether that path is the same file on all of their machines."""
-        own = self._groups.get(group)
-        if own is None or not own.external:
+        learner_group = self._groups.get(group)
+        if learner_group is None or not learner_group.external:
             return []
+
         names = []
-        for name, value in {**self._spec.learner.parameters, **own.parameters}.items():
-            inheriting = [each for each in self._groups.values() if name not in each.parameters]
-            receivers = [own] if name in own.parameters else inheriting
-            if isabs(value) and sum(each.size for each in receivers) > 1:
+        for name, value in {**self._spec.learner.parameters, **learner_group.parameters}.items():
+            inheriting = [other for other in self._groups.values() if name not in other.parameters]
+            receivers = [learner_group] if name in learner_group.parameters else inheriting
+            if isabs(value) and sum(other.size for other in receivers) > 1:
                 names.append(name)
         return names
 
@@ -85,18 +86,21 @@ class Sources:
     def moves(self, learners: Collection[str], plan: PartitionPlan, division: Division | None) -> bool:
         """Return whether rows that one of these learners had under an earlier plan and division now go to another
         learner. `division` is None if an earlier release ran, which divided every source by the plan."""
-        for group in {learner.rpartition("-")[0] for learner in learners} & plan.offsets.keys():
-            before = None if division is None else division.get(group)
-            now = self.division.get(group)
-            earlier = before or Block(plan.offsets[group], plan.count)
+        groups = {learner.rpartition("-")[0] for learner in learners}
+        for group in groups & plan.offsets.keys():
+            # A block of None means that the plan divides the group's source.
+            old_block = None if division is None else division.get(group)
+            new_block = self.division.get(group)
+            old_partitions = old_block or Block(plan.offsets[group], plan.count)
             members = (learner for learner in learners if learner.rpartition("-")[0] == group)
-            if now == _WHOLE:
-                has_moved = division is not None and earlier != _WHOLE
+
+            if new_block == _WHOLE:
+                has_moved = division is not None and old_partitions != _WHOLE
             elif group not in self._groups:
-                has_moved = before != _WHOLE and plan.moves(members, self.plan)
-            elif before is None and now is None:
+                has_moved = old_block != _WHOLE and plan.moves(members, self.plan)
+            elif old_block is None and new_block is None:
                 has_moved = plan.moves(members, self.plan)
-            elif earlier != (now or Block(self.plan.offsets[group], self.plan.count)):
+            elif old_partitions != (new_block or Block(self.plan.offsets[group], self.plan.count)):
                 has_moved = True
             else:
                 # Code without a table may divide the source by context.partition.
@@ -109,19 +113,27 @@ class Sources:
         return {name: self._block(group, name) for name in self._locations[group.name]}
 
     def _block(self, group: LearnerGroup, name: str) -> Block | None:
-        """Return the group's partitions of the source that the parameter `name` gives it."""
+        """Return the group's partitions of the source that the parameter `name` gives it.
+
+        Returns None if the partition plan applies.
+        """
         location = self._locations[group.name][name]
         if location is None:
             return _WHOLE
-        readers = [each for each in self._groups.values() if self._locations[each.name].get(name) == location]
-        sizes = [min(each.size, self.plan.room(each.name)) for each in readers]
+
+        # The groups that read this source get consecutive partitions, one for each learner.
+        readers = [reader for reader in self._groups.values() if self._locations[reader.name].get(name) == location]
+        sizes = [min(reader.size, self.plan.room(reader.name)) for reader in readers]
         first = sum(sizes[: readers.index(group)])
         total = max(sum(sizes), 1)
+
+        # Below a parent, they subdivide the partition that the parent has given to this federation.
         if (parent := self._spec.parent) is not None:
-            above = (parent.source_partitions or {}).get(name, parent.partition)
-            return Block(above.index * total + first, above.count * total)
-        is_own = total == 1 and (name in group.parameters or len(self.plan.offsets) > 1)
-        if len(readers) == len(self._groups) and not is_own:
+            parent_partition = (parent.source_partitions or {}).get(name, parent.partition)
+            return Block(parent_partition.index * total + first, parent_partition.count * total)
+
+        has_single_reader = total == 1 and (name in group.parameters or len(self.plan.offsets) > 1)
+        if len(readers) == len(self._groups) and not has_single_reader:
             # The plan reserves partitions, so that no rows move when learners are added or removed.
             return None
         return Block(first, total)
@@ -135,29 +147,32 @@ def _locations(spec: FederationSpec, group: LearnerGroup, on_one_machine: bool) 
         return dict.fromkeys([*parameters, UNNAMED])
     if on_one_machine:
         return {name: normpath(value) for name, value in parameters.items()} | {UNNAMED: []}
+
     mounts = {normpath(str(mount.get("mountPath"))): mount for mount in group.volume_mounts}
     locations = {name: _location(normpath(value), group, mounts) for name, value in parameters.items()}
     # The code may read from any volume, except for scratch space such as /dev/shm.
-    with_data = [path for path in sorted(mounts) if "emptyDir" not in _volume(group, mounts[path])]
-    everything = [_location(path, group, mounts) for path in with_data]
-    return locations | {UNNAMED: None if None in everything else everything}
+    data_mounts = [path for path in sorted(mounts) if "emptyDir" not in _volume(group, mounts[path])]
+    data_locations = [_location(path, group, mounts) for path in data_mounts]
+    return locations | {UNNAMED: None if None in data_locations else data_locations}
 
 
 def _location(path: str, group: LearnerGroup, mounts: Mapping[str, Mapping[str, Any]]) -> object:
     """Return where a path in the group's pods leads, or None if that differs between the pods."""
-    above = [folder for folder in mounts if PurePosixPath(path).is_relative_to(folder)]
-    if not above:
+    enclosing_mounts = [folder for folder in mounts if PurePosixPath(path).is_relative_to(folder)]
+    if not enclosing_mounts:
         # A relative path is part of the project, which all groups share.
         return (group.image, path) if isabs(path) else path
-    folder = max(above, key=len)
+
+    # The innermost mount hides the others.
+    folder = max(enclosing_mounts, key=len)
     mount = mounts[folder]
     if "subPathExpr" in mount:
         return None
     volume = _volume(group, mount)
-    inside = PurePosixPath(str(mount.get("subPath", ""))) / PurePosixPath(path).relative_to(folder)
+    path_in_volume = PurePosixPath(str(mount.get("subPath", ""))) / PurePosixPath(path).relative_to(folder)
     if _OF_ONE_NODE.isdisjoint(volume):
-        return volume, inside
-    return volume, inside, group.node_selector, group.affinity, group.init_containers
+        return volume, path_in_volume
+    return volume, path_in_volume, group.node_selector, group.affinity, group.init_containers
 
 
 def _volume(group: LearnerGroup, mount: Mapping[str, Any]) -> dict[str, Any]:

@@ -120,18 +120,22 @@ def trained_on(spec: FederationSpec, evaluators: str) -> dict[str, bool]:
     The keys are normalised paths. A path is left out if the spec does not give the answer: learners have a path that
     ends alike, or the same path on other volumes or machines.
     """
-    own = next((group for group in spec.learner_groups if group.name == evaluators and group.evaluates_only), None)
-    if spec.table is None or own is None:
+    matching = (group for group in spec.learner_groups if group.name == evaluators and group.evaluates_only)
+    evaluator_group = next(matching, None)
+    if spec.table is None or evaluator_group is None:
         return {}
+
     learners_paths = set()
     on_same_volumes = set()
     for group in spec.training_groups:
         paths = _paths(spec, group)
         learners_paths |= paths
-        if not (own.external or group.external) and _volumes(group) == _volumes(own):
+        both_run_in_pods = not (evaluator_group.external or group.external)
+        if both_run_in_pods and _volumes(group) == _volumes(evaluator_group):
             on_same_volumes |= paths
+
     trained = {}
-    for path in _paths(spec, own):
+    for path in _paths(spec, evaluator_group):
         if path in on_same_volumes:
             trained[path] = True
         elif not any(_overlap(path, other) for other in learners_paths):

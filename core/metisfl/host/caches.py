@@ -26,14 +26,15 @@ def user_cache(name: str, environment: Mapping[str, str]) -> Path:
             root = Path(environment.get("HOME") or Path.home()) / ".cache"
         except RuntimeError as error:
             raise FileNotFoundError("this user has no home directory") from error
+
     folder = (root / "metisfl" / name).resolve()
     # From the top, so that nothing is created in a folder of another user.
     for path in (*reversed(folder.parents), folder):
         path.mkdir(mode=0o700, exist_ok=True)
         # In a sticky folder, such as /tmp, others can add entries, but cannot replace ours.
-        sticky = path != folder and path.stat().st_mode & stat.S_ISVTX
-        forbidden = 0 if sticky else stat.S_IWOTH | _shared_group_bit(path)
-        require_own(path, forbidden)
+        is_sticky_parent = path != folder and path.stat().st_mode & stat.S_ISVTX
+        forbidden_bits = 0 if is_sticky_parent else stat.S_IWOTH | _shared_group_bit(path)
+        require_own(path, forbidden_bits)
     if not os.access(folder, os.W_OK):
         raise PermissionError(f"{folder} is read-only")
     return folder

@@ -65,6 +65,7 @@ def _where(error: OSError | sqlite3.Error, folder: Path) -> Path:
 
 
 def _why(error: OSError | sqlite3.Error, folder: Path) -> str:
+    """Return the cause of a storage error in `folder` as a clause. It may create a temporary file to find out."""
     code = getattr(error, "errno", None)
     if code in _FULL or _sqlite_code(error) == sqlite3.SQLITE_FULL:
         return "the disk is full"

@@ -52,12 +52,15 @@ def merged(sums: _Sums, min_count: int) -> _Sums | None:
     """
     result = np.zeros((3, BINS, sums.shape[1]))
     for label, bins in enumerate(sums.reshape(3, BINS, -1).transpose(2, 1, 0)):
-        groups = _without_small_groups([each for each in bins if each[0]], min_count)
+        # Each bin and each group has its number of examples, followed by the sum of their risks.
+        occupied_bins = [bin_sums for bin_sums in bins if bin_sums[0]]
+        groups = _without_small_groups(occupied_bins, min_count)
         if groups is None:
             return None
         for group in groups:
+            mean_risk = group[1] / group[0]
             # A mean of risks on an edge may be rounded to just above it.
-            result[:, np.searchsorted(_EDGES, group[1] / group[0] - 1e-9), label] += group
+            result[:, np.searchsorted(_EDGES, mean_risk - 1e-9), label] += group
     return result.reshape(sums.shape)
 
 
@@ -74,10 +77,12 @@ def _without_small_groups(groups: list[_Sums], min_count: int) -> list[_Sums] | 
             return groups
         if len(groups) == 1:
             return None
+
         smallest = min(small, key=examples)
         neighbours = [index for index in (smallest - 1, smallest + 1) if 0 <= index < len(groups)]
-        first = min(smallest, min(neighbours, key=examples))
-        groups[first : first + 2] = [groups[first] + groups[first + 1]]
+        smaller_neighbour = min(neighbours, key=examples)
+        left = min(smallest, smaller_neighbour)
+        groups[left : left + 2] = [groups[left] + groups[left + 1]]
 
 
 def hides_error(exact: _Sums, sent: _Sums) -> bool:

@@ -91,11 +91,12 @@ def _add_moments(one: Sums, other: Sums) -> Sums:
 
     Plain sums of squares would lose the variance of large targets, such as timestamps.
     """
+    # Row 0 is the count, row 2 the mean of the targets, and row 3 the sum of their squared distances from it.
     total = one + other
-    share = other[0] / np.maximum(total[0], 1)
-    difference = other[2] - one[2]
-    total[2] = one[2] + difference * share
-    total[3] += difference**2 * one[0] * share
+    share_of_other = other[0] / np.maximum(total[0], 1)
+    mean_difference = other[2] - one[2]
+    total[2] = one[2] + mean_difference * share_of_other
+    total[3] += mean_difference**2 * one[0] * share_of_other
     return total
 
 
@@ -153,10 +154,13 @@ def sums_of(name: str, values: Any) -> Sums:
     flat = np.array(values, np.float64).ravel()
     if flat.size > MAX_SUMS:
         raise ValueError(f"{name} has {flat.size} sums; at most {MAX_SUMS} are allowed, so there are too many classes")
+
+    # A metric without a fixed number of rows has a square matrix of sums.
     rows = metric.rows or math.isqrt(flat.size)
     if not flat.size or flat.size % rows or (metric.rows is None and rows * rows != flat.size):
         raise ValueError(f"{name} has {flat.size} sums, which do not form {metric.rows or 'a square of'} rows")
     sums = flat.reshape(rows, -1)
+
     if name == NOISY_COUNTS and (cells := sums.shape[1]) not in (2 * BINS, math.isqrt(cells) ** 2):
         raise ValueError(f"{name} has {cells} cells, which are neither bins of scores nor a confusion matrix")
     if (np.delete(sums, metric.signed_rows, axis=0) < 0).any():

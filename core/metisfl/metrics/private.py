@@ -67,6 +67,8 @@ class Predictions:
             raise ValueError("the model must predict one class for each held-out example")
         if self.classes > MAX_CLASSES:
             raise ValueError(f"the model may have at most {MAX_CLASSES} classes, and has {self.classes}")
+
+        # The histogram has a row for each true class, and a column for each bin of scores or predicted class.
         if has_scores:
             # NaN is sorted into the last bin. An error would be an exact answer about one example.
             columns = _EDGES.searchsorted(outputs)
@@ -133,16 +135,20 @@ class NoisyCounts:
 
     def _auc(self) -> Estimate:
         """Estimate the AUC. The error of the noise follows from the derivatives of the AUC by the counts."""
-        sizes = self._counts.sum(axis=1)
-        if sizes.min() <= 2 * self._error_of(BINS):
+        class_sizes = self._counts.sum(axis=1)
+        if class_sizes.min() <= 2 * self._error_of(BINS):
             return Estimate(0.5, 0.5)
-        negative, positive = self._counts / sizes[:, None]
-        below = negative.cumsum() - negative / 2
-        above = 1 - positive.cumsum() + positive / 2
-        auc = float(positive @ below)
-        slopes = np.concatenate([(above - auc) / sizes[0], (below - auc) / sizes[1]])
-        of_bins = _ORDER_IN_BIN * float((negative * positive) @ (negative + positive)) / 2
-        return Estimate(_fraction(auc), math.sqrt(self._variance * slopes.size * slopes.var() + of_bins**2))
+
+        # The AUC is the chance that a positive example scores above a negative one. Pairs in one bin count half.
+        negative, positive = self._counts / class_sizes[:, None]
+        negatives_below = negative.cumsum() - negative / 2
+        positives_above = 1 - positive.cumsum() + positive / 2
+        auc = float(positive @ negatives_below)
+
+        # The error combines that of the noise with that of the unknown order within bins.
+        slopes = np.concatenate([(positives_above - auc) / class_sizes[0], (negatives_below - auc) / class_sizes[1]])
+        binning_error = _ORDER_IN_BIN * float((negative * positive) @ (negative + positive)) / 2
+        return Estimate(_fraction(auc), math.sqrt(self._variance * slopes.size * slopes.var() + binning_error**2))
 
 
 def _fraction(value: float) -> float:

@@ -45,11 +45,11 @@ def curve(histograms: NDArray[np.float64], points: int = 101) -> NDArray[Any] | 
 
     It is the mean over the columns that have both kinds of examples, or None if there is no such column.
     """
-    negative, positive = (_at_or_above(each) for each in np.split(histograms, 2))
+    negative, positive = (_at_or_above(histogram) for histogram in np.split(histograms, 2))
     rates = [
-        np.interp(np.linspace(0, 1, points), false / false[-1], true / true[-1])
-        for false, true in zip(negative.T, positive.T, strict=True)
-        if false[-1] and true[-1]
+        np.interp(np.linspace(0, 1, points), false_positives / false_positives[-1], true_positives / true_positives[-1])
+        for false_positives, true_positives in zip(negative.T, positive.T, strict=True)
+        if false_positives[-1] and true_positives[-1]
     ]
     return np.asarray(np.mean(rates, axis=0)) if rates else None
 

@@ -97,15 +97,20 @@ def most_colluders(min_contributors: int) -> int:
 
 @lru_cache(maxsize=64)
 def sparse_parameters(size: int) -> tuple[int, int]:
-    """The degree and the threshold that satisfy the module's formulas. The degree is size − 1 if no sparser graph
-    does."""
+    """Return the degree and the threshold that satisfy the module's formulas for `size` learners.
+
+    The degree is size − 1 if no sparser graph does.
+    """
     colluding = lost = size // 5
     missing = colluding + lost
     for degree in range(LARGEST_COMPLETE, size - 1, 2):
+        # The last formula, in integers: the honest learners who remain must be connected.
         ways_to_cut = comb(size - degree, missing - degree) if missing >= degree else 0
-        falls_apart = size * (size - 1) // 2 * ways_to_cut
-        if falls_apart << COLLUSION_BITS > comb(size, missing):
+        disconnecting_cases = size * (size - 1) // 2 * ways_to_cut
+        if disconnecting_cases << COLLUSION_BITS > comb(size, missing):
             continue
+
+        # Take the smallest threshold that withstands collusion. If losses defeat it, they defeat any larger one.
         for threshold in range(degree // 2 + 1, degree + 1):
             if _negligible(size, colluding, degree, threshold, COLLUSION_BITS):
                 if _negligible(size, lost, degree, degree - threshold + 1, LOSS_BITS):

@@ -113,18 +113,20 @@ class Identities:
         neither confirmed nor attested what this learner was told.
         """
         statement = _statement(roster, contributors, told)
-        valid = [
+        confirming = [
             position
             for position, signature in confirmations.items()
             if position in contributors and _is_signed(roster.members[position].identity, signature, statement)
         ]
-        if len(valid) < self.min_contributors:
+        if len(confirming) < self.min_contributors:
             raise SecureAggregationError(
-                f"{len(valid)} learners have confirmed what this one was told, {self.min_contributors} are needed: the "
-                "controller has told learners different contributors, models or settings"
+                f"{len(confirming)} learners have confirmed what this one was told, {self.min_contributors} are "
+                "needed: the controller has told learners different contributors, models or settings"
             )
+
+        # Each other contributor that attests must have signed what this learner was told.
         attested = _attested(roster, told)
-        for position in sorted(set(contributors).difference(valid)):
+        for position in sorted(set(contributors).difference(confirming)):
             member = roster.members[position]
             if member.attests and not _is_signed(member.identity, confirmations.get(position, b""), attested):
                 raise SecureAggregationError(

@@ -63,13 +63,16 @@ class LearnerSession:
             raise SecureAggregationError(f"the roster has other keys than this learner's at position {position}")
         if self._identities is not None:
             self._identities.check(roster)
+
         self._roster = roster
         self._position = position
         graph = roster.graph
         holders = graph.holders(position)
-        of_seed = shamir.split(self._seed, graph.threshold, holders)
-        of_key = shamir.split(self._mask_key.private_bytes_raw(), graph.threshold, holders)
-        pairs = {holder: (_to_bytes(of_seed[holder]), _to_bytes(of_key[holder])) for holder in holders}
+        seed_shares = shamir.split(self._seed, graph.threshold, holders)
+        key_shares = shamir.split(self._mask_key.private_bytes_raw(), graph.threshold, holders)
+        pairs = {holder: (_to_bytes(seed_shares[holder]), _to_bytes(key_shares[holder])) for holder in holders}
+
+        # Keep this learner's own pair of shares, and encrypt each other pair for its holder.
         self._held[position] = pairs.pop(position)
         self._agreed = {peer: keys.agree(self._encryption_key, roster.members[peer].encryption_key) for peer in pairs}
         self._encryption_key = None
@@ -94,6 +97,8 @@ class LearnerSession:
             raise SecureAggregationError(
                 f"{len(messages)} neighbours have shared their secrets, {roster.graph.threshold - 1} are needed"
             )
+
+        # Each message has a share of the sender's seed, followed by a share of its mask key.
         held = {}
         masks = [Mask(keys.own_mask_key(self._seed, roster.session, position))]
         for peer, message in sorted(messages.items()):
@@ -103,6 +108,8 @@ class LearnerSession:
             held[peer] = content[: shamir.SHARE_BYTES], content[shamir.SHARE_BYTES :]
             key = keys.pair_mask_key(self._mask_key, roster.members[peer].mask_key, roster.session, position, peer)
             masks.append(Mask(key, negative=peer < position))
+
+        # Keep the shares and the masks, and forget the secrets.
         self._held.update(held)
         self._masks = masks
         self._agreed = self._mask_key = None
@@ -154,31 +161,32 @@ class LearnerSession:
         For one set of contributors only, as two sums would differ by single updates. With identity keys,
         `confirmations` are what `confirm` or else `attest` has returned to the contributors, by position.
         """
-        roster, named = self._check(contributors)
+        roster, contributor_set = self._check(contributors)
         if self._identities is not None:
-            self._identities.check_confirmations(roster, named, self._told, confirmations)
-        self._contributors = named
+            self._identities.check_confirmations(roster, contributor_set, self._told, confirmations)
+        self._contributors = contributor_set
+
         # The other share of each pair is dropped, because both secrets together would reveal their owner's update.
         kept = {}
-        for owner, (of_seed, of_key) in self._held.items():
-            kept[owner] = (of_seed, b"") if owner in named else (b"", of_key)
+        for owner, (seed_share, key_share) in self._held.items():
+            kept[owner] = (seed_share, b"") if owner in contributor_set else (b"", key_share)
         self._held = kept
-        return {owner: of_seed or of_key for owner, (of_seed, of_key) in self._held.items()}
+        return {owner: seed_share or key_share for owner, (seed_share, key_share) in self._held.items()}
 
     def _check(self, contributors: Collection[int]) -> tuple[Roster, frozenset[int]]:
         """Return the roster and the set of contributors. Raises SecureAggregationError if this learner must not help to
         open the sum of their updates."""
-        named = frozenset(contributors)
-        if self._contributors not in (None, named):
+        contributor_set = frozenset(contributors)
+        if self._contributors not in (None, contributor_set):
             raise SecureAggregationError("this learner has answered for other contributors in this session")
         if self._roster is None or self._masks != []:
             raise SecureAggregationError("this learner has not masked an update in this session")
-        self._roster.check_contributors(named)
-        if self._position not in named:
+        self._roster.check_contributors(contributor_set)
+        if self._position not in contributor_set:
             raise SecureAggregationError("this learner is not among the contributors")
-        if named.intersection(self._roster.graph.neighbours(self._position)) - set(self._held):
+        if contributor_set.intersection(self._roster.graph.neighbours(self._position)) - set(self._held):
             raise SecureAggregationError("a contributor has not shared its secrets")
-        return self._roster, named
+        return self._roster, contributor_set
 
 
 def _to_bytes(share: int) -> bytes:

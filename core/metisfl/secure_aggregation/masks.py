@@ -70,19 +70,21 @@ def mask_check_values(words: NDArray[np.uint32], masks: Sequence[Mask], start: i
 
 
 def _apply(values: NDArray[np.uint32], masks: Sequence[Mask], start: int) -> None:
+    """Add or subtract the masks in place. `start` is the index of the first of `values` in the masked vector."""
     # Counter mode encrypts the numbers of the blocks. They are the same for all masks, so they are written once, and
     # encrypted as they are (ECB). That takes a tenth less time than `modes.CTR`, which counts again for each mask.
     ciphers = [(Cipher(algorithms.AES128(mask.key), modes.ECB()).encryptor(), mask.operation) for mask in masks]
     blocks = ceil_div(min(PIECE, len(values)), PER_BLOCK)
     counters = np.zeros((blocks, 2), ">u8")
     counters[:, 1] = np.arange(start // PER_BLOCK, start // PER_BLOCK + blocks)
-    room = np.empty((blocks + 1) * PER_BLOCK, "<u4")  # `update_into` asks for one block more than it writes
-    output = room.data.cast("B")
-    for at in range(0, len(values), PIECE):
-        piece = values[at : at + PIECE]
-        mask_values = room[: len(piece)]
-        numbers = counters[: ceil_div(len(piece), PER_BLOCK)].data.cast("B")
+    keystream = np.empty((blocks + 1) * PER_BLOCK, "<u4")  # `update_into` asks for one block more than it writes
+    keystream_bytes = keystream.data.cast("B")
+
+    for offset in range(0, len(values), PIECE):
+        piece = values[offset : offset + PIECE]
+        mask_values = keystream[: len(piece)]
+        counter_bytes = counters[: ceil_div(len(piece), PER_BLOCK)].data.cast("B")
         for cipher, operation in ciphers:
-            cipher.update_into(numbers, output)
+            cipher.update_into(counter_bytes, keystream_bytes)
             operation(piece, mask_values, out=piece)
         counters[:, 1] += blocks

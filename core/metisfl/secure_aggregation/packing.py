@@ -101,19 +101,23 @@ class Packing:
     def pack(self, vector: NDArray[np.uint32]) -> NDArray[np.uint32]:
         """Pack in place, and return the packed part. `vector`: the plain words, followed by SPARE_WORDS others. Values
         with a shift above 0 must be below 2³⁰ in magnitude."""
-        cipher = Cipher(algorithms.AES128(secrets.token_bytes(16)), modes.CTR(bytes(16))).encryptor()
+        random_stream = Cipher(algorithms.AES128(secrets.token_bytes(16)), modes.CTR(bytes(16))).encryptor()
         check = _Check(self.session, self._blocks)
         for index, (plain, packed, shift) in enumerate(self._blocks):
             values = vector[plain].view(np.int32)
             if shift > 0:
-                noise = np.frombuffer(cipher.update(bytes(2 * len(values))), np.uint16)
+                # Round stochastically: add random bits below the shift, and then drop those bits.
+                noise = np.frombuffer(random_stream.update(bytes(2 * len(values))), np.uint16)
                 values += noise & ((1 << shift) - 1)
                 values >>= shift
             check.add(index, values)
+
+            # Put the second half of the block into the upper 16 bits of the first half.
             words = vector[plain]
             half = packed.stop - packed.start
             words[: len(words) - half] += words[half:] << 16
             vector[packed] = words[:half]
+
         vector[self._end : self.words] = 0
         vector[self.words - CHECK_WORDS : self.words] = check.words
         return vector[: self.words]
@@ -128,11 +132,14 @@ class Packing:
             values = vector[plain].view(np.int32)
             low = values[: len(words)]
             high = values[len(words) :]
+
+            # Each packed word has a signed 16-bit value in its low half. What remains is the value in its high half.
             low[...] = words if shift == WIDE else words.astype(np.int16)
             np.right_shift((words - low)[: len(high)], 16, out=high)
             check.add(index, values)
             values <<= max(shift, 0)
             done(vector[plain])
+
         if not np.array_equal(check.words, expected):
             raise WrappedSumError("the sum of the updates does not match its check values")
 
@@ -142,14 +149,15 @@ class Packing:
 
     @cached_property
     def _blocks(self) -> list[_Block]:
+        """The blocks in their order, each with its place in the plain and in the packed vector, and its shift."""
         blocks = []
-        at = 0
+        packed_start = 0
         for first, end, shift in self._ranges():
             for start in range(first, end, _BLOCK):
                 count = min(_BLOCK, end - start)
                 words = count if shift == WIDE else ceil_div(count, 2)
-                blocks.append(_Block(slice(start, start + count), slice(at, at + words), shift))
-                at += words
+                blocks.append(_Block(slice(start, start + count), slice(packed_start, packed_start + words), shift))
+                packed_start += words
         return blocks
 
     def _ranges(self) -> Iterator[tuple[int, int, int]]:
@@ -167,6 +175,7 @@ class _Check:
     for its place in the block."""
 
     def __init__(self, session: str, blocks: Sequence[_Block]) -> None:
+        # Derive odd pseudorandom factors from the session: for each check, one per place in a block and one per block.
         longest = max((block.plain.stop - block.plain.start for block in blocks), default=0)
         stream = hashlib.shake_128(f"metisfl/check/{session}".encode()).digest(8 * _CHECKS * (longest + len(blocks)))
         factors = np.frombuffer(stream, "<u8").reshape(_CHECKS, -1) | np.uint64(1)
@@ -255,17 +264,20 @@ def shifts_after(tensors: Sequence[Magnitude], contributors: int, room: float = 
     whole = Magnitude.together(tensors)
 
     def shift_of(tensor: Magnitude) -> int:
-        like = tensor if tensor.largest else whole
-        if tensor.elements < _FEWEST or not like.largest:
+        expected = tensor if tensor.largest else whole
+        if tensor.elements < _FEWEST or not expected.largest:
             return WIDE
-        rms = math.sqrt(like.squares / like.elements)
-        needed = room * max(like.largest, min(whole.largest, _SPREAD * rms))
-        shift = min(MAX_SHIFT, max(0, math.ceil(math.log2(needed / _HALF_RANGE))))
+
+        # Take the smallest shift with which the expected values fit.
+        rms = math.sqrt(expected.squares / expected.elements)
+        needed_range = room * max(expected.largest, min(whole.largest, _SPREAD * rms))
+        shift = min(MAX_SHIFT, max(0, math.ceil(math.log2(needed_range / _HALF_RANGE))))
+
         # The variance of one rounding is a sixth of the squared step, on average.
         error = 2**shift * math.sqrt(contributors / 6)
         # Also compare with the median, because a few large values can decide the root mean square. After a packed sum,
         # values that rounding has lost appear as one step, so the median must be at least two steps.
-        is_precise = not exact and error <= MAX_ERROR * rms and max(error, 2 * 2**shift) <= like.median
+        is_precise = not exact and error <= MAX_ERROR * rms and max(error, 2 * 2**shift) <= expected.median
         return shift if shift == 0 or is_precise else WIDE
 
     shifts = tuple(map(shift_of, tensors))

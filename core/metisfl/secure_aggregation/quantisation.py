@@ -54,26 +54,28 @@ class Quantisation:
         """
         if not 0 < weight <= 1:
             raise SecureAggregationError(f"a learner's weight must be above 0 and up to 1, not {weight}")
-        wide = np.dtype(np.float64 if values.dtype == np.float64 else np.float32)
-        scale = wide.type(weight * self.levels / self.clipping_range)
-        limit = wide.type(self.clipping_range)
-        room = np.empty(BLOCK, wide)
+
+        float_dtype = np.dtype(np.float64 if values.dtype == np.float64 else np.float32)
+        scale = float_dtype.type(weight * self.levels / self.clipping_range)
+        limit = float_dtype.type(self.clipping_range)
+        scratch = np.empty(BLOCK, float_dtype)
         clipped = 0
-        for at in range(0, len(values), BLOCK):
-            block = values[at : at + BLOCK].astype(wide, copy=False)
-            scaled = room[: len(block)]
+        for start in range(0, len(values), BLOCK):
+            block = values[start : start + BLOCK].astype(float_dtype, copy=False)
+            scaled = scratch[: len(block)]
             lowest = block.min()
             highest = block.max()
             if not np.isfinite(lowest) or not np.isfinite(highest):
                 raise SecureAggregationError("an update with NaN or infinity cannot be masked")
+
             if factor != 1:
-                block = np.multiply(block, wide.type(factor), out=scaled)
+                block = np.multiply(block, float_dtype.type(factor), out=scaled)
             if lowest < -limit or highest > limit:
                 clipped += int(np.count_nonzero(np.abs(block) > limit))
                 block = np.clip(block, -limit, limit)
             np.multiply(block, scale, out=scaled)
             np.rint(scaled, out=scaled)
-            into[at : at + BLOCK].view(np.int32)[...] = scaled
+            into[start : start + BLOCK].view(np.int32)[...] = scaled
         return clipped
 
     def restore(self, total: NDArray[np.uint32], weights: float, contributors: int) -> NDArray[np.float64]:

@@ -48,15 +48,17 @@ def _value_at(x: int, coefficients: list[int]) -> int:
 
 @lru_cache(maxsize=256)
 def _coefficients_at_zero(holders: tuple[int, ...]) -> tuple[int, ...]:
-    """Lagrange coefficients, Π m / (m − x) over the other points m. Cached, because the same holders often open many
-    secrets."""
+    """Return the Lagrange coefficient of each holder's point x: Π m / (m − x) over the other points m.
+
+    The result is cached, because the same holders often open many secrets.
+    """
     points = [holder + 1 for holder in holders]
     coefficients = []
     for x in points:
-        above = below = 1
+        numerator = denominator = 1
         for other in points:
             if other != x:
-                above = above * other % PRIME
-                below = below * (other - x) % PRIME
-        coefficients.append(above * pow(below, -1, PRIME) % PRIME)
+                numerator = numerator * other % PRIME
+                denominator = denominator * (other - x) % PRIME
+        coefficients.append(numerator * pow(denominator, -1, PRIME) % PRIME)
     return tuple(coefficients)

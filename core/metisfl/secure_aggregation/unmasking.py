@@ -71,18 +71,20 @@ class Unmasking:
         for position in sorted(self.contributors):
             seed = self._open(position, keys.digest, members[position].seed_digest)
             masks.append(Mask(keys.own_mask_key(seed, session, position), negative=True))
+
         for position in sorted(self._lost):
             secret = self._open(position, keys.public_key, members[position].mask_key)
-            own = X25519PrivateKey.from_private_bytes(secret)
+            lost_mask_key = X25519PrivateKey.from_private_bytes(secret)
             for peer in self.contributors.intersection(self.roster.graph.neighbours(position)):
-                key = keys.pair_mask_key(own, members[peer].mask_key, session, position, peer)
+                key = keys.pair_mask_key(lost_mask_key, members[peer].mask_key, session, position, peer)
                 masks.append(Mask(key, negative=peer < position))
         return masks
 
     def _open(self, owner: int, publish: Callable[[bytes], bytes], published: bytes) -> bytes:
         """Restore a secret of `owner` from its shares, and verify it: `publish(secret)` must equal `published`.
 
-        One wrong share is tolerated if there is another to take its place. Raises SecureAggregationError otherwise.
+        One wrong share is tolerated if there is another to take its place. Its holder is added to `wrong`.
+        Raises SecureAggregationError if the secret cannot be restored.
         """
         threshold = self.roster.graph.threshold
         shares = {holder: share for holder, share in sorted(self._shares[owner].items()) if holder not in self.wrong}
@@ -90,6 +92,8 @@ class Unmasking:
             raise SecureAggregationError(
                 f"{len(shares)} shares of position {owner}'s secret can be used, {threshold} are needed"
             )
+
+        # First suspect nobody, and then leave out each holder in turn.
         for suspect in (None, *shares):
             chosen = [holder for holder in shares if holder != suspect][:threshold]
             if len(chosen) < threshold:

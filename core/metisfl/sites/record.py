@@ -175,21 +175,21 @@ class Record:
     def attach(self, state_dir: Path, limits: Mapping[str, Any], *, member: bool = False) -> str:
         """Add what a state directory has spent to this record, link the directory to it, and return the directory's ID.
 
-        Returns its id.
-
         `member`: its learner is behind the site's aggregator, which counts the tasks.
         """
-        first, counts = _read_ledger(state_dir)
-        link = Link.read(state_dir) or Link(first or secrets.token_hex(16))
+        first_digest, counts = _read_ledger(state_dir)
+        link = Link.read(state_dir) or Link(first_digest or secrets.token_hex(16))
         if link.dataset not in (None, self.dataset):
             link = replace(link, other_data=dict(counts))
-        new = Counter[str]() if member else counts - Counter(link.other_data)
+
+        new_counts = Counter[str]() if member else counts - Counter(link.other_data)
         spent = []
         if not link.other_data:
             spent = _accounts(state_dir, OWN_BUDGET)
             if "differentialPrivacy" in limits and not member:
                 spent += self._unpaid(state_dir, link.id)
-        self._add(link.id, new, spent)
+        self._add(link.id, new_counts, spent)
+
         link = replace(link, folder=str(self.folder), dataset=self.dataset, limits=limits)
         with BudgetFile(state_dir / budget_file.FILE).locked():
             write_checked(state_dir / LINK, "link", asdict(link))
@@ -203,21 +203,26 @@ class Record:
                 continue
             _check_own_files(state_dir)
             if self.dataset in self._datasets_of(state_dir):
-                first, counts = _read_ledger(state_dir)
-                source = first or str(state_dir.resolve())
+                first_digest, counts = _read_ledger(state_dir)
+                source = first_digest or str(state_dir.resolve())
                 self._add(source, counts, _accounts(state_dir, OWN_BUDGET) + self._unpaid(state_dir, source))
 
     def _unpaid(self, state_dir: Path, source: str) -> list[Account]:
         """Return the state directory's accounts that no site budget has counted, because no policy had a budget at
         the time.
         """
-        own = {account.federation for account in _accounts(state_dir, OWN_BUDGET)}
-        unpaid = [account for account in _accounts(state_dir, budget_file.FILE) if account.federation not in own]
+        in_own_budget = {account.federation for account in _accounts(state_dir, OWN_BUDGET)}
+        unpaid = [
+            account for account in _accounts(state_dir, budget_file.FILE) if account.federation not in in_own_budget
+        ]
         for budget in (self.budget, *self._named_budgets()):
             if not unpaid:
                 break
             paid = {account.federation for account in budget.read()}
-            unpaid = [each for each in unpaid if not paid & {each.federation, f"{each.federation}/{source}"}]
+            # A budget names an account by its federation, with or without the source.
+            unpaid = [
+                account for account in unpaid if not paid & {account.federation, f"{account.federation}/{source}"}
+            ]
         return unpaid
 
     def _named_budgets(self) -> list[BudgetFile]:
@@ -237,20 +242,21 @@ class Record:
     def _add(self, source: str, counts: Counter[str], spent: Iterable[Account]) -> None:
         """Increase what is recorded for the state directory `source` to at least these counts and accounts."""
         with self.budget.locked() as accounts:
-            known = {account.key: account.divergences for account in accounts}
+            divergences_by_key = {account.key: account.divergences for account in accounts}
             for account in spent:
                 name = self.account_name(account.federation, account.member, source)
                 key = (name, account.member)
-                before = known.get(key, largest([]))
-                if (account.divergences > before).any():
+                earlier_divergences = divergences_by_key.get(key, largest([]))
+                if (account.divergences > earlier_divergences).any():
                     # The record's first account has fixed the order at which its budget is enforced.
                     recorded = self.budget.read()
                     order = recorded[0].order if recorded else account.order
-                    known[key] = largest([before, account.divergences])
-                    self.budget.save(Account(name, account.member, order, known[key], account.person))
-            stored = self._counts()
+                    divergences_by_key[key] = largest([earlier_divergences, account.divergences])
+                    self.budget.save(Account(name, account.member, order, divergences_by_key[key], account.person))
+
+            stored_counts = self._counts()
             # Written even if nothing is new, so that an unwritable record is noticed before the learner joins.
-            self._save(stored | {source: stored.get(source, Counter()) | counts})
+            self._save(stored_counts | {source: stored_counts.get(source, Counter()) | counts})
 
     @property
     def _counts_file(self) -> Path:

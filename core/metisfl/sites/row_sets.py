@@ -130,13 +130,15 @@ class Comparison:
         """
         # Both snapshots are sorted, so their common rows are in the same order.
         differs = earlier[self._in_later] != later[self._in_earlier]
-        gone = earlier & ~self._in_later
-        new = later & ~self._in_earlier
-        most = least = min_count
+        removed = earlier & ~self._in_later
+        added = later & ~self._in_earlier
+
+        # Bound the number of persons who differ. A bound of `min_count` stands for that many or more.
+        upper_bound = lower_bound = min_count
         # Two studies can have different columns of persons. The one with fewer persons counts.
         sides = (
-            (self._earlier, self._in_later, gone, self._later, new),
-            (self._later, self._in_earlier, new, self._earlier, gone),
+            (self._earlier, self._in_later, removed, self._later, added),
+            (self._later, self._in_earlier, added, self._earlier, removed),
         )
         for table, common, own_rows, other_table, other_rows in sides:
             changed = np.zeros(len(common), np.bool_)
@@ -144,11 +146,12 @@ class Comparison:
             owners = table.owners[changed]
             if _count(owners, min_count) < min_count:
                 unmatched = (table.owners[own_rows], other_table.owners[other_rows])
-                most = min(most, _count(np.concatenate([owners, *unmatched]), min_count))
-                least = min(least, self._at_least(owners, *unmatched) or min_count)
-        if 0 < most < min_count:
-            return Difference(most)
-        return Difference(least, is_certain=False) if least < min_count else None
+                upper_bound = min(upper_bound, _count(np.concatenate([owners, *unmatched]), min_count))
+                lower_bound = min(lower_bound, self._at_least(owners, *unmatched) or min_count)
+
+        if 0 < upper_bound < min_count:
+            return Difference(upper_bound)
+        return Difference(lower_bound, is_certain=False) if lower_bound < min_count else None
 
     def _at_least(self, changed: Ids, one: Ids, other: Ids) -> int:
         """Return a lower bound on the persons who differ, by assuming that as many unmatched rows as possible are

@@ -305,14 +305,17 @@ def _misfits(entry: AnalysisSpec, table: TableSpec) -> Iterator[str]:
 
 
 def _type_misfits(entry: AnalysisSpec, columns: Mapping[str, ColumnSpec]) -> Iterator[str]:
+    """Yield a problem for each field of an analysis that names a column of the wrong type."""
     if entry.by is not None and columns[entry.by].is_number:
         yield f"by must be a column of type Category; declare the values of '{entry.by}'"
+
     numeric_fields = {"time": entry.time, "exposure": entry.exposure}
     binary_fields = {"event": entry.event}
     if entry.family is Family.GAUSSIAN:
         numeric_fields["outcome"] = entry.outcome
     else:
         binary_fields["outcome"] = entry.outcome
+
     for field, name in numeric_fields.items():
         if name is not None and not columns[name].is_number:
             yield f"{field} must be a column of type Number, and '{name}' is a category"
@@ -330,6 +333,7 @@ def _median_misfits(entry: AnalysisSpec, variables: list[ColumnSpec]) -> Iterato
 
 
 def _time_misfits(entry: AnalysisSpec, columns: Mapping[str, ColumnSpec]) -> Iterator[str]:
+    """Yield a problem for each of `times` that is beyond the max of the time column, or no multiple of the step."""
     longest = None if entry.time is None else columns[entry.time].max
     if longest is None:
         return
@@ -339,6 +343,7 @@ def _time_misfits(entry: AnalysisSpec, columns: Mapping[str, ColumnSpec]) -> Ite
 
 
 def _model_misfits(entry: AnalysisSpec, table: TableSpec, columns: Mapping[str, ColumnSpec]) -> Iterator[str]:
+    """Yield the problems of an analysis's terms, errors, weights and baseline."""
     if entry.is_regression:
         yield from model_terms.faults(entry.terms or (), columns)
     if entry.errors is Errors.CLUSTERED and table.person is None:
@@ -354,9 +359,9 @@ def _model_misfits(entry: AnalysisSpec, table: TableSpec, columns: Mapping[str, 
 def _excesses(entry: AnalysisSpec, columns: Mapping[str, ColumnSpec], variables: list[ColumnSpec]) -> Iterator[str]:
     """Yield the ways in which an analysis is too large for its answers to fit into one message."""
     group_values = None if entry.by is None else columns[entry.by].values
-    groups = len(group_values) if group_values else 1
-    numbers = sum(column.is_number for column in variables)
-    values = sum(len(column.values or ()) for column in variables)
+    group_count = len(group_values) if group_values else 1
+    number_count = sum(column.is_number for column in variables)
+    value_count = sum(len(column.values or ()) for column in variables)
     match entry.type:
         case AnalysisType.GLM | AnalysisType.COX:
             parsed = [model_terms.factors_of(term, columns) for term in entry.terms or ()]
@@ -364,23 +369,25 @@ def _excesses(entry: AnalysisSpec, columns: Mapping[str, ColumnSpec], variables:
             if not 0 < terms <= MAX_TERMS:
                 yield f"it has {terms} terms with the values of its categories, and 1 to {MAX_TERMS} are allowed"
         case AnalysisType.KAPLAN_MEIER if entry.time is not None:
-            most = _MAX_WEIGHTED_TIME_CELLS if entry.weights else MAX_TIME_CELLS
+            limit = _MAX_WEIGHTED_TIME_CELLS if entry.weights else MAX_TIME_CELLS
             if columns[entry.time].max is None:
                 yield f"the column '{entry.time}' needs a max, up to which sites count events"
-            elif (cells := groups * time_cells(columns[entry.time], entry.step_of_time)) > most:
-                yield f"its groups have {cells} steps of time, and {most} are allowed; raise timeStep"
+            elif (cells := group_count * time_cells(columns[entry.time], entry.step_of_time)) > limit:
+                yield f"its groups have {cells} steps of time, and {limit} are allowed; raise timeStep"
         case AnalysisType.BOOSTED_TREES:
             nodes = 1 << (entry.depth - 1)
-            most = min(MAX_WORDS // (_COUNTS_PER_BIN * _FEWEST_BINS * nodes), MAX_COLUMNS)
-            if not 0 < numbers + values <= most:
+            limit = min(MAX_WORDS // (_COUNTS_PER_BIN * _FEWEST_BINS * nodes), MAX_COLUMNS)
+            features = number_count + value_count
+            if not 0 < features <= limit:
                 yield (
-                    f"it has {numbers + values} features with the values of its categories, and 1 to {most} are "
+                    f"it has {features} features with the values of its categories, and 1 to {limit} are "
                     f"allowed with maxDepth {entry.depth}"
                 )
         case AnalysisType.TABLE:
-            words = groups * (44 * numbers + values + len(variables) + 1)
-            weighted_words = groups * (320 * numbers + 42 * (values + len(variables)))
-            medians = (groups + 1) * len(entry.medians or ())
+            # Estimate the length of a site's answer. Numeric columns need far more words than categories.
+            words = group_count * (44 * number_count + value_count + len(variables) + 1)
+            weighted_words = group_count * (320 * number_count + 42 * (value_count + len(variables)))
+            medians = (group_count + 1) * len(entry.medians or ())
             if words > MAX_WORDS:
                 yield "it has too many cells; name fewer columns, or divide it into several analyses"
             elif entry.weights and weighted_words > MAX_WORDS:
@@ -403,22 +410,22 @@ _FIELDS: Mapping[AnalysisType, tuple[tuple[str, ...], tuple[str, ...]]] = {
 
 
 def _fields_fit(kind: AnalysisType) -> Constraint:
-    """The constraint that analyses of this type have their required fields, and none of another type."""
+    """Return the constraint that analyses of this type have their required fields, and none of another type."""
     required, optional = _FIELDS[kind]
     all_fields = {field for needed, allowed in _FIELDS.values() for field in (*needed, *allowed)}
-    others = sorted(all_fields - {*required, *optional})
+    forbidden = sorted(all_fields - {*required, *optional})
 
     def holds(spec: Json) -> bool:
         entries = (entry for entry in spec.get("analyses", ()) if entry["type"] == kind)
-        return all(entry.keys() >= set(required) and entry.keys().isdisjoint(others) for entry in entries)
+        return all(entry.keys() >= set(required) and entry.keys().isdisjoint(forbidden) for entry in entries)
 
-    needs = f"needs {', '.join(required)}, and " if required else ""
-    tests = [f"has(a.{field})" for field in required] + [f"!has(a.{field})" for field in others]
+    required_text = f"needs {', '.join(required)}, and " if required else ""
+    cel_tests = [f"has(a.{field})" for field in required] + [f"!has(a.{field})" for field in forbidden]
     return Constraint(
         path=("spec",),
-        message=f"an analysis of type {kind} {needs}may have only these optional fields: {', '.join(optional)}",
+        message=f"an analysis of type {kind} {required_text}may have only these optional fields: {', '.join(optional)}",
         holds=holds,
-        cel=f"!has(self.analyses) || self.analyses.all(a, a.type != '{kind}' || ({' && '.join(tests)}))",
+        cel=f"!has(self.analyses) || self.analyses.all(a, a.type != '{kind}' || ({' && '.join(cel_tests)}))",
     )
 
 

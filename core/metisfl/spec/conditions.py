@@ -161,6 +161,7 @@ def _literal(field: Place, value: str | int | bool) -> str:
 
 
 def _and(*operands: str) -> str:
+    """Join CEL expressions with `&&`, leaving out `true`, and putting disjunctions in parentheses."""
     terms = []
     for cel in operands:
         if cel != "true":

@@ -104,14 +104,15 @@ def _both(old: Json, new: Json, path: tuple[str, ...]) -> Iterator[tuple[Json, J
     if not path:
         yield old, new
         return
+
     key = path[0]
     rest = path[1:]
     if key.endswith("[]"):
         name = key.removesuffix("[]")
-        after = {each["name"]: each for each in new.get(name, ())}
-        for each in old.get(name, ()):
-            if each["name"] in after:
-                yield from _both(each, after[each["name"]], rest)
+        new_by_name = {entry["name"]: entry for entry in new.get(name, ())}
+        for entry in old.get(name, ()):
+            if entry["name"] in new_by_name:
+                yield from _both(entry, new_by_name[entry["name"]], rest)
     else:
         yield from _both(old.get(key) or {}, new.get(key) or {}, rest)
 

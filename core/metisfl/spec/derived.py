@@ -88,34 +88,38 @@ class Recipe(SpecModel):
     def formulas(self) -> dict[str, Node]:
         """The parsed expression of each derived column, in their order."""
         types = _types(self.table.columns)
-        found: dict[str, Node] = {}
-        taken = {comparable(name) for name in (*types, self.table.person or "")}
-        for index, each in enumerate(self.derived or ()):
-            if comparable(each.name) in taken:
-                raise _broken(f"derived[{index}].name", f"there already is a column '{each.name}'; choose another name")
+        formulas: dict[str, Node] = {}
+        taken_names = {comparable(name) for name in (*types, self.table.person or "")}
+        for index, column in enumerate(self.derived or ()):
+            if comparable(column.name) in taken_names:
+                problem = f"there already is a column '{column.name}'; choose another name"
+                raise _broken(f"derived[{index}].name", problem)
             try:
-                found[each.name] = parse_value(each.value, types, each.values)
+                formulas[column.name] = parse_value(column.value, types, column.values)
             except ExpressionError as error:
                 raise _broken(f"derived[{index}].value", error) from None
-            types[each.name] = found[each.name].type
-            taken.add(comparable(each.name))
-        size = sum(formula.size + len(formula.constants) for formula in found.values())
+            types[column.name] = formulas[column.name].type
+            taken_names.add(comparable(column.name))
+
+        size = sum(formula.size + len(formula.constants) for formula in formulas.values())
         if size > MAX_OPERATIONS:
             raise _broken("derived", f"the expressions have {size} operations, and {MAX_OPERATIONS} are allowed")
-        return found
+        return formulas
 
     @cached_property
     def columns(self) -> dict[str, ColumnSpec]:
         """The columns of the files and the derived ones, by name, also if they are auxiliary."""
         columns = {column.name: column for column in self.table.columns}
-        for index, each in enumerate(self.derived or ()):
-            kind = self.formulas[each.name].type.kind
-            fields = each.model_dump(exclude={"value"}, exclude_none=True)
-            if kind in (Kind.CATEGORY, Kind.DATE) and (each.min or each.max):
-                raise _broken(f"derived[{index}]", f"'{each.name}' is {kind}, and has no min or max")
+        for index, derived in enumerate(self.derived or ()):
+            kind = self.formulas[derived.name].type.kind
+            fields = derived.model_dump(exclude={"value"}, exclude_none=True)
+            if kind in (Kind.CATEGORY, Kind.DATE) and (derived.min or derived.max):
+                raise _broken(f"derived[{index}]", f"'{derived.name}' is {kind}, and has no min or max")
+
             bounds = {"min": "0", "max": "1"} if kind is Kind.CONDITION else {}
-            declared = {Kind.CATEGORY: ColumnType.CATEGORY, Kind.DATE: ColumnType.DATE}.get(kind, ColumnType.NUMBER)
-            columns[each.name] = _validated(ColumnSpec, f"derived[{index}]", {**bounds, **fields, "type": declared})
+            column_type = {Kind.CATEGORY: ColumnType.CATEGORY, Kind.DATE: ColumnType.DATE}.get(kind, ColumnType.NUMBER)
+            declaration = {**bounds, **fields, "type": column_type}
+            columns[derived.name] = _validated(ColumnSpec, f"derived[{index}]", declaration)
         return columns
 
     @cached_property
@@ -248,16 +252,17 @@ def _slopes(node: Node, derived: Mapping[str, dict[str, float]]) -> dict[str, fl
         return derived.get(node.text, {node.text: 1.0})
     if node.type.kind in (Kind.CONDITION, Kind.CATEGORY):
         return {}
-    parts = [_slopes(each, derived) for each in node.arguments]
-    names = {name for part in parts for name in part}
+
+    argument_slopes = [_slopes(argument, derived) for argument in node.arguments]
+    names = {name for by_column in argument_slopes for name in by_column}
     if node.operation in ("if", "min", "max", "abs", "negative", "same", "+", "-"):
         slopes = {}
         for name in names:
-            of_arguments = [part.get(name, 0) for part in parts]
-            slopes[name] = sum(of_arguments) if node.operation in ("+", "-") else max(of_arguments)
+            column_slopes = [by_column.get(name, 0) for by_column in argument_slopes]
+            slopes[name] = sum(column_slopes) if node.operation in ("+", "-") else max(column_slopes)
         return slopes
     factor = _constant_factor(node)
-    return {name: parts[0].get(name, 1) * factor for name in names}
+    return {name: argument_slopes[0].get(name, 1) * factor for name in names}
 
 
 def _constant_factor(node: Node) -> float:

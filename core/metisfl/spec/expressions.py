@@ -169,9 +169,10 @@ class _Parser:
         return ExpressionError(self._text, position, f"{first_sentence}; {hint}")
 
     def _check_depth(self) -> None:
+        """Raise ExpressionError if the expression is nested more than MAX_DEPTH levels deep."""
         level: list[ast.AST] = [self.root]
         for _ in range(MAX_DEPTH):
-            level = [child for each in level for child in ast.iter_child_nodes(each) if isinstance(child, ast.expr)]
+            level = [child for node in level for child in ast.iter_child_nodes(node) if isinstance(child, ast.expr)]
         if level:
             self._refuse(level[0], f"an expression may be nested {MAX_DEPTH} levels deep; use a derived column")
 
@@ -240,34 +241,38 @@ class _Parser:
     def category(self, at: ast.expr, values: tuple[str, ...], ruled_out: _Values = frozenset()) -> Node:
         """Read an expression whose results are among `values`. `ruled_out`: the values of categories that the
         conditions around it exclude."""
-        own = Type(Kind.CATEGORY, values)
+        result_type = Type(Kind.CATEGORY, values)
         match at:
             case ast.IfExp(test, body, orelse):
                 condition = self._condition(test)
-                first = self.category(body, values, ruled_out | _ruled_out(condition, holds=True))
-                second = self.category(orelse, values, ruled_out | _ruled_out(condition, holds=False))
-                return self._node(at, "if", own, condition, first, second)
+                if_true = self.category(body, values, ruled_out | _ruled_out(condition, holds=True))
+                if_false = self.category(orelse, values, ruled_out | _ruled_out(condition, holds=False))
+                return self._node(at, "if", result_type, condition, if_true, if_false)
             case ast.Constant(value) if value is not None:
-                return self._node(at, "constant", own, constants=[self._constant(at, own)])
+                return self._node(at, "constant", result_type, constants=[self._constant(at, result_type)])
             case ast.Call(ast.Name("cut"), arguments, []):
-                return self._cut(at, arguments, own)
+                return self._cut(at, arguments, result_type)
+
+        # Any other expression must be a category, a missing value, or a condition that chooses between two values.
         node = self._any(at)
         if node.type.kind is Kind.CATEGORY:
-            possible = [each for each in node.type.values if (node.text, each) not in ruled_out]
-            others = [each for each in possible if each not in values]
-            if others:
-                self._refuse(at, f"it can be {others[0]!r}, which is not among the values of the derived column")
+            possible = [label for label in node.type.values if (node.text, label) not in ruled_out]
+            undeclared = [label for label in possible if label not in values]
+            if undeclared:
+                self._refuse(at, f"it can be {undeclared[0]!r}, which is not among the values of the derived column")
             return self._recoded(at, node, values)
+
         is_condition = node.type.kind is Kind.CONDITION
         names_false_and_true = is_condition and len(values) == 2
         if node.type.kind is not Kind.MISSING and not names_false_and_true:
             self._refuse(at, "a column with values needs cut(), its values in if-else, or a condition and two values")
         if is_condition and values[0].lower() in _TRUE and values[1].lower() in _FALSE:
             self._refuse(at, f"the first of the values is for false, so {values[0]!r} must be the second; swap them")
-        return self._node(at, "same", own, node)
+        return self._node(at, "same", result_type, node)
 
     def _cut(self, at: ast.expr, arguments: Sequence[ast.expr], category: Type) -> Node:
-        cuts = [self._constant(each, Type(Kind.NUMBER)) for each in arguments[1:]]
+        """Convert `cut(value, limits…)` to a node. Its limits must make one group for each value of `category`."""
+        cuts = [self._constant(limit, Type(Kind.NUMBER)) for limit in arguments[1:]]
         if not cuts or any(low >= high for low, high in pairwise(cuts)):
             self._refuse(at, "cut takes a numeric value and ascending limits, such as cut(size, 20, 50)")
         groups = len(cuts) + 1
@@ -329,42 +334,50 @@ class _Parser:
         return f"did you mean {spelling}?"
 
     def _constant(self, at: ast.expr, like: Type) -> float:
-        """Read a literal as a value of this type."""
-        negative = isinstance(at, ast.UnaryOp) and isinstance(at.op, ast.USub)
-        literal = at.operand if isinstance(at, ast.UnaryOp) and negative else at
+        """Read a literal as a value of the type `like`, and return the number that stands for it.
+
+        That is the index of a category's value, the day of a date, or the number itself.
+        """
+        is_negated = isinstance(at, ast.UnaryOp) and isinstance(at.op, ast.USub)
+        literal = at.operand if isinstance(at, ast.UnaryOp) and is_negated else at
         if not isinstance(literal, ast.Constant):
             self._refuse(at, "a constant is needed here")
         value = literal.value
         if value is None:
             self._refuse(at, "write missing(COLUMN) to test for a missing value")
-        quoted = value if isinstance(value, str) and not negative else None
+
+        quoted_text = value if isinstance(value, str) and not is_negated else None
         if like.kind is Kind.CATEGORY:
-            text = self.source(at) if quoted is None else quoted
+            text = self.source(at) if quoted_text is None else quoted_text
             if text not in like.values:
                 self._refuse(at, f"{text!r} is none of the values {listed(map(repr, like.values), 10)}")
             return like.values.index(text)
         if like.kind is Kind.DATE:
             try:
-                return day_of(datetime.date.fromisoformat(quoted or ""))
+                return day_of(datetime.date.fromisoformat(quoted_text or ""))
             except ValueError:
                 self._refuse(at, "a date is needed, in quotes, such as '2020-12-31'")
         if not isinstance(value, int | float) or not abs(value) < 1e300:
             self._refuse(at, "a finite number is needed, without quotes")
-        return -float(value) if negative else float(value)
+        return -float(value) if is_negated else float(value)
 
     def _alike(self, parts: Sequence[ast.expr]) -> tuple[Kind, list[Node]]:
-        """Read parts that must all be numbers, or all be dates. Among dates, a text is a date."""
+        """Read parts that must all be numbers, or all be dates. Among dates, a text is a date.
+
+        Returns their common kind, and a node for each part.
+        """
         allowed = (Kind.NUMBER, Kind.CONDITION, Kind.DATE, Kind.MISSING)
-        nodes = {each: self.typed(each, *allowed) for each in parts if not _is_text(each)}
+        nodes = {part: self.typed(part, *allowed) for part in parts if not _is_text(part)}
         kinds = {node.type.kind for node in nodes.values()} - {Kind.MISSING}
         if Kind.DATE in kinds:
-            for each in parts:
-                if each not in nodes or nodes[each].type.kind not in (Kind.DATE, Kind.MISSING):
-                    nodes[each] = self._literal(each, Type(Kind.DATE))
-            return Kind.DATE, [nodes[each] for each in parts]
-        found = [nodes.get(each) or self._any(each) for each in parts]
+            for part in parts:
+                if part not in nodes or nodes[part].type.kind not in (Kind.DATE, Kind.MISSING):
+                    nodes[part] = self._literal(part, Type(Kind.DATE))
+            return Kind.DATE, [nodes[part] for part in parts]
+
+        number_nodes = [nodes.get(part) or self._any(part) for part in parts]
         kind = Kind.CONDITION if kinds == {Kind.CONDITION} else Kind.NUMBER
-        return kind, found
+        return kind, number_nodes
 
     def _literal(self, at: ast.expr, like: Type) -> Node:
         if like.kind is Kind.DATE and not _is_text(at):
@@ -372,17 +385,19 @@ class _Parser:
         return self._node(at, "constant", like, constants=[self._constant(at, like)])
 
     def _arithmetic(self, at: ast.expr, operation: str, left: ast.expr, right: ast.expr) -> Node:
+        """Convert a binary operation to a node. Only `+` and `-` accept dates."""
         if operation not in ("+", "-"):
             return self._node(at, operation, Kind.NUMBER, self._number(left), self._number(right))
+
         first = self._summand(left)
         second = self._summand(right)
         # With a subtracted date counted as -1, a total of 0 is a number, and a total of 1 is a date.
-        dates = int(first.type.kind is Kind.DATE)
+        date_balance = int(first.type.kind is Kind.DATE)
         if second.type.kind is Kind.DATE:
-            dates += 1 if operation == "+" else -1
-        if dates not in (0, 1):
+            date_balance += 1 if operation == "+" else -1
+        if date_balance not in (0, 1):
             self._refuse(at, "a date can be subtracted from a date, or be moved by a number of days")
-        return self._node(at, operation, Kind.DATE if dates else Kind.NUMBER, first, second)
+        return self._node(at, operation, Kind.DATE if date_balance else Kind.NUMBER, first, second)
 
     def _summand(self, at: ast.expr) -> Node:
         if _is_text(at):
@@ -404,18 +419,26 @@ class _Parser:
         operation = _COMPARISONS.get(type(operator))
         if operation is None:
             self._refuse(at, _ADVICE[type(operator)])
-        nodes = {each: self._any(each) for each in (left, right) if not _is_text(each)}
+
+        nodes = {operand: self._any(operand) for operand in (left, right) if not _is_text(operand)}
         # The type of a column decides what a constant means.
-        like = next((each.type for each in nodes.values() if each.type.kind in (Kind.CATEGORY, Kind.DATE)), None)
-        if like is not None and like.kind is Kind.CATEGORY and operation not in ("==", "!="):
+        deciding_types = (node.type for node in nodes.values() if node.type.kind in (Kind.CATEGORY, Kind.DATE))
+        column_type = next(deciding_types, None)
+        if column_type is not None and column_type.kind is Kind.CATEGORY and operation not in ("==", "!="):
             self._refuse(at, "the values of a category have no order; write COLUMN in ('a', 'b')")
+
+        # Convert both sides to that type.
         sides = []
-        for each in (left, right):
-            side = nodes.get(each)
-            if side is None or side.type.kind is Kind.MISSING or (like is not None and side.type.kind != like.kind):
-                side = self._literal(each, like or Type(Kind.NUMBER))
-            elif like is not None and side.type != like:
-                side = self._recoded(each, side, like.values)
+        for operand in (left, right):
+            side = nodes.get(operand)
+            if (
+                side is None
+                or side.type.kind is Kind.MISSING
+                or (column_type is not None and side.type.kind != column_type.kind)
+            ):
+                side = self._literal(operand, column_type or Type(Kind.NUMBER))
+            elif column_type is not None and side.type != column_type:
+                side = self._recoded(operand, side, column_type.values)
             sides.append(side)
         return self._node(at, operation, Kind.CONDITION, *sides)
 
@@ -425,14 +448,16 @@ class _Parser:
             self._refuse(at, f"there is no such function; there are {', '.join(_FUNCTIONS)}")
         if name == "cut":
             self._refuse(at, "cut makes a category, so it must be the value of a derived column that has `values`")
+
         if name in ("min", "max"):
             if len(arguments) < 2:
                 self._refuse(at, f"{name} takes two or more values of one row; no function looks at other rows")
             kind, nodes = self._alike(arguments)
-            constants = [each for each, node in zip(arguments, nodes, strict=True) if not node.columns]
+            constants = [argument for argument, node in zip(arguments, nodes, strict=True) if not node.columns]
             if len(constants) > 1:
                 self._refuse(constants[1], f"{name} takes one constant; write numbers without commas, as in 1000.5")
             return self._node(at, name, kind, *nodes)
+
         if len(arguments) != 1:
             self._refuse(at, f"{name} takes one argument")
         if name == "missing":
@@ -441,24 +466,24 @@ class _Parser:
 
 
 def _ruled_out(condition: Node, *, holds: bool) -> _Values:
-    """Return the category values that a row cannot have if the condition is true, or with `holds` false, if it is
-    false.
-    """
+    """Return the category values that a row cannot have if the condition's result is `holds`."""
     operation = condition.operation
     arguments = condition.arguments
     if operation == "not":
         return _ruled_out(arguments[0], holds=not holds)
     if operation in ("and", "or"):
-        first, *others = (_ruled_out(each, holds=holds) for each in arguments)
+        first, *others = (_ruled_out(part, holds=holds) for part in arguments)
         is_known_of_each_part = holds == (operation == "and")
         return first.union(*others) if is_known_of_each_part else first.intersection(*others)
-    columns = [each for each in arguments if each.operation != "constant"]
-    if operation not in ("==", "!=", "in") or [each.operation for each in columns] != ["column"]:
+
+    # Only a comparison of one column with constants rules out values.
+    columns = [part for part in arguments if part.operation != "constant"]
+    if operation not in ("==", "!=", "in") or [part.operation for part in columns] != ["column"]:
         return frozenset()
     (column,) = columns
-    named = {index for each in condition.walk() for index in each.constants}
+    named_indices = {index for part in condition.walk() for index in part.constants}
     has_named_value = holds == (operation != "!=")
-    excluded = [value for index, value in enumerate(column.type.values) if (index in named) != has_named_value]
+    excluded = [value for index, value in enumerate(column.type.values) if (index in named_indices) != has_named_value]
     return frozenset((column.text, value) for value in excluded)
 
 

@@ -30,11 +30,12 @@ def shown_value(path: str, value: str) -> str:
 
 
 def _leaves(path: str, value: Any) -> Iterator[tuple[str, str]]:
+    """Yield the dotted path and the text of each value below `path`. A list of objects is treated as a mapping."""
     if isinstance(value, list) and all(isinstance(entry, dict) for entry in value):
         value = _by_name_or_index(value)
     if isinstance(value, dict):
-        for key, each in value.items():
-            yield from _leaves(f"{path}.{key}" if path else key, each)
+        for key, child in value.items():
+            yield from _leaves(f"{path}.{key}" if path else key, child)
     else:
         yield path, value if isinstance(value, str) else json.dumps(value)
 

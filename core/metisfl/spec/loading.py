@@ -135,16 +135,18 @@ def _the_federation(documents: list[Any]) -> dict[str, Any]:
 
 
 def _what_was_found(documents: list[Any]) -> str:
+    """Describe what a file contains instead of a federation, as the end of a message, with its leading punctuation."""
     objects = [document for document in documents if document is not None]
     if not objects:
         return ": it is empty"
     if not all(isinstance(document, dict) for document in objects):
         return "; a Kubernetes object is a mapping with apiVersion, kind, metadata and spec"
+
     kinds = [document.get("kind") for document in objects]
     if None in kinds and len(kinds) == 1:
-        meant = closest("kind", (str(key) for key in objects[0]))
-        if meant:
-            return f"; 'kind' is missing; did you misspell it as {meant!r}?"
+        misspelt_key = closest("kind", (str(key) for key in objects[0]))
+        if misspelt_key:
+            return f"; 'kind' is missing; did you misspell it as {misspelt_key!r}?"
         return "; 'kind' is missing"
     advice = f"; write it {KIND}" if closest(KIND, map(str, kinds)) else ""
     return f"; kinds found: {', '.join(shown(kind) for kind in kinds)}{advice}"

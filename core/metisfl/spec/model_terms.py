@@ -68,25 +68,27 @@ def width_of(factors: Factors, declared: Mapping[str, ColumnSpec]) -> int:
 def faults(terms: Sequence[str], declared: Mapping[str, ColumnSpec]) -> Iterator[str]:
     """Yield the problems of a regression's terms. All their columns must be in `declared`."""
     parsed = [factors_of(term, declared) for term in terms]
-    seen = set[frozenset[str]]()
+    earlier_columns = set[frozenset[str]]()
     for term, factors in zip(terms, parsed, strict=True):
         columns = frozenset(each.column for each in factors)
-        if len(columns) < len(factors) or (len(factors) == 1 and columns in seen):
+        if len(columns) < len(factors) or (len(factors) == 1 and columns in earlier_columns):
             yield f"it uses the column '{factors[0].column}' twice"
-        elif columns in seen:
+        elif columns in earlier_columns:
             yield f"'{term}' has the same columns as an earlier interaction"
-        seen.add(columns)
+        earlier_columns.add(columns)
+
         if len(factors) > _MAX_FACTORS:
             yield f"'{term}' has {len(factors)} columns, and an interaction may have {_MAX_FACTORS}"
         for factor in factors:
             yield from _spline_faults(term, factor, declared[factor.column])
             # Without that term, R and patsy use another coding, so the same formula would mean another model.
-            rest = set(factors) - {factor}
-            if rest and not declared[factor.column].is_number and rest not in map(set, parsed):
+            other_factors = set(factors) - {factor}
+            if other_factors and not declared[factor.column].is_number and other_factors not in map(set, parsed):
                 yield f"'{term}' compares the values of '{factor.column}', so terms also need it without that column"
 
 
 def _spline_faults(term: str, factor: Factor, column: ColumnSpec) -> Iterator[str]:
+    """Yield the problems of a spline's column and knots. A factor without knots has none."""
     knots = factor.knots
     if not knots:
         return

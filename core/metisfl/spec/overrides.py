@@ -23,6 +23,8 @@ def apply_override(spec: dict[str, Any], override: str, schema: Any) -> None:
     keys = path.removeprefix("spec.").split(".")
     if not separator or not all(keys):
         raise SpecError([f"--set {override}: expected path=value, such as termination.maxRounds=3"])
+
+    # Walk to the object that holds the value, and create missing objects on the way.
     target: Any = spec
     walked: list[str | int] = []
     for key in keys[:-1]:
@@ -32,12 +34,14 @@ def apply_override(spec: dict[str, Any], override: str, schema: Any) -> None:
         if isinstance(target, dict) and target.get(step) is None:
             target[step] = {}
         target = target[step]
+
     _require_field(schema, walked, keys[-1], override)
-    last = _step(target, keys[-1], override)
-    target[last] = text if type_at(schema, [*walked, last]) is str else _value(text, override)
+    last_step = _step(target, keys[-1], override)
+    target[last_step] = text if type_at(schema, [*walked, last_step]) is str else _value(text, override)
 
 
 def _require_field(schema: Any, parent: Sequence[str | int], key: str, override: str) -> None:
+    """Raise SpecError, with suggestions, if the object at the path `parent` is a model without the field `key`."""
     model = model_at(schema, parent)
     if model is None or key in keys_of(model):
         return
@@ -63,15 +67,21 @@ def _resembles(key: str, name: str) -> bool:
 
 
 def _step(target: Any, key: str, override: str) -> str | int:
+    """Return the key or index in `target` that one part of an override's path means. Raises SpecError if there is none.
+
+    An entry of a list is found by its name, or else by its index.
+    """
     if isinstance(target, dict):
         return key
     if not isinstance(target, list):
         raise SpecError([f"--set {override}: nothing named '{key}' can be set inside a single value"])
+
     for index, entry in enumerate(target):
         if isinstance(entry, dict) and entry.get("name") == key:
             return index
     if key.isdecimal() and int(key) < len(target):
         return int(key)
+
     names = [str(entry["name"]) for entry in target if isinstance(entry, dict) and "name" in entry]
     known = f"; there are: {', '.join(names)}" if names else ""
     raise SpecError([f"--set {override}: the list of {len(target)} has no entry '{key}'{known}"])

@@ -44,6 +44,7 @@ def field_paths(root: Any) -> Iterator[tuple[str, ...]]:
 
 
 def _step(current: Any, part: str | int) -> Any | None:
+    """Return the type of the field, item or value `part` within the type `current`, or None if there is none."""
     if _is_model(current):
         for name, field in current.model_fields.items():
             if part == (field.alias or name):
@@ -58,6 +59,7 @@ def _step(current: Any, part: str | int) -> Any | None:
 
 
 def _unwrapped(annotation: Any) -> Any | None:
+    """Return a type without `Annotated` and `| None`. Returns None for a union of several other types."""
     while True:
         origin = get_origin(annotation)
         if origin is Annotated:

@@ -138,6 +138,7 @@ def _wanted_text(pattern: str, value: str) -> str:
 
 
 def _known_fields(location: tuple[int | str, ...], root: type[Any]) -> str:
+    """Return advice on an unknown field: where it would be valid, and a similar field or else all allowed ones."""
     model = model_at(root, location[:-1])
     known = keys_of(model) if model else []
     meant = closest(str(location[-1]), known)
@@ -148,12 +149,12 @@ def _known_fields(location: tuple[int | str, ...], root: type[Any]) -> str:
 
 
 def _other_parents(location: tuple[int | str, ...], root: type[Any], siblings: Iterable[str]) -> list[str]:
-    """The objects that would accept an unknown field if it were indented more or less."""
+    """Return the paths of the objects that would accept an unknown field if it were indented more or less."""
     *parent, key = location
-    outer = [parent[:length] for length in range(len(parent))]
-    inner = [[*parent, sibling, *index] for sibling in siblings for index in ((), (0,))]
+    less_indented = [parent[:length] for length in range(len(parent))]
+    more_indented = [[*parent, sibling, *index] for sibling in siblings for index in ((), (0,))]
     parents = []
-    for path in (*outer, *inner):
+    for path in (*less_indented, *more_indented):
         model = model_at(root, path)
         if model and key in keys_of(model):
             parents.append(path_text(path) if path else "the top level")
@@ -171,18 +172,20 @@ def _wrong_type(kind: str, value: object, typed: str | None) -> str:
     """Describe a value of the wrong type. `typed`: the value as it is in the file, if it has no quotes there."""
     wanted = _WANTED_TYPES[kind]
     if isinstance(value, (Mapping, list)) or (value is None and not typed):
-        text = f"{shown(value)} where {wanted} is needed"
+        problem = f"{shown(value)} where {wanted} is needed"
     else:
         written = shown(value) if typed is None or isinstance(value, str) else _cut(typed)
-        text = f"{written} is {_type_name(value)} where {wanted} is needed"
+        problem = f"{written} is {_type_name(value)} where {wanted} is needed"
+
+    # Add advice if another way to write the value would give the right type.
     if kind == "string_type" and typed is not None:
-        return f'{text}; write it in quotes: "{_cut(typed)}"'
+        return f'{problem}; write it in quotes: "{_cut(typed)}"'
     if kind == "string_type" and isinstance(value, (bool, int, float)):
-        return f'{text}; write it in quotes: "{_as_text(value)}"'
+        return f'{problem}; write it in quotes: "{_as_text(value)}"'
     if kind == "int_type" and isinstance(value, str) and type(number := kubectl_value(value)) is int:
         how = "without quotes" if typed is None else "in digits"
-        return f"{text}; write it {how}: {number}"
-    return text
+        return f"{problem}; write it {how}: {number}"
+    return problem
 
 
 def _type_name(value: object) -> str:

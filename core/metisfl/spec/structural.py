@@ -48,6 +48,7 @@ class _Described(GenerateJsonSchema):
     """
 
     def model_schema(self, schema: ModelSchema) -> JsonSchemaValue:
+        """Return a model's schema, with the docstring of each field as its description."""
         result = super().model_schema(schema)
         model = schema["cls"]
         own_classes = model.__mro__[: model.__mro__.index(BaseModel)]

@@ -71,19 +71,20 @@ def propensity_model(entry: AnalysisSpec, analyses: Sequence[AnalysisSpec]) -> A
 
 
 def weights_problems(entry: AnalysisSpec, analyses: Sequence[AnalysisSpec], *, masked: bool) -> Iterator[str]:
+    """Yield a problem if the analysis that `weights.from` names cannot provide this analysis's weights."""
     if entry.weights is None:
         return
     model = propensity_model(entry, analyses)
-    start = f"analysis '{entry.name}': weights.from"
+    subject = f"analysis '{entry.name}': weights.from"
     if model is None or model.type is not AnalysisType.GLM or model.family is not Family.BINOMIAL:
-        yield f"{start} must name an earlier Glm with family Binomial, and '{entry.weights.from_}' is not one"
+        yield f"{subject} must name an earlier Glm with family Binomial, and '{entry.weights.from_}' is not one"
     elif model.weights is not None:
-        yield f"{start} must name a model without weights, and '{model.name}' has them"
+        yield f"{subject} must name a model without weights, and '{model.name}' has them"
     elif model.where != entry.where:
-        yield f"{start} names '{model.name}', which has other rows; give both the same where"
+        yield f"{subject} names '{model.name}', which has other rows; give both the same where"
     elif masked and entry.type is AnalysisType.KAPLAN_MEIER and model.sites is Sites.INTERCEPTS:
         yield (
-            f"{start} names '{model.name}', whose site intercepts the masks must hide, but the sums of a curve have "
+            f"{subject} names '{model.name}', whose site intercepts the masks must hide, but the sums of a curve have "
             "the weights of single rows; use a Cox model, or weights from a model without site intercepts"
         )
 
@@ -93,10 +94,10 @@ def unequal_times(analyses: Sequence[AnalysisSpec], table: TableSpec) -> Iterato
 
     Each result keeps `minCount` events between its own times, but comparing two results could reveal fewer.
     """
-    first: dict[str | None, AnalysisSpec] = {}
+    first_by_time: dict[str | None, AnalysisSpec] = {}
     for entry in analyses:
         if entry.type is AnalysisType.KAPLAN_MEIER and table.min_count > 1:
-            other = first.setdefault(entry.time, entry)
+            other = first_by_time.setdefault(entry.time, entry)
             if set(map(Decimal, entry.times or ())) != set(map(Decimal, other.times or ())):
                 yield (
                     f"analyses '{other.name}' and '{entry.name}' have different times of '{entry.time}', so their "

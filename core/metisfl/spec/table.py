@@ -232,6 +232,7 @@ def _has_target(table: Json) -> bool:
 
 
 def _is_survival(table: Json) -> bool:
+    """Return whether the target is a time, which has no values, and the event another column with none or two."""
     columns = {column["name"]: column for column in table["columns"]}
     time = columns.get(table.get("target"))
     event = columns.get(table["event"])
@@ -241,6 +242,7 @@ def _is_survival(table: Json) -> bool:
 
 
 def _has_bounds(table: Json) -> bool:
+    """Return whether every numeric input declares its min and max."""
     outcomes = (table.get("target"), table.get("event"))
     for column in table["columns"]:
         is_input = column["name"] not in outcomes and not column.get("auxiliary")

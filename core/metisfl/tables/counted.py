@@ -42,10 +42,11 @@ class Counted:
             values = self.columns[name].take(self.rows)
             present = ~is_missing(values)
             values = values if present.all() else values[present]
-            is_enough = len(values) >= self.table.min_count and (
+
+            are_enough = len(values) >= self.table.min_count and (
                 self.persons is None or self._are_enough(self.rows[present])
             )
-            self._values[name] = values if is_enough else values[:0]
+            self._values[name] = values if are_enough else values[:0]
         return self._values[name]
 
     def sorted_values(self, name: str) -> NDArray[Any]:

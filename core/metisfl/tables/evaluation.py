@@ -152,29 +152,39 @@ class Evaluation:
         for name, formula in self.recipe.formulas.items():
             if name in needed:
                 self._compute(formula, rows, trace)
-        found = self.trace(names, rows)
-        found.conditions |= {place: each for place, each in trace.conditions.items() if place.part == _EXTREME}
-        return found
+
+        result = self.trace(names, rows)
+        result.conditions |= {place: mask for place, mask in trace.conditions.items() if place.part == _EXTREME}
+        return result
 
     def select(self, criteria: Sequence[Node], among: Mask | None = None) -> Selection:
-        left = np.ones(self.size, np.bool_) if among is None else among
+        """Apply the criteria in their order to the rows `among`, by default all.
+
+        `excluded` has the rows that each criterion rejects, followed by those that are left but undecided because of a
+        missing value. It is empty without criteria.
+        """
+        remaining = np.ones(self.size, np.bool_) if among is None else among
         trace = Trace()
         excluded = []
-        unknown = np.zeros(self.size, np.bool_)
+        undecided = np.zeros(self.size, np.bool_)
         for criterion in criteria:
-            values = self._compute(criterion, left, trace)
-            excluded.append(left & (values == 0))
-            left = left & ~excluded[-1]
-            unknown |= np.isnan(values)
-        trace.faults = {place: rows & left for place, rows in trace.faults.items()}
+            values = self._compute(criterion, remaining, trace)
+            excluded.append(remaining & (values == 0))
+            remaining = remaining & ~excluded[-1]
+            undecided |= np.isnan(values)
+
+        # Faults in rows that a criterion has rejected do not matter.
+        trace.faults = {place: rows & remaining for place, rows in trace.faults.items()}
         if criteria:
-            excluded.append(left & unknown)
-        return Selection(kept=left & ~unknown, excluded=excluded, trace=trace)
+            excluded.append(remaining & undecided)
+        return Selection(kept=remaining & ~undecided, excluded=excluded, trace=trace)
 
     def _floats(self, name: str) -> Floats:
+        """Return a column as floats, with NaN for missing values. A derived column is computed once, and cached."""
         if name in self._read:
             values = self._read[name]
             return values if values.dtype.kind == "f" else np.where(values < 0, np.nan, values)
+
         if name not in self._derived:
             # In their order, so that a long chain of columns needs no deep recursion.
             needed = self.recipe.behind([name]) - self._derived.keys()
@@ -192,16 +202,17 @@ class Evaluation:
         declared = self.recipe.columns[name]
         trace = Trace()
         values = self._compute(formula, np.ones(self.size, np.bool_), trace)
+
         low = float(declared.min or -_LARGEST)
         high = float(declared.max or _LARGEST)
         values = _snapped_to_any(values, (low, high))
-        for rows, why in (
+        for rows, problem in (
             (values < low, f"is below its min of {low:g}"),
             (values > high, f"is above its max of {high:g}"),
         ):
-            valid = _without(values, rows, Place(formula, why), rows, trace)
+            within_bound = _without(values, rows, Place(formula, problem), rows, trace)
             if not self._clips:
-                values = valid
+                values = within_bound
         if self._clips:
             values = values.clip(low, high)
         return values, trace
@@ -232,8 +243,8 @@ class Evaluation:
             case "if":
                 test = self._compute(node.arguments[0], rows, trace)
                 branches = zip(node.arguments[1:], (test == 1, test == 0), strict=True)
-                chosen, other = (self._compute(each, rows & own, trace) for each, own in branches)
-                return _unless_missing(np.where(test == 1, chosen, other), test)
+                if_true, if_false = (self._compute(branch, rows & taken, trace) for branch, taken in branches)
+                return _unless_missing(np.where(test == 1, if_true, if_false), test)
             case "missing":
                 # A value that is not valid stays undecided. Otherwise, a criterion would exclude its row unnoticed.
                 inner = Trace(persons=trace.persons)
@@ -241,13 +252,15 @@ class Evaluation:
                 trace.include(inner, rows)
                 return np.where(absent & np.any(list(inner.faults.values()), axis=0), np.nan, absent)
             case "and" | "or":
+                # One true argument decides `or`, and one false argument decides `and`. The opposite changes nothing.
                 decisive = float(node.operation == "or")
                 result = np.full(self.size, float(node.operation == "and"))
-                for each in node.arguments:
-                    values = self._compute(each, rows & (result != decisive), trace)
-                    result = np.where((result == decisive) | (values == 1 - decisive), result, values)
+                for argument in node.arguments:
+                    values = self._compute(argument, rows & (result != decisive), trace)
+                    is_unchanged = (result == decisive) | (values == 1 - decisive)
+                    result = np.where(is_unchanged, result, values)
                 return result
-        return _apply(node, [self._compute(each, rows, trace) for each in node.arguments], rows, trace)
+        return _apply(node, [self._compute(argument, rows, trace) for argument in node.arguments], rows, trace)
 
 
 def _apply(node: Node, arguments: list[Floats], rows: Mask, trace: Trace) -> Floats:
@@ -264,26 +277,33 @@ def _apply(node: Node, arguments: list[Floats], rows: Mask, trace: Trace) -> Flo
             return _unless_missing(np.take(node.constants, np.nan_to_num(first).astype(np.intp)), first)
         case "truth":
             _divide(trace, node, rows, true=first == 1, false=first == 0)
-            wrong = (first != 0) & (first != 1) & ~np.isnan(first)
-            return _without(first, wrong, Place(node, "is used as a condition, and is neither 0 nor 1"), rows, trace)
+            not_binary = (first != 0) & (first != 1) & ~np.isnan(first)
+            fault = Place(node, "is used as a condition, and is neither 0 nor 1")
+            return _without(first, not_binary, fault, rows, trace)
         case "cut":
             groups = _unless_missing(np.searchsorted(node.constants, _snapped_to_any(first, node.constants)), first)
-            _divide(trace, node, rows, **{f"group {at + 1}": groups == at for at in range(len(node.constants) + 1)})
+            rows_by_group = {f"group {index + 1}": groups == index for index in range(len(node.constants) + 1)}
+            _divide(trace, node, rows, **rows_by_group)
             return groups
         case "min" | "max":
             chosen: Floats = reduce(np.minimum if node.operation == "min" else np.maximum, arguments)
-            passed = {f"not argument {at + 1}": np.abs(each - chosen) > 0 for at, each in enumerate(arguments)}
-            _divide(trace, node, rows, **passed)
+            not_chosen = {
+                f"not argument {index + 1}": np.abs(argument - chosen) > 0 for index, argument in enumerate(arguments)
+            }
+            _divide(trace, node, rows, **not_chosen)
             return chosen
         case comparison if comparison in _COMPARISONS:
             return _unless_missing(_COMPARISONS[comparison](_snapped(*arguments), arguments[1]), *arguments)
         case "+" | "-":
             # Terms that cancel give exactly 0, next to which no rounding would be small.
-            arguments = [_snapped(first, arguments[1] if node.operation == "-" else -arguments[1]), arguments[1]]
+            second = arguments[1]
+            cancelling = second if node.operation == "-" else -second
+            arguments = [_snapped(first, cancelling), second]
+
     values = _unless_missing(_NUMERIC[node.operation](*arguments), *arguments)  # NaN ** 0 would be 1.
     if node.operation == "abs":
         _divide(trace, node, rows, negative=first < 0, positive=first > 0)
-    elif node.operation == "*" and any(each.type.kind is Kind.CONDITION for each in node.walk()):
+    elif node.operation == "*" and any(part.type.kind is Kind.CONDITION for part in node.walk()):
         _divide(trace, node, rows, true=np.abs(values) > 0)  # A product of conditions is their conjunction.
     invalid = ~np.isfinite(values) & ~_missing(arguments)
     return _without(values, invalid, Place(node, "is not a finite number"), rows, trace)
@@ -311,15 +331,18 @@ def _extreme(values: Floats, rows: Mask, persons: NDArray[np.intp], most: int) -
         return rows
     values = values[rows]
     owners = persons[rows]
-    sizes = np.bincount(owners, minlength=len(persons))
+    rows_per_person = np.bincount(owners, minlength=len(persons))
+
     # Each person counts once, so that one with most of the rows cannot become the median.
-    means = np.bincount(owners, values, len(persons))[sizes > 0] / sizes[sizes > 0]
+    means = np.bincount(owners, values, len(persons))[rows_per_person > 0] / rows_per_person[rows_per_person > 0]
     distances = np.bincount(owners, np.abs(values - np.median(means)), len(persons))
-    few = max(1, min(most, len(means) // _FEW))
-    largest = np.sort(np.partition(distances, -few)[-few:])[::-1]
-    enough = largest.cumsum() >= _NEARLY_ALL * distances.sum()
-    if largest[0] and enough.any():
-        return np.asarray(rows & (distances >= largest[enough.argmax()])[persons])
+
+    # Find the fewest of the most distant persons whose distances add up to nearly the total.
+    max_persons = max(1, min(most, len(means) // _FEW))
+    largest = np.sort(np.partition(distances, -max_persons)[-max_persons:])[::-1]
+    is_nearly_all = largest.cumsum() >= _NEARLY_ALL * distances.sum()
+    if largest[0] and is_nearly_all.any():
+        return np.asarray(rows & (distances >= largest[is_nearly_all.argmax()])[persons])
     return np.zeros_like(rows)
 
 

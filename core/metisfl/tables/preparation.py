@@ -82,14 +82,15 @@ class Preparation(BaseModel):
                     "has saved, or set table.statistics to Disabled and table.scaling to Range or None"
                 )
             return cls.of(table, None)
+
         trained = cls.model_validate_json(stored)
-        own = cls(table=table, numbers=trained.numbers, target=trained.target)
-        expected, declared = (NameList.of(each.features, as_text=True) for each in (trained, own))
+        preparation = cls(table=table, numbers=trained.numbers, target=trained.target)
+        expected, declared = (NameList.of(each.features, as_text=True) for each in (trained, preparation))
         if difference := expected.difference(declared):
             raise ValueError(f"spec.table has other inputs than the model: {difference}")
         if formula := trained.other_formula(table):
             raise ValueError(f"the model derives {formula}; do the same, or give an outcome another name")
-        return own
+        return preparation
 
     def other_formula(self, table: TableSpec) -> str | None:
         """Describe a column that this model derives with another formula than `table`; None if there is none.
@@ -99,8 +100,10 @@ class Preparation(BaseModel):
         """
         ours = recipe_of(self.table).formulas
         theirs = recipe_of(table)
-        inputs = theirs.behind(each.name for each in table.inputs)
-        for name in sorted((inputs | theirs.behind(table.outcomes)) & ours.keys() & theirs.formulas.keys()):
+        inputs = theirs.behind(column.name for column in table.inputs)
+        used = inputs | theirs.behind(table.outcomes)
+        derived_by_both = used & ours.keys() & theirs.formulas.keys()
+        for name in sorted(derived_by_both):
             if not ours[name].is_like(theirs.formulas[name]):
                 return f"the {'input' if name in inputs else 'outcome'} '{name}' as {ours[name].text}"
         return None
@@ -148,18 +151,19 @@ class Preparation(BaseModel):
     def _by_feature(self, columns: Columns, rows: NDArray[np.intp]) -> NDArray[np.float32]:
         """Return the inputs with the shape (features, rows), in which each feature is contiguous."""
         inputs = np.zeros((len(self.features), len(rows)), np.float32)
-        at = 0
+        first_feature = 0
         for column in self.table.inputs:
             values = columns[column.name].take(rows)
             if column.values is None:
                 number = self.numbers[column.name]
                 if number.fill is not None:
                     values[np.isnan(values)] = number.fill
-                inputs[at] = (values - number.offset) / number.scale
+                inputs[first_feature] = (values - number.offset) / number.scale
             else:
+                # A category has one feature for each value. A row without a value has 0 in all of them.
                 known = np.flatnonzero(values >= 0)
-                inputs[at + values[known], known] = 1
-            at += len(column.values or ()) or 1
+                inputs[first_feature + values[known], known] = 1
+            first_feature += len(column.values or ()) or 1
         return inputs
 
 
@@ -183,6 +187,10 @@ def is_similar(one: str, other: str) -> bool:
 
 
 def _of_target(column: ColumnSpec | None, statistics: ColumnStatistics | None) -> NumberPreparation | None:
+    """Return the scaling of a numeric target, from its statistics or else its bounds.
+
+    Returns None if it has neither, or if the table has no numeric target.
+    """
     if column is None or not column.is_number:
         return None
     if statistics is not None and statistics.mean is not None:

@@ -150,6 +150,7 @@ class PrivateDeviations(PrivateQuestion):
         return len(self.centres)
 
     def _values(self, units: Units, shares: NDArray[np.int64]) -> Iterator[Any]:
+        """Yield the sum of each column's distances from its centre. Each distance is capped at 1 and reduced by 0.5."""
         numbers = {column.name: column for column in _described(units.table) if column.is_number}
         for name, centre in self.centres.items():
             if name not in numbers:
@@ -196,7 +197,9 @@ class NoisyMeans:
             missing = self._missing(column.name)
             fields: dict[str, Any] = {"count": self.units - missing, "missing": missing}
             if column.values is None:
-                fields |= self._moments(column, next(sums) / SCALE / max(units, 1) + 0.5)
+                # Learners have subtracted 0.5 from each distance.
+                mean_distance = next(sums) / SCALE / max(units, 1) + 0.5
+                fields |= self._moments(column, mean_distance)
             else:
                 counts = zip(column.values, self.values[column.name][1:], strict=True)
                 fields["categories"] = [CategoryCount(values=[name], count=self._count(n)) for name, n in counts]

@@ -113,18 +113,19 @@ class QuantileSearch:
         return Ranges(ranges={name: sorted(each) for name, each in ranges.items()})
 
     def add(self, question: Ranges, total: Summands) -> None:
+        """Take the total of the answers to `question`. Record each shared value found, and narrow the other places."""
         totals = question.totals(total)
         places = self._places
         self._places = {}
         self._steps += 1
         for (name, percent), place in places.items():
-            found: RangeTotals = totals[name, place.lower, place.upper]
-            if found.counts.sum() != place.count:
+            range_totals: RangeTotals = totals[name, place.lower, place.upper]
+            if range_totals.counts.sum() != place.count:
                 continue  # A learner is missing, so the rank is not known.
-            if found.only_value is not None:
-                self.shared.setdefault(name, {})[percent] = Shared(found.only_value, place.count)
+            if range_totals.only_value is not None:
+                self.shared.setdefault(name, {})[percent] = Shared(range_totals.only_value, place.count)
             else:
-                self._follow(name, percent, Place.of(place.rank, found.edges, found.counts))
+                self._follow(name, percent, Place.of(place.rank, range_totals.edges, range_totals.counts))
 
     def narrower(self, histograms: Histograms) -> Histograms:
         """Return the question for narrower histograms of the columns whose deviation is dominated by extreme values.
@@ -134,9 +135,12 @@ class QuantileSearch:
         """
         grids = {}
         for name, middles in self._middles.items():
-            found = middles | {percent: each.value for percent, each in self.shared.get(name, {}).items()}
-            if len(found) == len(PERCENTS):
-                low, high = (found[25], found[75]) if found[25] < found[75] else (found[5], found[95])
+            quantiles = middles | {percent: shared.value for percent, shared in self.shared.get(name, {}).items()}
+            if len(quantiles) == len(PERCENTS):
+                # If the quartiles are equal, use the 5 % and 95 % quantiles instead.
+                tail_percent = 25 if quantiles[25] < quantiles[75] else 5
+                low = quantiles[tail_percent]
+                high = quantiles[100 - tail_percent]
                 if 0 < high - low < _NARROW * histograms.grids[name].width:
                     grids[name] = Grid.around((low + high) / 2, high - low)
         return Histograms(grids=grids)

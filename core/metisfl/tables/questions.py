@@ -189,7 +189,9 @@ class Moments(_Question):
 
     def shape(self, table: TableSpec) -> Shape:
         numbers = sum(column.is_number for column in table.columns)
-        return Shape(1 + 2 * numbers, 1 + sum(3 + len(column.values or ()) for column in table.columns))
+        wide = 1 + 2 * numbers  # The rows, and Σx and Σx² of each numeric column.
+        counts = 1 + sum(_counts_of_column(column) for column in table.columns)  # The first counts the learners.
+        return Shape(wide, counts)
 
     def answer(self, counted: Counted) -> Summands:
         # Unlike a count, a wide number of rows cannot wrap around.
@@ -209,12 +211,14 @@ class Moments(_Question):
 
     def part_of(self, table: TableSpec, total: Summands) -> Summands:
         """Return the answer to this question, given the answer about all columns."""
-        wide = [True]
-        counts = [True]
+        # Mark the entries to keep. The first ones are the numbers of rows and of learners. Others become 0.
+        keeps_wide = [True]
+        keeps_counts = [True]
         for column in table.columns:
-            wide += [self.asks(column.name)] * (2 * column.is_number)
-            counts += [self.asks(column.name)] * (3 + len(column.values or ()))
-        return Summands(tuple(each * kept for each, kept in zip(total.wide, wide, strict=True)), total.counts * counts)
+            keeps_wide += [self.asks(column.name)] * (2 * column.is_number)
+            keeps_counts += [self.asks(column.name)] * _counts_of_column(column)
+        wide = tuple(number * kept for number, kept in zip(total.wide, keeps_wide, strict=True))
+        return Summands(wide, total.counts * keeps_counts)
 
     def totals(self, table: TableSpec, total: Summands) -> Totals:
         """Read the total. Raises SumError if there are too many rows."""
@@ -225,8 +229,9 @@ class Moments(_Question):
         columns = {}
         if rows >= MAX_COUNT:
             raise SumError(f"the tables have {rows} rows, and statistics allow fewer than {MAX_COUNT}")
+
         for column in table.columns:
-            contributors, count, missing, *categories = (next(counts) for _ in range(3 + len(column.values or ())))
+            contributors, count, missing, *categories = (next(counts) for _ in range(_counts_of_column(column)))
             moments = _mean_and_deviation(count, wide) if column.is_number else ()
             columns[column.name] = ColumnTotals(contributors, count, missing, categories, *moments)
         return Totals(learners, rows, columns)
@@ -364,6 +369,11 @@ def _check_numbers(table: TableSpec, names: Iterable[str]) -> None:
         raise SumError(f"spec.table has no numeric column '{min(unknown)}'")
 
 
+def _counts_of_column(column: ColumnSpec) -> int:
+    """Return how many counts a column has in an answer: contributors, present and missing values, and each category."""
+    return 3 + len(column.values or ())
+
+
 def _power_sums(values: NDArray[np.float64]) -> list[int]:
     """Return Σx and Σx² as multiples of 1 / _UNIT.
 
@@ -375,19 +385,23 @@ def _power_sums(values: NDArray[np.float64]) -> list[int]:
     centre = values.mean()
     residuals = values - centre
     mean = Fraction(float(centre))
-    first = Fraction(float(residuals.sum()))
-    second = Fraction(float(np.square(residuals, out=residuals).sum()))
-    sums = (first + len(values) * mean, second + 2 * mean * first + len(values) * mean**2)
-    return [round(each * _UNIT) for each in sums]
+    residual_sum = Fraction(float(residuals.sum()))
+    residual_squares = Fraction(float(np.square(residuals, out=residuals).sum()))
+
+    # With x = mean + r: Σx = Σr + n · mean, and Σx² = Σr² + 2 · mean · Σr + n · mean².
+    sums = (residual_sum + len(values) * mean, residual_squares + 2 * mean * residual_sum + len(values) * mean**2)
+    return [round(total * _UNIT) for total in sums]
 
 
 def _mean_and_deviation(count: int, sums: Iterator[int]) -> tuple[float | None, float | None]:
-    first = Fraction(next(sums), _UNIT)
-    second = Fraction(next(sums), _UNIT)
+    """Take a column's Σx and Σx² from `sums`, and return its mean and deviation. Both are None if `count` is 0."""
+    total = Fraction(next(sums), _UNIT)
+    squares = Fraction(next(sums), _UNIT)
     if not count:
         return None, None
-    mean = first / count
-    deviation = math.sqrt(max(float(second / count - mean**2), 0.0))
+
+    mean = total / count
+    deviation = math.sqrt(max(float(squares / count - mean**2), 0.0))
     if deviation <= max(1e-15 * abs(mean), 1e-24):  # This is the rounding error of a constant column.
         deviation = 0.0
     return float(mean), deviation

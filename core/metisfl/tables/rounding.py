@@ -27,16 +27,20 @@ def hiding_missing(
     assert totals.mean is not None
     assert totals.deviation
     rows = totals.count + totals.missing
-    occupied = np.flatnonzero(counts[1:-1])
+    occupied_cells = np.flatnonzero(counts[1:-1])
     # The unit is at most the distance between two neighbouring values.
-    spans = edges[occupied[1:] + 1] - edges[occupied[:-1]]
+    spans = edges[occupied_cells[1:] + 1] - edges[occupied_cells[:-1]]
     unit = float(spans.min()) if len(spans) else totals.deviation
-    step = 2 * unit / rows
-    if len(occupied) < bins + _FREE_VALUES:
+
+    mean_step = 2 * unit / rows
+    if len(occupied_cells) < bins + _FREE_VALUES:
         # The bins show the sum, except for the missing values in one of them.
-        step = max(step, min_count * max(unit, totals.deviation) / rows)
-    wider = _usual(step * max(1, unit / totals.deviation))
-    return _rounded(totals.mean, _usual(step)), _rounded(totals.deviation, wider) or _magnitude(totals.deviation)
+        mean_step = max(mean_step, min_count * max(unit, totals.deviation) / rows)
+
+    deviation_step = _usual(mean_step * max(1, unit / totals.deviation))
+    mean = _rounded(totals.mean, _usual(mean_step))
+    deviation = _rounded(totals.deviation, deviation_step) or _magnitude(totals.deviation)
+    return mean, deviation
 
 
 def hiding_exceptions(totals: ColumnTotals, usual: float, exceptions: int, min_count: int) -> tuple[float, float]:

@@ -56,20 +56,20 @@ def statistics_of(
     columns = []
     for column in table.columns:
         name = column.name
-        own = totals.columns[column.name]
-        few = (of_few_sites or {}).get(name)
-        fields = _counts(column, own, table.min_count, few)
-        if few and own.deviation:
-            mean, deviation = hiding_sites(own)
+        column_totals = totals.columns[name]
+        has_few_sites = (of_few_sites or {}).get(name)
+        fields = _counts(column, column_totals, table.min_count, has_few_sites)
+        if has_few_sites and column_totals.deviation:
+            mean, deviation = hiding_sites(column_totals)
             fields |= {"mean": _bounded(mean, column), "deviation": deviation, "rounded": True}
         elif name in cells and cells[name].any():
             wide = Cells(histograms.grids[name].edges, cells[name])
             narrow = (narrower or {}).get(name, wide)
             if narrow.counts.sum() != wide.counts.sum():  # A learner was lost in between.
                 narrow = wide
-            fields |= _distribution(column, own, wide, narrow, shared.get(name, {}), table)
-        elif own.deviation == 0:
-            fields["quantiles"] = dict.fromkeys(map(str, PERCENTS), own.mean)
+            fields |= _distribution(column, column_totals, wide, narrow, shared.get(name, {}), table)
+        elif column_totals.deviation == 0:
+            fields["quantiles"] = dict.fromkeys(map(str, PERCENTS), column_totals.mean)
         columns.append(ColumnStatistics(**fields))
     return StatisticsDocument(learners=totals.learners, rows=totals.rows, min_count=table.min_count, columns=columns)
 
@@ -93,29 +93,32 @@ def _distribution(
 
     `wide` is the fine histogram that resolves its extreme values, and `narrow` the one that resolves the others.
     """
-    (edges, counts) = wide
+    edges, counts = wide
     min_count = table.min_count
     places = places_of(*wide) | places_of(*narrow)
-    hidden = totals.missing if totals.missing < min_count else 0
+    hidden_missing = totals.missing if totals.missing < min_count else 0
+
     # Which quantiles are shown must not depend on a hidden count.
-    at_least = int(counts.sum()) + hidden - (min_count - 1 if hidden else 0)
+    fewest_rows = int(counts.sum()) + hidden_missing - (min_count - 1 if hidden_missing else 0)
     quantiles = {}
     for percent, place in places.items():
         if percent in shared:
             quantiles[str(percent)] = shared[percent].value
-        elif at_least * min(percent, 100 - percent) >= 100 * min_count:
+        elif fewest_rows * min(percent, 100 - percent) >= 100 * min_count:
             quantiles[str(percent)] = _bounded(place.estimate, column)
-    bins = _bins(*narrow, hidden, min_count)
+    bins = _bins(*narrow, hidden_missing, min_count)
     fields = {"quantiles": quantiles, "histogram": bins}
+
+    # Round the moments if they would reveal a few exceptions, a rare value or the hidden count.
     median = places.get(50)
-    few = exceptions(counts, totals.count * (totals.deviation or 0) ** 2, min_count, edges)
+    exception_count = exceptions(counts, totals.count * (totals.deviation or 0) ** 2, min_count, edges)
     if 50 in shared and 0 < totals.count - shared[50].count < min_count:
         mean, deviation = hiding_exceptions(totals, shared[50].value, totals.count - shared[50].count, min_count)
-    elif few and median is not None:
-        mean, deviation = hiding_exceptions(totals, quantiles.get("50", median.estimate), few, min_count)
+    elif exception_count and median is not None:
+        mean, deviation = hiding_exceptions(totals, quantiles.get("50", median.estimate), exception_count, min_count)
     elif has_rare_value(counts, min_count) or has_rare_value(narrow.counts, min_count):
         mean, deviation = hiding_rare_value(totals)
-    elif hidden:
+    elif hidden_missing:
         mean, deviation = hiding_missing(totals, edges, counts, len(bins), min_count)
     else:
         return fields
@@ -127,6 +130,7 @@ def _bounded(value: float, column: ColumnSpec) -> float:
 
 
 def _counts(column: ColumnSpec, totals: ColumnTotals, min_count: int, few: Sequence[bool] | None) -> dict[str, Any]:
+    """Return a column's counts, with its moments or its categories. A small count of missing values is hidden."""
     fields: dict[str, Any] = {"name": column.name, "learners": totals.learners}
     if not totals.count:
         return fields
@@ -151,19 +155,22 @@ def _categories(
     sites have. They are merged with one that enough sites have.
     """
     merged = {index for index, count in enumerate(counts) if count and few[index]}
-    together = missing + sum(counts[index] for index in merged)
+    merged_count = missing + sum(counts[index] for index in merged)
     lacks_sites = bool(merged)
+
+    # From the smallest count up, merge the small ones, and others until the merged count can be shown.
     for index in sorted(range(len(values)), key=counts.__getitem__):
-        is_needed = counts[index] < min_count or 0 < together < min_count or lacks_sites
+        is_needed = counts[index] < min_count or 0 < merged_count < min_count or lacks_sites
         if counts[index] and index not in merged and is_needed:
             merged.add(index)
-            together += counts[index]
+            merged_count += counts[index]
             lacks_sites = False
-    single = [CategoryCount(values=[values[i]], count=counts[i]) for i in range(len(values)) if i not in merged]
+
+    unmerged = [CategoryCount(values=[values[i]], count=counts[i]) for i in range(len(values)) if i not in merged]
     if not merged:
-        return single
+        return unmerged
     names = [values[index] for index in sorted(merged)]
-    return [*single, CategoryCount(values=names, count=together, includes_missing=missing > 0)]
+    return [*unmerged, CategoryCount(values=names, count=merged_count, includes_missing=missing > 0)]
 
 
 def _bins(edges: NDArray[np.float64], counts: NDArray[np.int64], missing: int, min_count: int) -> list[Bin]:
@@ -171,29 +178,37 @@ def _bins(edges: NDArray[np.float64], counts: NDArray[np.int64], missing: int, m
 
     `missing` is a number of missing values that must be hidden, or 0. It is added to the largest bin.
     """
+    # Choose the range that bins of equal width cover. It leaves out the tails and the values far from the rest.
     total = int(counts.sum())
-    tail = min(max(min_count, total // 100), (total + 1) // 2)
+    tail_rows = min(max(min_count, total // 100), (total + 1) // 2)
     bounds = np.concatenate([edges[:1], edges, edges[-1:]])
-    low = Place.of(tail, bounds, counts).upper
-    high = Place.of(total + 1 - tail, bounds, counts).lower
+    low = Place.of(tail_rows, bounds, counts).upper
+    high = Place.of(total + 1 - tail_rows, bounds, counts).lower
     places = places_of(edges, counts)
     if 5 in places and 95 in places and places[5].upper < places[95].lower:
         reach = _FAR * (places[95].upper - places[5].lower)
         low = max(low, places[5].lower - reach)
         high = min(high, places[95].upper + reach)
-    wanted = np.linspace(low, high, int(np.clip((total + missing) // (3 * min_count), 2, _MAX_BINS)))
-    below = np.concatenate([[0], np.cumsum(counts)])
+
+    # Cut at the cells next to evenly spaced edges, unless that would leave a small count on either side.
+    edge_count = int(np.clip((total + missing) // (3 * min_count), 2, _MAX_BINS))
+    even_edges = np.linspace(low, high, edge_count)
+    rows_below = np.concatenate([[0], np.cumsum(counts)])
     cuts = [0]  # Each is the first cell of a bin.
-    for cut in np.unique(np.searchsorted(edges, wanted).clip(max=len(edges) - 1)) + 1:
-        count = below[cut] - below[cuts[-1]]
-        if (count >= min_count or (count == 0 and cuts[-1] > 0)) and total - below[cut] >= min_count:
+    for cut in np.unique(np.searchsorted(edges, even_edges).clip(max=len(edges) - 1)) + 1:
+        count = rows_below[cut] - rows_below[cuts[-1]]
+        can_be_shown = count >= min_count or (count == 0 and cuts[-1] > 0)
+        if can_be_shown and total - rows_below[cut] >= min_count:
             cuts.append(int(cut))
     cuts.append(len(counts))
-    sizes = np.diff(below[cuts])
+
+    sizes = np.diff(rows_below[cuts])
     largest = sizes.argmax()
     sizes[largest] += missing
-    shown = [None, *(float(edges[cut - 1]) for cut in cuts[1:-1]), None]
+
+    # The first and the last bin are open-ended.
+    bin_edges = [None, *(float(edges[cut - 1]) for cut in cuts[1:-1]), None]
     return [
         Bin(lower=lower, upper=upper, count=int(sizes[index]), includes_missing=bool(missing and index == largest))
-        for index, (lower, upper) in enumerate(pairwise(shown))
+        for index, (lower, upper) in enumerate(pairwise(bin_edges))
     ]

@@ -69,15 +69,18 @@ def renewed(
     else:
         assert held.root is not None
         root_pair = held.root
+
     issuer_pair = held.issuer
     if issuer_pair is None or not _can_be_kept(issuer_pair, root, now):
-        made = make_client_issuer(root, federation, ISSUER_LIFETIME, now)
-        issuer_pair = pair(made.chain, made.key)
+        new_issuer = make_client_issuer(root, federation, ISSUER_LIFETIME, now)
+        issuer_pair = pair(new_issuer.chain, new_issuer.key)
+
     server = held.server
     names = list(server_names)
     if server is None or not _can_be_kept(server, root, now) or not _is_for(server, names):
         key = new_key()
         server = pair([issue_server(root, federation, key.public_key(), lifetimes.server, now, names)], key)
+
     bootstraps = renewed_bootstraps(
         held.bootstraps, issuer_pair.authority(), federation, groups, lifetimes.bootstrap, now
     )

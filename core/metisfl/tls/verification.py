@@ -59,11 +59,13 @@ def _flaw(shown: KeyPair, roots: Sequence[x509.Certificate], now: datetime, *, c
     trusted = [root for root in roots if time_flaw(root, now) is None]
     if not trusted:
         return "all certificates in ca.crt have expired"
-    other = make_root("trial", timedelta(days=1), now)
+
+    # Let OpenSSL decide, in a trial handshake. The verifying side shows a throwaway certificate.
+    throwaway = make_root("trial", timedelta(days=1), now)
     try:
         presenter = _context(ssl.PROTOCOL_TLS_CLIENT if client else ssl.PROTOCOL_TLS_SERVER, shown)
         verifier = _context(
-            ssl.PROTOCOL_TLS_SERVER if client else ssl.PROTOCOL_TLS_CLIENT, pair([other.certificate], other.key)
+            ssl.PROTOCOL_TLS_SERVER if client else ssl.PROTOCOL_TLS_CLIENT, pair([throwaway.certificate], throwaway.key)
         )
         verifier.load_verify_locations(cadata=b"".join(root.public_bytes(Encoding.DER) for root in trusted))
         verifier.verify_mode = ssl.CERT_REQUIRED

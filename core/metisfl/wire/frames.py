@@ -250,6 +250,8 @@ def _detach(wire: memoryview) -> tuple[memoryview, list[memoryview]]:
     message with another structure is returned whole."""
     if wire[:1] != bytes((_HEADER_TAG,)):
         return wire, []
+
+    # Each field is a tag of one byte, a length, and that many bytes. The header comes first.
     attached: list[memoryview] = []
     try:
         length, start = _read_varint(wire, 1)
@@ -260,6 +262,7 @@ def _detach(wire: memoryview) -> tuple[memoryview, list[memoryview]]:
             attached.append(wire[start:end])
     except IndexError:
         return wire, []
+
     if end != len(wire):
         return wire, []
     return wire[:header_end], attached
@@ -270,6 +273,8 @@ def _read_chunk(wire: memoryview) -> Chunk | None:
     structure than that of `encode_chunk`. Raises FrameError."""
     if wire[:1] != bytes((_CHUNK_TAG,)):
         return None
+
+    # Read the fields of the protobuf message up to the payload, which must be the last one.
     section = offset = block_checksum = compression = 0
     try:
         length, position = _read_varint(wire, 1)
@@ -287,12 +292,13 @@ def _read_chunk(wire: memoryview) -> Chunk | None:
                 compression, position = _read_varint(wire, position)
             else:
                 return None
-        size, start = _read_varint(wire, position + 1)
+        payload_size, payload_start = _read_varint(wire, position + 1)
     except (IndexError, struct.error):
         return None
-    if not start + size == end == len(wire):
+
+    if not payload_start + payload_size == end == len(wire):
         return None
-    return _received(section, offset, block_checksum, compression, wire[start:])
+    return _received(section, offset, block_checksum, compression, wire[payload_start:])
 
 
 def _received(section: int, offset: int, block_checksum: int, compression: int, data: memoryview) -> Chunk:

@@ -125,11 +125,14 @@ def to_float16(source: Floats, halves: NDArray[np.uint16]) -> None:
             with np.errstate(over="ignore", under="ignore"):
                 out.view(np.float16)[...] = values
             continue
+
+        # Build the addend from each exponent, add the magnitude, and keep the sum's low 16 bits.
         np.maximum(bits, _SMALLEST_HALF_EXPONENTS[: bits.size], out=bits)
         bits *= 1 << 23 | 1 << 10
         bits += (13 << 23) - (_SMALLEST_HALF_EXPONENT << 10)
         addend += magnitudes
         np.copyto(out, bits, casting="unsafe")
+        # Restore the signs.
         out |= np.multiply(np.signbit(values).view(np.uint8), 1 << 15, dtype=np.uint16)
 
 
@@ -170,17 +173,19 @@ def _quantized(
     for tile, values in source.tiles():
         if values.size % BLOCK:
             values = np.pad(values, (0, -values.size % BLOCK))
-        work = scratch[: values.size]
+        codes = scratch[: values.size]
         blocks = values.size // BLOCK
+
         # Magnitudes are ordered like their bits, with NaN as the largest. This is four times as fast as max(axis=1).
-        largest = np.maximum.reduceat(np.abs(values, out=work).view(np.int32), _BLOCK_STARTS[:blocks])
+        largest = np.maximum.reduceat(np.abs(values, out=codes).view(np.int32), _BLOCK_STARTS[:blocks])
         with np.errstate(all="ignore"):
             scale = scales_of(largest.view(np.float32))
-            np.divide(values.reshape(blocks, BLOCK), scale[:, None], out=work.reshape(blocks, BLOCK))
+            np.divide(values.reshape(blocks, BLOCK), scale[:, None], out=codes.reshape(blocks, BLOCK))
+            # Blocks whose scale is too small or NaN get the code 0.
             scale[scale < SMALLEST_SCALE] = 0
-            work.reshape(blocks, BLOCK)[~(scale > 0)] = 0
+            codes.reshape(blocks, BLOCK)[~(scale > 0)] = 0
         scales[tile.start // BLOCK : tile.start // BLOCK + blocks] = scale
-        yield tile, np.rint(work, out=work)
+        yield tile, np.rint(codes, out=codes)
 
 
 def from_int8(codes: NDArray[np.int8], scales: NDArray[np.float32], out: Array) -> None:
@@ -217,14 +222,16 @@ def from_int4(pairs: NDArray[np.uint8], scales: NDArray[np.float32], out: Array,
     """
     for tile in tiles(out.size):
         scale = scales[tile.start // BLOCK : ceil_div(tile.stop, BLOCK)]
-        two = np.zeros(scale.size * BLOCK // 2, np.uint16)
+        code_pairs = np.zeros(scale.size * BLOCK // 2, np.uint16)
         packed = pairs[tile.start // 2 : ceil_div(tile.stop, 2)]
-        two[: packed.size] = packed
+        code_pairs[: packed.size] = packed
+
         # Each code goes to the high bits of its own byte, from where a shift extends its sign.
-        two <<= 4
-        two |= two << 4
-        codes = two.view(np.int8)
+        code_pairs <<= 4
+        code_pairs |= code_pairs << 4
+        codes = code_pairs.view(np.int8)
         codes >>= 4
+
         with np.errstate(all="ignore"):
             values = np.multiply(codes.reshape(-1, BLOCK), scale[:, None]).reshape(-1)[: tile.stop - tile.start]
             if base is None:
@@ -242,19 +249,23 @@ def to_topk(source: Floats, indices: NDArray[np.uint32], values: NDArray[np.floa
     kept = indices.size
     if not kept:
         return
+
+    # Find the smallest magnitude that is kept, and how many elements with exactly that magnitude are kept.
     magnitudes = np.empty(source.size, np.float32)
     for tile, part in source.tiles():
         magnitudes[tile] = _magnitudes(part)
     magnitudes.partition(source.size - kept)
     threshold = magnitudes[source.size - kept]
-    ties = kept - int(np.count_nonzero(magnitudes[source.size - kept :] > threshold))
+    ties_left = kept - int(np.count_nonzero(magnitudes[source.size - kept :] > threshold))
     del magnitudes
+
+    # Collect the elements above the threshold, and the first ones that equal it.
     filled = 0
     for tile, part in source.tiles():
-        these = _magnitudes(part)
-        equal = np.flatnonzero(these == threshold)[:ties]
-        ties -= equal.size
-        chosen = np.sort(np.concatenate((np.flatnonzero(these > threshold), equal)))
+        tile_magnitudes = _magnitudes(part)
+        equal = np.flatnonzero(tile_magnitudes == threshold)[:ties_left]
+        ties_left -= equal.size
+        chosen = np.sort(np.concatenate((np.flatnonzero(tile_magnitudes > threshold), equal)))
         indices[filled : filled + chosen.size] = chosen + tile.start
         values[filled : filled + chosen.size] = part[chosen]
         filled += chosen.size

@@ -129,16 +129,17 @@ def _read_json(file: BinaryIO) -> Any:
     model.
     """
     file.seek(0)
-    start = file.read(8)
-    length = int.from_bytes(start, "little")
+    length_bytes = file.read(8)
+    length = int.from_bytes(length_bytes, "little")
     if length > MAX_HEADER_BYTES:
-        beginning = (start + file.read(4096)).lower()
+        beginning = (length_bytes + file.read(4096)).lower()
         for mark, advice in _OTHER_FILES.items():
             if mark in beginning:
                 raise ValueError(advice)
         raise ValueError(f"a header of {length} bytes, where at most {MAX_HEADER_BYTES >> 20} MiB are allowed")
+
     text = file.read(length)
-    if len(start) + len(text) < 8 + length:
+    if len(length_bytes) + len(text) < 8 + length:
         raise ValueError("the file ends within its header")
     # An upper bound that needs no parsing: each entry of a list or object follows one of these characters.
     if sum(text.count(mark) for mark in b",[{") > MAX_HEADER_VALUES:
@@ -150,15 +151,18 @@ def _read_json(file: BinaryIO) -> Any:
 
 
 def mapped(file: BinaryIO, only: Container[str] | None = None) -> dict[str, NDArray[Any]]:
-    """The tensors of an open file, as read-only memory maps. The file may be removed, and only tensors that are read
-    use memory. `only`: the names to return, by default all. Raises ValueError if the file is incomplete."""
-    found = read_header(file)
-    whole = np.memmap(file, np.uint8, "r") if found.locations else np.zeros(0, np.uint8)
+    """Return the tensors of an open file, as read-only memory maps.
+
+    The file may be removed, and only tensors that are read use memory. `only`: the names to return, by default all.
+    Raises ValueError if the file is incomplete.
+    """
+    file_header = read_header(file)
+    file_bytes = np.memmap(file, np.uint8, "r") if file_header.locations else np.zeros(0, np.uint8)
     tensors = {}
-    for name, location in found.locations.items():
+    for name, location in file_header.locations.items():
         if only is not None and name not in only:
             continue
-        part = whole[location.start : location.start + location.nbytes]
+        part = file_bytes[location.start : location.start + location.nbytes]
         if part.size != location.nbytes:
             raise ValueError(f"the file ends within tensor '{name}'")
         # This is a view and never a copy, so it may be unaligned if the file does not align its tensors.
@@ -174,12 +178,20 @@ def pieces(tensor: NDArray[Any]) -> Iterator[Buffer]:
 
 
 def _location(name: str, entry: Mapping[str, Any], data: int) -> Location:
+    """Return where a tensor is in its file, from its entry in the header. Raises ValueError if the entry is invalid.
+
+    `data` is the position in the file from which the entry's offsets count.
+    """
     start, stop = entry["data_offsets"]
     numbers = (start, stop, *entry["shape"][: MAX_DIMENSIONS + 1])
-    if len(entry["shape"]) > MAX_DIMENSIONS or not all(type(each) is int and 0 <= each < 2**63 for each in numbers):
+    are_valid = (type(number) is int and 0 <= number < 2**63 for number in numbers)
+    if len(entry["shape"]) > MAX_DIMENSIONS or not all(are_valid):
         raise ValueError(f"tensor {name[:100]!r} has an invalid shape or offsets")
+
     tensor = TensorSpec(name, _NAMES.get(entry["dtype"], str(entry["dtype"])), tuple(entry["shape"]))
     if tensor.dtype in DTYPES and stop - start != nbytes_of(tensor):
-        kind = f"{tensor.dtype}{list(tensor.shape)}"
-        raise ValueError(f"tensor {name[:100]!r} is {kind}, which does not take the bytes from {start} to {stop}")
+        description = f"{tensor.dtype}{list(tensor.shape)}"
+        raise ValueError(
+            f"tensor {name[:100]!r} is {description}, which does not take the bytes from {start} to {stop}"
+        )
     return Location(tensor, data + start, stop - start)

@@ -89,17 +89,18 @@ class UnsentTensors:
         """All tensors of the published model by name, for a model whose `layout` is sent. Raises LayoutError for
         duplicate names and for ties to missing tensors."""
         frozen = self._frozen_tensors
-        found = {tensor.name: tensor for tensor in (*frozen, *layout.tensors)}
-        if len(found) != len(frozen) + len(layout.tensors):
-            twice = {tensor.name for tensor in frozen} & {tensor.name for tensor in layout.tensors}
-            raise LayoutError(f"tensor '{min(twice)}' is frozen, and it travels")
+        by_name = {tensor.name: tensor for tensor in (*frozen, *layout.tensors)}
+        if len(by_name) != len(frozen) + len(layout.tensors):
+            duplicates = {tensor.name for tensor in frozen} & {tensor.name for tensor in layout.tensors}
+            raise LayoutError(f"tensor '{min(duplicates)}' is frozen, and it travels")
+
         for name, same_as in self.ties.items():
-            if name in found or same_as not in found or same_as in self.ties:
+            if name in by_name or same_as not in by_name or same_as in self.ties:
                 raise LayoutError(f"tensor '{name}' cannot be tied to '{same_as}'")
-        found |= {name: replace(found[same_as], name=name) for name, same_as in self.ties.items()}
-        if len(found) > MAX_TENSORS:
-            raise LayoutError(f"{len(found)} tensors, at most {MAX_TENSORS} are allowed")
-        return found
+        by_name |= {name: replace(by_name[same_as], name=name) for name, same_as in self.ties.items()}
+        if len(by_name) > MAX_TENSORS:
+            raise LayoutError(f"{len(by_name)} tensors, at most {MAX_TENSORS} are allowed")
+        return by_name
 
     def difference(self, other: UnsentTensors) -> list[str]:
         """How the names, shapes and dtypes in `other` differ from these, with one line for each tensor; empty if they

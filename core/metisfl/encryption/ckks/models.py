@@ -40,17 +40,22 @@ def encrypt_model(key: ModelKey, model: Buffer, layout: Layout, weight: int, ver
     """
     if weight < 1:
         raise EncryptionError(f"an update needs a weight of at least 1, not {weight}")
+
+    # The header has the weight in two digits, a 1 that counts the updates in a sum, and the version.
     digits = np.zeros(ckks.record_count(layout) * ckks.DEGREE)
     high, low = divmod(weight, _BASE / 2)
     digits[: ckks.HEADER_DIGITS] = (high, low, 1, version)
+
     for segment, part in ckks.digits_of(layout):
-        count = ckks.digits_per_value(segment)
+        digits_per_value = ckks.digits_per_value(segment)
         values = segment.of(model)
-        rows = digits[part].reshape(-1, count)
-        for at in range(0, segment.elements, _BLOCK):
-            block = values[at : at + _BLOCK].astype(np.float64)
-            _check_range(block, weight, layout, segment, at)
-            _split(block * (weight / _UNITS[count]), rows[at : at + _BLOCK])
+        rows = digits[part].reshape(-1, digits_per_value)
+        for start in range(0, segment.elements, _BLOCK):
+            block = values[start : start + _BLOCK].astype(np.float64)
+            _check_range(block, weight, layout, segment, start)
+            _split(block * (weight / _UNITS[digits_per_value]), rows[start : start + _BLOCK])
+
+    # The update is the ciphertext, followed by a checksum that binds it to the task.
     content = aligned_zeros(ckks.ckks_bytes(layout) + ckks.CHECKSUM_BYTES)
     words = content[: -ckks.CHECKSUM_BYTES].view(np.uint64)
     _cipher(key).encrypt(digits, words)
@@ -66,31 +71,37 @@ def decrypt_model(key: ModelKey, content: Buffer, layout: Layout, version: int |
     Raises EncryptionError if the sum is damaged, was encrypted with another key, or has updates for another `version`.
     """
     digits = _decrypted(key, content, layout)
-    high, low, updates, versions = digits[: ckks.HEADER_DIGITS]
+
+    # The header has the sums of the weights' two digits, of a 1 for each update, and of the updates' versions.
+    high, low, update_count, version_sum = digits[: ckks.HEADER_DIGITS]
     weight = high * _BASE / 2 + low
-    if weight < 1 or updates < 1:
+    if weight < 1 or update_count < 1:
         raise EncryptionError("the encrypted model is damaged: it contains no weight")
-    if version is not None and versions != updates * version:
+    if version is not None and version_sum != update_count * version:
         raise EncryptionError("it contains updates of another round")
+
     model = layout.allocate()
     for segment, part in ckks.digits_of(layout):
-        count = ckks.digits_per_value(segment)
+        digits_per_value = ckks.digits_per_value(segment)
         means = segment.of(model)
-        rows = digits[part].reshape(-1, count)
-        for at in range(0, segment.elements, _BLOCK):
-            mean = _joined(rows[at : at + _BLOCK]) / (weight / _UNITS[count])
-            means[at : at + _BLOCK] = rounded(mean, segment.dtype)
+        rows = digits[part].reshape(-1, digits_per_value)
+        for start in range(0, segment.elements, _BLOCK):
+            mean = _joined(rows[start : start + _BLOCK]) / (weight / _UNITS[digits_per_value])
+            means[start : start + _BLOCK] = rounded(mean, segment.dtype)
     return model
 
 
 def _decrypted(key: ModelKey, content: Buffer, layout: Layout) -> NDArray[np.float64]:
+    """Decrypt a sum to its digits. Raises EncryptionError if it is damaged, or was encrypted with another key."""
     size = ckks.ckks_bytes(layout)
     if content.nbytes != size:
         raise EncryptionError(f"the encrypted model is damaged: it has {content.nbytes} bytes instead of {size}")
     words = content.view(np.uint64)
     if (record := ckks.first_damaged(words)) is not None:
         raise EncryptionError(f"the encrypted model is damaged: block {record} is not a ciphertext")
+
     digits = _cipher(key).decrypt(words)
+    # Damage or a wrong key gives digits that are larger than any sum of updates can be.
     records = digits.reshape(-1, ckks.DEGREE)
     largest = np.maximum(records.max(axis=1), -records.min(axis=1))
     impossible = largest > ckks.MAX_SUMMANDS * _BASE / 2

@@ -119,6 +119,7 @@ class _Inspection:
         self._open.remove(id(node))
 
     def _children(self, node: yaml.Node) -> list[yaml.Node]:
+        """Check a node's tag and, for a mapping, its keys. Returns the nodes directly below it."""
         if isinstance(node, yaml.MappingNode):
             self._expect_tag(node, "map")
             self._check_keys(node)
@@ -127,8 +128,8 @@ class _Inspection:
             self._expect_tag(node, "seq")
             return list(node.value)
         if node.tag != f"{STANDARD_TAG}str":
-            meant = self._loader.resolve(yaml.ScalarNode, node.value, (True, False))  # type: ignore[no-untyped-call]
-            self._expect_tag(node, str(meant).removeprefix(STANDARD_TAG))
+            implicit_tag = self._loader.resolve(yaml.ScalarNode, node.value, (True, False))  # type: ignore[no-untyped-call]
+            self._expect_tag(node, str(implicit_tag).removeprefix(STANDARD_TAG))
         return []
 
     def _check_keys(self, node: yaml.MappingNode) -> None:

@@ -33,15 +33,17 @@ def validate(model: type[M], document: Mapping[str, Any], *, needs_quotes: bool)
         try:
             return model.model_validate_json(json.dumps(values), strict=True, by_alias=True, by_name=False)
         except ValidationError as error:
-            texts = {}
+            texts_by_location = {}
             for problem in error.errors():
                 if text := _text_for(problem, document):
-                    texts[problem["loc"]] = text
-            if needs_quotes or not texts:
+                    texts_by_location[problem["loc"]] = text
+            if needs_quotes or not texts_by_location:
                 raise SpecError(problems_of(error, model, document)) from error
-        for (*parents, key), text in texts.items():
-            holder = reduce(getitem, parents, values)
-            holder[key] = text
+
+        # Replace those values with their text, and validate again.
+        for (*parents, key), text in texts_by_location.items():
+            container = reduce(getitem, parents, values)
+            container[key] = text
 
 
 def _text_for(problem: ErrorDetails, document: Mapping[str, Any]) -> str | None:

@@ -39,25 +39,26 @@ def _count(events: Iterable[yaml.Event]) -> None:
     """Count the documents, values and characters of YAML with its aliases expanded. Raises SpecError beyond a limit."""
     documents = values = characters = 0
     # The values and characters that each anchor stands for.
-    sizes: dict[str | None, tuple[int, int]] = {}
+    anchor_sizes: dict[str | None, tuple[int, int]] = {}
     # For each open list or mapping: its anchor, and the counts before it.
-    opened: list[tuple[str | None, int, int]] = []
+    open_collections: list[tuple[str | None, int, int]] = []
     for event in events:
         if isinstance(event, (yaml.ScalarEvent, yaml.AliasEvent)):
             if isinstance(event, yaml.ScalarEvent):
-                sizes[event.anchor] = (1, len(event.value))
-            more_values, more_characters = sizes.get(event.anchor, (1, 0))
+                anchor_sizes[event.anchor] = (1, len(event.value))
+            more_values, more_characters = anchor_sizes.get(event.anchor, (1, 0))
             values += more_values
             characters += more_characters
         elif isinstance(event, yaml.CollectionStartEvent):
-            opened.append((event.anchor, values, characters))
+            open_collections.append((event.anchor, values, characters))
             values += 1
         elif isinstance(event, yaml.CollectionEndEvent):
-            anchor, values_before, characters_before = opened.pop()
-            sizes[anchor] = (values - values_before, characters - characters_before)
+            anchor, values_before, characters_before = open_collections.pop()
+            anchor_sizes[anchor] = (values - values_before, characters - characters_before)
         elif isinstance(event, yaml.DocumentStartEvent):
             documents += 1
-        if len(opened) > MAX_DEPTH + 1:
+
+        if len(open_collections) > MAX_DEPTH + 1:
             raise SpecError([TOO_DEEP])
         if documents > MAX_DOCUMENTS:
             raise SpecError([f"{line_of(event)}: more than {MAX_DOCUMENTS} documents"])

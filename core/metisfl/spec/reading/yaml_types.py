@@ -58,13 +58,17 @@ def _is_typed(kind: type[yaml.Node], implicit: tuple[bool, bool]) -> bool:
 
 
 def _mapping(loader: Loader, node: yaml.MappingNode) -> Iterator[TypedMapping]:
-    found = TypedMapping()
-    yield found
-    found.update(loader.construct_mapping(node))
+    """Construct a mapping that remembers how its unquoted keys and values were typed.
+
+    As PyYAML expects, the mapping is yielded empty and filled afterwards.
+    """
+    mapping = TypedMapping()
+    yield mapping
+    mapping.update(loader.construct_mapping(node))
     # Merge keys have already been resolved.
     entries = [(loader.construct_object(key), key, value) for key, value in node.value]
-    found.typed = {key: value.value for key, _, value in entries if _is_plain(value)}
-    found.typed_keys = [(key, name.value) for key, name, _ in entries if _is_plain(name)]
+    mapping.typed = {key: value.value for key, _, value in entries if _is_plain(value)}
+    mapping.typed_keys = [(key, name.value) for key, name, _ in entries if _is_plain(name)]
 
 
 def _list(loader: Loader, node: yaml.SequenceNode) -> Iterator[TypedList]:
