@@ -86,11 +86,12 @@ class Source:
                 raise OfferError(f"the run in {root} has ended; start a new one, or continue it with --resume")
         except RunFolderError as error:
             raise OfferError(str(error)) from error
-        files = {name: as_run.bundle(name) for name in _external(federation)}
-        if not all(file.exists() for file in files.values()):
+
+        bundle_files = {name: as_run.bundle(name) for name in _external(federation)}
+        if not all(file.exists() for file in bundle_files.values()):
             raise OfferError(f"the run in {root} has not written its bundles yet; wait until it has started")
         embedded = {file.name: file.read_text(encoding="utf-8") for file in as_run.source.glob("*") if file.is_file()}
-        bundles = {name: read_bundle(file) for name, file in files.items()}
+        bundles = {name: read_bundle(file) for name, file in bundle_files.items()}
         return cls(federation, identity.uid, bundles, embedded)
 
     @classmethod
@@ -101,17 +102,18 @@ class Source:
         from metisfl_driver.cluster.federations import identity
         from metisfl_driver.cluster.formatting import has_ended
 
-        found = read_federation(cluster, name)
-        if has_ended(found):
+        resource = read_federation(cluster, name)
+        if has_ended(resource):
             raise OfferError(f"the federation {name} has ended; submit a new one, or continue it")
-        federation = parse_federation(found)
-        content = {}
+        federation = parse_federation(resource)
+
+        config_map = {}
         if (reference := federation.spec.learner.source_ref) is not None:
-            content = cluster.get(f"/api/v1/namespaces/{cluster.namespace}/configmaps/{reference.name}")
-        archive = content.get("binaryData", {}).get(workspace.ARCHIVE)
+            config_map = cluster.get(f"/api/v1/namespaces/{cluster.namespace}/configmaps/{reference.name}")
+        archive = config_map.get("binaryData", {}).get(workspace.ARCHIVE)
         bundles = {group: bundle_of(cluster, name, group, endpoint) for group in _external(federation)}
-        embedded = {} if archive else content.get("data", {})
-        return cls(federation, identity(cluster, found), bundles, embedded, archive and base64.b64decode(archive))
+        embedded = {} if archive else config_map.get("data", {})
+        return cls(federation, identity(cluster, resource), bundles, embedded, archive and base64.b64decode(archive))
 
 
 @dataclass(frozen=True)
@@ -135,7 +137,8 @@ class Code:
 
         left_out: dict[str, str] = {}
         selected: set[str] = set()
-        if folder is not None or include or not (source.submitted or source.embedded):
+        has_code_in_config_map = bool(source.submitted or source.embedded)
+        if folder is not None or include or not has_code_in_config_map:
             project = Project.for_sites(folder or Path(), source.federation, dict(source.embedded), include)
             archive = archive_of(project)
             left_out.update(project.selection.left_out)
@@ -237,13 +240,13 @@ def offered_to(study: str, inbox: str, sites: Sequence[str]) -> tuple[str, list[
     """
     run = RunIdentity.of(Path(study))
     wanted = study if run is None else study_id(run.federation, run.uid)
-    found = {site: Inbox(inbox, site).ids(wanted) for site in sites}
-    ids = sorted({each for listed in found.values() for each in listed})
+    ids_by_site = {site: Inbox(inbox, site).ids(wanted) for site in sites}
+    ids = sorted({each for site_ids in ids_by_site.values() for each in site_ids})
     if not ids:
         raise OfferError(f"the inbox lists no study {study}; if release 0.3.0 has offered it, first offer it again")
     if len(ids) > 1:
         raise OfferError(f"several studies are named {study}; name a run's folder, or one of {', '.join(ids)}")
-    return ids[0], [site for site, listed in found.items() if listed]
+    return ids[0], [site for site, site_ids in ids_by_site.items() if site_ids]
 
 
 def _is_unnamed_table(name: str, content: bytes, include: Sequence[str]) -> bool:

@@ -45,17 +45,19 @@ def drawn(shares: Sequence[DataShare]) -> Iterator[str]:
     classes = sorted({label for share in shares for label in share.classes})
     if len(classes) > _MAX_CLASSES:
         classes = []
-    width = max(len("learner"), *(len(share.learner) for share in shares))
-    most = max(share.train for share in shares)
-    highest = max((count for share in shares for count in share.classes.values()), default=0)
-    heading = f"{'learner':<{width}}  {'examples':>8}  {'held out':>8}"
+    name_width = max(len("learner"), *(len(share.learner) for share in shares))
+    most_examples = max(share.train for share in shares)
+    largest_class = max((count for share in shares for count in share.classes.values()), default=0)
+
+    heading = f"{'learner':<{name_width}}  {'examples':>8}  {'held out':>8}"
     if classes:
         heading += f"  {'':<{_BAR}}  {_names(classes)}"
     yield heading.rstrip()
+
     for share in shares:
-        bar = "█" * math.ceil(_BAR * share.train / most)
-        columns = "".join(_column(share.classes.get(label, 0), highest) for label in classes)
-        yield f"{share.learner:<{width}}  {share.train:>8}  {share.test:>8}  {bar:<{_BAR}}  {columns}".rstrip()
+        bar = "█" * math.ceil(_BAR * share.train / most_examples)
+        columns = "".join(_column(share.classes.get(label, 0), largest_class) for label in classes)
+        yield f"{share.learner:<{name_width}}  {share.train:>8}  {share.test:>8}  {bar:<{_BAR}}  {columns}".rstrip()
 
 
 def _column(count: int, highest: int) -> str:

@@ -78,11 +78,12 @@ def check(
     is_class = ":" in target and not Path(target).exists()
     federation = federation_of(target, overrides) if is_class else read_federation(context, Path(target), overrides)
     learners = [chosen_learner(federation, learner)] if learner else first_learners(federation)
+
     failed = _try_learners(federation, learners, parameters)
     tried = set(map(group_name, learners))
-    others = [group.name for group in federation.spec.learner_groups if group.name not in tried]
-    if others and not learner:
-        click.echo(f"not tried, because they have no learners on this machine: {', '.join(others)}")
+    untried = [group.name for group in federation.spec.learner_groups if group.name not in tried]
+    if untried and not learner:
+        click.echo(f"not tried, because they have no learners on this machine: {', '.join(untried)}")
     if failed:
         raise click.ClickException(f"the check failed for {', '.join(failed)}")
 

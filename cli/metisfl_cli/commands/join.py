@@ -514,9 +514,9 @@ def _prepare_record(policy: PolicySpec, state_dir: Path) -> dict[str, str]:
     if (folder := records_folder(os.environ, state_dir)) is None:
         return {}
     if limits_of(policy):
-        others = (found for found in sorted(SITES.glob("*/")) if found.resolve() != state_dir.resolve())
+        other_state_dirs = (path for path in sorted(SITES.glob("*/")) if path.resolve() != state_dir.resolve())
         try:
-            Record(folder, policy.dataset).adopt(others)
+            Record(folder, policy.dataset).adopt(other_state_dirs)
         except RecordError as error:
             raise click.UsageError(str(error)) from error
     return {LearnerVariable.BUDGET_DIR: str(folder)}
@@ -539,17 +539,18 @@ def _aggregate(site: Site, learners: int, others: int, listen: str | None, varia
 
     require("local", *LOCAL)
     group = SiteGroup(site.entrypoint, learners, others, listen, site.import_path)
-    file = site.state_dir / OUTCOME_FILE
+    outcome_file = site.state_dir / OUTCOME_FILE
     try:
         outcome = run_site_group(group, variables, display_for(Console(stderr=True)))
     except TermsError as error:
-        write_outcome(file, JoinOutcome.of_error(error.code), "the aggregator could not join; see the log")
+        write_outcome(outcome_file, JoinOutcome.of_error(error.code), "the aggregator could not join; see the log")
         return error.code
     except (SpecError, RunFolderError, OSError) as error:
         with suppress(OSError):
-            write_outcome(file, JoinOutcome.ERROR, str(error))
+            write_outcome(outcome_file, JoinOutcome.ERROR, str(error))
         raise click.ClickException(str(error)) from error
-    _record_outcome(file, outcome)
+
+    _record_outcome(outcome_file, outcome)
     click.echo(outcome.message, err=True)
     for line in closing_lines(outcome.warnings, outcome.shown_warnings):
         click.echo(line, err=True)

@@ -91,6 +91,7 @@ def export(
             "trainer.train(), where it is the final one. Or load MODEL into the script's model, without wrappers: "
             "model.load_state_dict(safetensors.torch.load_file(MODEL))"
         )
+
     chosen = chosen_learner(federation, learner)
     try:
         if output.exists() and any(output.iterdir()):
@@ -105,6 +106,7 @@ def export(
         raise click.UsageError(f"{error.filename} cannot be read: {error.strerror}") from error
     except ValueError as error:
         raise click.UsageError(str(error)) from error
+
     click.echo("\n".join(version_lines(model)))
     _warn_of_other_parameters(chosen, parameters, RunFolder(model.parent).summary)
     click.echo(f"creating {federation.spec.learner.entrypoint} as {chosen.learner_id}", err=True)
@@ -122,6 +124,7 @@ def export(
                 "declares. Restore them for the export; the run's folder has them in its federation.yaml"
             ) from error
         raise
+
     for written in sorted(filter(Path.is_file, output.rglob("*"))):
         click.echo(f"{written}: {size(written.stat().st_size)}")
     if preparation:
@@ -176,12 +179,14 @@ def _how_to_predict(output: Path, preparation: str, parameters: dict[str, str]) 
         "\nThe model takes prepared inputs (filled, scaled and one-hot encoded), and gives wrong results for the "
         "table's own columns.\nTo predict from a table:\n\n" + "".join(f"    {line}\n" for line in lines)
     )
+
     options = {name: value for name, value in parameters.items() if name.startswith(PREFIX)}
     if options:
         text += (
             "\nThe model does not store how a file is written. For one like this learner's, also pass\n"
             f"parameters={options!r}\n"
         )
+
     target = Preparation.model_validate_json(preparation).table.target_column
     if target is not None and target.values:
         classes = listed((f"{index} is {value!r}" for index, value in enumerate(target.values)), _SHOWN_CLASSES)

@@ -126,11 +126,13 @@ def offer(
         if withdraw:
             _withdraw(study, cards, key, to, dry_run=dry_run)
             return
+
         try:
             source = _source(study, endpoint, namespace, kube_context)
             offered = Code.of(source, code, include)
         except (SpecError, BundleError, SubmissionError, UnicodeError) as error:
             raise OfferError(f"{study} cannot be offered: {error}") from error
+
         offers = make_offers(source, offered, list(cards), now, now + timedelta(days))
         if not offers:
             groups = ", ".join(source.bundles) or "none"
@@ -139,6 +141,7 @@ def offer(
         sealed = {each.site: seal(each, key, cards[each.site].key) for each in offers}
         if max(map(len, sealed.values())) > MAX_BYTES:
             raise OfferError(f"the offer cannot be sent: {TOO_LARGE}")
+
         _list_code(source, offered)
         _send_all(offers, sealed, datasets_of(cards, sites), to, dry_run=dry_run)
     for group in sorted(source.bundles.keys() - cards.keys()):
@@ -219,7 +222,9 @@ def _source(study: str, endpoint: str | None, namespace: str | None, kube_contex
     from metisfl_cli.offer_making import Source
     from metisfl_driver.local.folder.marker import RunIdentity
 
-    if not (namespace or kube_context) and ("/" in study or RunIdentity.of(Path(study)) is not None):
+    names_cluster = bool(namespace or kube_context)
+    is_local_run = not names_cluster and ("/" in study or RunIdentity.of(Path(study)) is not None)
+    if is_local_run:
         if endpoint:
             raise click.UsageError("--endpoint is for a cluster; a run gets it from `metisfl run --endpoint`")
         return Source.of_run(Path(study))
@@ -248,6 +253,7 @@ def _list_code(source: Source, code: Code) -> None:
     tables = [name for name, content in files.items() if looks_like_records(name, content)]
     if tables:
         click.echo(f"warning: every site can read these files, which look like tables: {', '.join(tables)}", err=True)
+
     spec = source.federation.spec
     if (script := Script.of(spec.learner.command or ())) is not None:
         click.echo(escaped(f"script: {shlex.join([script.file, *script.arguments])}; each site uses its own launcher"))

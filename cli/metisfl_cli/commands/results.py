@@ -63,7 +63,8 @@ def results(
 
     path = Path(name)
     publication_folder = Path("publication")
-    if namespace is not None or kube_context is not None or not _looks_like_path(name):
+    names_cluster = namespace is not None or kube_context is not None
+    if names_cluster or not _looks_like_path(name):
         found = _of_federation(name, namespace, kube_context, with_statistics=publication)
     elif path.is_dir():
         found = _of_run(path)
@@ -75,9 +76,11 @@ def results(
     missing = [analysis for analysis in found.expected if analysis not in document.root]
     if missing:
         click.echo(printable(f"warning: these analyses have no result: {', '.join(missing)}"), err=True)
-    if not document.root and not (publication and found.statistics):
+    has_results = document.root or (publication and found.statistics)
+    if not has_results:
         why = "" if found.expected else ": spec.analyses is not set"
         raise click.ClickException(f"{name} has no results{why}")
+
     if publication:
         _publish(found, output or publication_folder, as_json=as_json)
         return

@@ -245,13 +245,13 @@ def serve(folder: SiteFolder) -> None:
         signal.signal(number, lambda *_: stop.set())
     try:
         folder.settings()
-        with folder.serving(patience=2) as alone:
-            if alone:
+        with folder.serving(patience=2) as is_only_service:
+            if is_only_service:
                 Service(folder).run(stop)
     except (OfferError, OSError):
         Problems(folder).deliver_failed_start()
         raise
-    if not alone:
+    if not is_only_service:
         raise OfferError(f"another `metisfl site serve` uses {folder.root}")
 
 
@@ -332,6 +332,7 @@ def approve(folder: SiteFolder, study: str, digest: str, allow_similar_rows: boo
     conflicts += [each.detail for each in review.unbound_columns(folder, settings, found.offer)]
     if conflicts:
         raise OfferError(f"{study} conflicts with the site's policy: {'; '.join(conflicts)}")
+
     lacking = review.lacking_data(folder, settings, found.offer)
     preview = row_sets.preview(folder, settings, found.offer)
     if preview.refused:
@@ -340,6 +341,7 @@ def approve(folder: SiteFolder, study: str, digest: str, allow_similar_rows: boo
         # Check the digest first, so that a wrong one grants no exception.
         found.decided("approve", digest, Decider(), datetime.now(UTC))
         row_sets.allow(folder, found.offer, preview.exception)
+
     _decide(folder, found, "approve", by, digest)
     if preview.doubt:
         _print([f"warning: {preview.doubt}; it has no exception"], err=True)
@@ -414,15 +416,21 @@ def _follow_code(folder: SiteFolder, study: Study, by: str, *, revokes: bool) ->
     entries: list[journal.Entry] = []
     with suppress(OfferError):  # A damaged journal must not keep studies from being stopped.
         entries = folder.entries()
-    approved = (offer for offer in folder.approved() if offer.study_id == study.id)
-    codes = {offer.code_digest for offer in (study.offer, *approved)}
+
+    approved_offers = (offer for offer in folder.approved() if offer.study_id == study.id)
+    code_digests = {offer.code_digest for offer in (study.offer, *approved_offers)}
+
     studies, _ = folder.studies()
     for other in studies:
-        if other.is_approved and (folder.decided(other) or other.offer).code_digest in codes:
-            if revokes and journal.was_automatic(other, entries):
-                _decide(folder, other, "revoke", by)
-            else:
-                click.echo(f"warning: {other.id} has the same code, and remains approved until you revoke it", err=True)
+        if not other.is_approved:
+            continue
+        other_offer = folder.decided(other) or other.offer
+        if other_offer.code_digest not in code_digests:
+            continue
+        if revokes and journal.was_automatic(other, entries):
+            _decide(folder, other, "revoke", by)
+        else:
+            click.echo(f"warning: {other.id} has the same code, and remains approved until you revoke it", err=True)
 
 
 @site.command(short_help="Account for all studies.")

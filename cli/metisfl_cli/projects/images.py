@@ -23,12 +23,12 @@ def folder_of_classes(folder: Path) -> Path:
     subfolders = _subfolders(folder)
     if len(subfolders) == 1 and _subfolders(subfolders[0]):
         return folder_of_classes(subfolders[0])  # Archives often wrap their content in another folder.
-    is_divided = any(_OTHER_PART.search(each.name) for each in subfolders)
-    for each in subfolders:
+    has_test_or_validation = any(_OTHER_PART.search(subfolder.name) for subfolder in subfolders)
+    for subfolder in subfolders:
         # A folder named train can also be a class of vehicles, so further evidence is needed.
-        if _TRAINING_PART.search(each.name) and (is_divided or len(_subfolders(each)) > 1):
-            click.echo(f"Note: only {each} is used, and a fifth of its images is held out", err=True)
-            return folder_of_classes(each)
+        if _TRAINING_PART.search(subfolder.name) and (has_test_or_validation or len(_subfolders(subfolder)) > 1):
+            click.echo(f"Note: only {subfolder} is used, and a fifth of its images is held out", err=True)
+            return folder_of_classes(subfolder)
     return folder
 
 
@@ -50,20 +50,21 @@ def _classes_of_site(folder: Path) -> list[str]:
     from metisfl_learner.images import describe_files, images_by_class
 
     try:
-        found, skipped = images_by_class(folder)
+        by_class, skipped = images_by_class(folder)
     except ValueError as error:
         raise click.UsageError(f"{error}. You can repeat --data for each site") from error
     except OSError as error:
         raise click.UsageError(f"{error.filename} cannot be read: {error.strerror}") from error
-    click.echo(f"{folder}: {plural(sum(map(len, found.values())), 'image')}")
+    click.echo(f"{folder}: {plural(sum(map(len, by_class.values())), 'image')}")
     if skipped:
         reason = "Pillow cannot read them, or they are not in the folder of a class"
         click.echo(f"Note: skipped {describe_files(skipped)}: {reason}", err=True)
-    used = {images[0].relative_to(folder).parts[0] for images in found.values()}
-    empty = [subfolder.name for subfolder in _subfolders(folder) if subfolder.name not in used]
+
+    with_images = {images[0].relative_to(folder).parts[0] for images in by_class.values()}
+    empty = [subfolder.name for subfolder in _subfolders(folder) if subfolder.name not in with_images]
     if empty:
         click.echo(f"Note: these folders have no image that Pillow can read: {listed(empty)}", err=True)
-    return list(found)
+    return list(by_class)
 
 
 def _without_classes(folder: Path) -> click.UsageError:

@@ -30,8 +30,8 @@ def draft_for_sites(
     drafts, notes = _drafts(files, target, types, parameters)
     if disputed := _disputed_types(list(drafts.values())):
         drafts, notes = _drafts(files, target, types | disputed, parameters)
-    for note, noted in notes.items():
-        show_note(note if len(noted) == len(files) else f"{listed(map(str, noted))}: {note}")
+    for note, noted_files in notes.items():
+        show_note(note if len(noted_files) == len(files) else f"{listed(map(str, noted_files))}: {note}")
     merged = _merged(drafts)
     check_draft(merged, listed(map(str, files)))
     return merged
@@ -88,12 +88,14 @@ def _disputed_types(drafts: Sequence[Json]) -> dict[str, ColumnType]:
 
 
 def _merged(drafts: Mapping[Path, Json]) -> Json:
+    """Return one declaration with the columns that all drafts have. Prints a note for each other column."""
     columns = []
     for of_sites in _columns_by_name(list(drafts.values())).values():
         if len(of_sites) == len(drafts):
             columns.append(_merged_column(of_sites))
         else:
             show_note(f"column '{of_sites[0]['name']}' is left out, because not all files have it in a usable form")
+
     merged: Json = {"columns": columns}
     for drafted in drafts.values():
         for role in ("target", "person"):
@@ -103,21 +105,24 @@ def _merged(drafts: Mapping[Path, Json]) -> Json:
 
 
 def _merged_column(of_sites: Sequence[Json]) -> Json:
+    """Return the first site's column with the values of all sites. Prints a note if sites have no value in common."""
     from metisfl_learner.tables.categories import finder
 
     first, *others = of_sites
     if "values" not in first or not others:
         return first
+
     values = list(first["values"])
     for column in others:
         find = finder(values)
-        further = [value for value in column["values"] if find(value) is None]
-        if values and further and further == column["values"]:
+        new_values = [value for value in column["values"] if find(value) is None]
+        if values and new_values and new_values == column["values"]:
             show_note(
-                f"column '{first['name']}' has {listed(values)} in one file, and {listed(further)} in another. If they "
-                "mean the same, declare one spelling, and map the others with the site's parameter table.values"
+                f"column '{first['name']}' has {listed(values)} in one file, and {listed(new_values)} in another. "
+                "If they mean the same, declare one spelling, and map the others with the site's parameter table.values"
             )
-        values += further
+        values += new_values
+
     are_numbers = all(map(_WHOLE_NUMBER.fullmatch, values))
     return {**first, "values": sorted(values, key=int) if are_numbers else sorted(values)}
 

@@ -52,11 +52,13 @@ def status_of(run: LocalRun) -> RunStatus:
         with run.controller() as controller:
             document = controller.federation()
         return RunStatus(document.state, document.message, document.committed_rounds, document)
+
     with run.store() as store:
         snapshot = store.snapshot()
     rounds = snapshot.latest.version if snapshot.latest else 0
     if run.is_running:
         return RunStatus(FederationState.TRAINING, "", rounds)
+
     # Files of earlier starts are outdated. Opening the copy has counted as one more start.
     last_start = snapshot.incarnation - 1
     with suppress(RecordError):
@@ -64,11 +66,13 @@ def status_of(run: LocalRun) -> RunStatus:
         if record.final or record.document.incarnation == last_start:
             state = record.document.state if record.final else FederationState.FAILED
             return RunStatus(state, record.ending, rounds, record.document)
+
     with suppress(OSError, ValueError):
         document = FederationDocument.model_validate_json(run.folder.last_status.read_bytes())
         if document.incarnation == last_start:
             # Learners may have spent more privacy after this document.
             return RunStatus(_INTERRUPTED, "", rounds, document.model_copy(update={"privacy": None}))
+
     if outcome := snapshot.outcome:  # The summary is written after the controller has stopped.
         return RunStatus(outcome.state, outcome.message, rounds)
     return RunStatus(_INTERRUPTED, "", rounds)
@@ -81,9 +85,8 @@ def site_evaluations(run: LocalRun) -> tuple[FederationDocument, Sequence[Evalua
     if (document := status_of(run).document) is None:
         raise click.ClickException(f"the run in {run} has stored no status; continue it with `metisfl resume {run}`")
     with run.store() as store:
-        return document, list(
-            map(evaluation_document, store.history.learner_evaluations(evaluated_version(document), 1))
-        )
+        stored = store.history.learner_evaluations(evaluated_version(document), 1)
+        return document, [evaluation_document(evaluation) for evaluation in stored]
 
 
 def details(run: LocalRun, status: RunStatus) -> list[str]:
@@ -117,8 +120,8 @@ def diagnosis(run: LocalRun) -> list[str]:
         return [*lines, *last_error(run)]
     if status.state == FederationState.COMPLETE:
         return [*lines, f"the report is {run.folder.report}"]
-    first = "" if status.state == _INTERRUPTED else "after fixing this, "
-    return [*lines, *last_error(run), f"{first}continue with: metisfl resume {run}"]
+    condition = "" if status.state == _INTERRUPTED else "after fixing this, "
+    return [*lines, *last_error(run), f"{condition}continue with: metisfl resume {run}"]
 
 
 def follow(run: LocalRun) -> int:

@@ -18,6 +18,8 @@ from metisfl_cli.trial import learner as trial
 from metisfl_learner.tables.contribution import Contribution, StatisticsNeeded
 from metisfl_learner.terms import Terms
 
+_WORD_BYTES = 4
+
 
 class AnalysesFailedError(Exception):
     """The site would not answer some analyses, or their code has failed."""
@@ -34,26 +36,28 @@ def results(federation: Federation, terms: Terms, parameters: Mapping[str, str])
     yield f"  {'table':<12} {plural(site.count_rows(), 'row')}"
     with suppress(ValueError):  # The analysis whose code fails is named below.
         site.answer(Census().to_json())  # Answer the census first, or the site would conclude that it has restarted.
-    earlier: dict[str, AnalysisResult] = {}
+
+    earlier_results: dict[str, AnalysisResult] = {}
     failed = []
     for entry in spec.analyses or ():
         began = time.monotonic()
-        sent = 0
+        sent_bytes = 0
         steps = 0
         try:
             course = Course(entry, spec.derived_table, masked=masked, study=spec.analyses or ())
-            found: Step | AnalysisResult = course.first(earlier)
-            while isinstance(found, Step):
-                sent += 4 * found.shape.words
+            step_or_result: Step | AnalysisResult = course.first(earlier_results)
+            while isinstance(step_or_result, Step):
+                sent_bytes += _WORD_BYTES * step_or_result.shape.words
                 steps += 1
-                found = course.after(found, site.answer(found.to_json()))
+                step_or_result = course.after(step_or_result, site.answer(step_or_result.to_json()))
         except ValueError as error:
             failed.append(entry.name)
             yield f"  {entry.name:<12} no result: {error}"
         else:
-            earlier[entry.name] = found
-            yield f"  {entry.name:<12} {plural(steps, 'step')} in {time.monotonic() - began:.2g} s, {size(sent)} sent"
-            for problem in found.problems:
+            earlier_results[entry.name] = step_or_result
+            seconds = time.monotonic() - began
+            yield f"  {entry.name:<12} {plural(steps, 'step')} in {seconds:.2g} s, {size(sent_bytes)} sent"
+            for problem in step_or_result.problems:
                 yield f"  {'':<12} on this table alone: {problem.message}"
     if failed:
         raise AnalysesFailedError(f"there is no result for {', '.join(failed)}")

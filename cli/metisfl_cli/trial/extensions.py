@@ -41,19 +41,21 @@ def try_rule(
     """
     before = layout.views(initial)
     after = layout.views(trained)
-    names = [each.name for each in layout.tensors if each.trainable and is_float(before[each.name].dtype)]
-    model = {name: _for_rule(before[name]) for name in names}
+    trainable = [tensor.name for tensor in layout.tensors if tensor.trainable and is_float(before[tensor.name].dtype)]
+    model = {name: _for_rule(before[name]) for name in trainable}
     change = {name: after[name].astype(values.dtype) - values for name, values in model.items()}
+
     metrics = {metric.name: metric.value for metric in report.metrics}
     updates = []
     for number, learner in enumerate(learners[: max(spec.min_updates, _MAX_UPDATES)]):
         scaled = {name: _for_rule(values * (1 + number / 10)) for name, values in change.items()}
         updates.append(Update(learner, scaled, float(report.examples), report.examples, report.batches, metrics))
+
     state: dict[str, Any] = {}
     for round in range(1, ROUNDS + 1):
         rule = load(AGGREGATION, spec)(spec.parameters, round, spec.seed)
         rule.state = state
-        aggregate_into({name: np.empty_like(before[name]) for name in names}, rule, model, updates)
+        aggregate_into({name: np.empty_like(before[name]) for name in trainable}, rule, model, updates)
         state = {name: np.array(value) for name, value in rule.state.items()}
     return len(updates)
 

@@ -98,12 +98,14 @@ def compare_with_cpu(
     """
     terms = replace(terms, differential_privacy=None)
     training = federation.spec.training
+
     learner = prepare(federation, terms, parameters)
     layout = learner.description.layout
     cpu_scope = learner.context.placement.cpu_scope
     metrics = metrics_of(learner, initial)
     trained, _ = trained_on_one_batch(learner, training, initial)
     del learner
+
     allocations = gpu_allocations()
     with cpu_scope():
         learner = prepare(federation, terms, {**parameters, "device": "cpu"})
@@ -141,6 +143,7 @@ def first_charge(federation: Federation, terms: Terms, learner: PreparedLearner)
     if terms.colluders:
         examples = learner.description.train_examples * participants(federation.spec)
         plan.shared.CopyFrom(shared_step(federation.spec, examples, 1, as_divergences(plan.divergences)).message())
+
     task = pb.Task(round=1, training=training_of(federation.spec.training, seed=0).message(), privacy=plan)
     try:
         with TemporaryDirectory() as folder:
@@ -158,8 +161,8 @@ def participants(spec: FederationSpec) -> int:
         count = math.ceil(float(selection.random.fraction) * count)
     elif selection.per_group is not None:
         count = sum(min(group.size, selection.per_group.learners) for group in spec.training_groups)
-    elif member := selection.round_robin or selection.power_of_choice or selection.custom:
-        count = member.learners
+    elif of_fixed_size := selection.round_robin or selection.power_of_choice or selection.custom:
+        count = of_fixed_size.learners
     return min(spec.total_learners, count + spec.protocol.synchronous_or_default.over_select)
 
 
@@ -175,9 +178,9 @@ def largest_difference(layout: Layout, one: Buffer, other: Buffer) -> tuple[str,
     """
     if np.array_equal(one, other):
         return None
-    theirs = layout.views(other)
+    other_views = layout.views(other)
     differences = {
-        name: float(np.max(np.abs(view.astype(np.float64) - theirs[name].astype(np.float64)), initial=0.0))
+        name: float(np.max(np.abs(view.astype(np.float64) - other_views[name].astype(np.float64)), initial=0.0))
         for name, view in layout.views(one).items()
     }
     name = max(differences, key=differences.__getitem__)

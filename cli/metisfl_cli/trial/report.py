@@ -90,22 +90,24 @@ def _comparison_with_cpu(
 ) -> Iterator[str]:
     yield _row("on the CPU", "evaluating and training the same batch, which may be slow …")
     try:
-        found = trial.compare_with_cpu(federation, terms, parameters, initial)
+        comparison = trial.compare_with_cpu(federation, terms, parameters, initial)
     except (EntrypointError, LearnerError) as error:
         yield _row("", f"not compared: {error}")
         return
-    if found is None:
+    if comparison is None:
         yield _row("", "not compared: the learner's code chooses the device itself; let it use context.device")
         return
-    step = _percent(found.step or 0)
-    metrics = _percent(found.metrics)
-    if found.step is None:
+
+    step = _percent(comparison.step or 0)
+    metrics = _percent(comparison.metrics)
+    if comparison.step is None:
         yield _row("", f"the metrics differ by up to {metrics}; no step was taken, so training is not compared")
     else:
         yield _row("", f"the step differs by {step} of its length, and the metrics by up to {metrics}")
-    if found.metrics > _ROUNDING:
+
+    if comparison.metrics > _ROUNDING:
         yield f"warning: {placement.device} and the CPU give other metrics for the same weights"
-    if (found.step or 0) > _ROUNDING:
+    if (comparison.step or 0) > _ROUNDING:
         yield (
             f"warning: {placement.device} and the CPU take different steps. Dropout and other random numbers on the "
             "device cause that, and so can half precision; check again without them"
@@ -121,26 +123,29 @@ def _first_learner(
     yield from _model(learner)
     if (paid := trial.first_charge(federation, terms, learner)) is not None:
         yield from _privacy(federation, paid.privacy)
+
     initial = trial.initial_model(learner)
-    before = trial.metrics_of(learner, initial)
+    metrics_before = trial.metrics_of(learner, initial)
     trained, report = trial.trained_on_one_batch(learner, training, initial, paid)
     # Time a second training, because the framework may compile the model in the first.
-    _, again = trial.trained_on_one_batch(learner, training, initial, paid)
-    after, evaluate_seconds = _timed(lambda: trial.metrics_of(learner, trained))
-    yield from _metrics(before, after, report)
+    _, second_report = trial.trained_on_one_batch(learner, training, initial, paid)
+    metrics_after, evaluate_seconds = _timed(lambda: trial.metrics_of(learner, trained))
+    yield from _metrics(metrics_before, metrics_after, report)
     yield _row(
         "time",
-        f"{_seconds(load_seconds)} to load, {_seconds(again.seconds)} to train, "
+        f"{_seconds(load_seconds)} to load, {_seconds(second_report.seconds)} to train, "
         f"{_seconds(evaluate_seconds)} to evaluate",
     )
+
     placement = learner.context.placement.observed()
     yield from _placement(placement, learner.description.layout, script=bool(federation.spec.learner.command))
     yield from _extensions(federation, learner.description.layout, initial, trained, report)
+
     if np.array_equal(initial, trained) and placement.mixed_precision == "float16":
         yield "warning: no step was taken, as is usual until the loss scale fits; check again without float16"
     elif np.array_equal(initial, trained):
         yield "warning: train() returned the weights that it was given; it must return those of the trained model"
-    if not trial.same_metrics(before, trial.metrics_of(learner, initial)):
+    if not trial.same_metrics(metrics_before, trial.metrics_of(learner, initial)):
         yield (
             "warning: evaluate() returned other metrics for the same weights once the learner had trained; it must "
             "measure the weights that it is given"
@@ -223,6 +228,7 @@ def _extensions(
 
 
 def _privacy(federation: Federation, plan: PrivateTraining) -> Iterator[str]:
+    """Yield lines on a learner's private training: how long its budget lasts, and how much noise it adds."""
     privacy = federation.spec.differential_privacy
     assert privacy is not None
     budget = Budget(float(privacy.epsilon), float(privacy.delta))
@@ -230,8 +236,9 @@ def _privacy(federation: Federation, plan: PrivateTraining) -> Iterator[str]:
         noise = statistics_noise(budget.epsilon, budget.delta)
         yield _row("statistics", f"noise multiplier {noise:.3g}, for a tenth of the budget")
         budget = replace(budget, spent=statistics_cost(budget.epsilon, budget.delta))
-    affordable = budget.trainings(plan.sampling_rate, plan.noise_multiplier, plan.steps)
-    lasts = _lasts(budget, affordable, federation.spec.termination.max_rounds)
+
+    affordable_rounds = budget.trainings(plan.sampling_rate, plan.noise_multiplier, plan.steps)
+    lasts = _lasts(budget, affordable_rounds, federation.spec.termination.max_rounds)
     unit = privacy.unit.lower()
     yield _row("privacy", f"{lasts} of {plural(plan.steps, 'step')}, each on {plan.sampling_rate:.1%} of the {unit}s")
     if plan.shared is None:
@@ -249,42 +256,50 @@ def _sharing(federation: Federation, plan: PrivateTraining, budget: Budget) -> I
     """Yield lines that compare the noise in the sum of all learners with that of DP-SGD on their pooled examples."""
     spec = federation.spec
     learners = trial.participants(spec)
-    needed = spec.secure_aggregation.min_contributors if spec.secure_aggregation else learners
-    shares = plan.shared.shares if plan.shared else needed - 1
+    min_contributors = spec.secure_aggregation.min_contributors if spec.secure_aggregation else learners
+    shares = plan.shared.shares if plan.shared else min_contributors - 1
     if shares < 2 or any(group.aggregator for group in spec.learner_groups):
         return
-    own = math.sqrt(learners)
-    shared = math.sqrt(learners / shares)
+
+    # Independent noise adds up in its variance, so the sum's deviation grows with the root of the number of learners.
+    if_separate = math.sqrt(learners)
+    if_shared = math.sqrt(learners / shares)
     if plan.shared is None:
-        yield _row("sharing", f"{learners} learners add {own:.3g} times the noise of training on their pooled data")
-        yield _row("", f"with sharedNoise, 1 colluder and minContributors {needed}, they would add {shared:.3g} times")
+        yield _row(
+            "sharing", f"{learners} learners add {if_separate:.3g} times the noise of training on their pooled data"
+        )
+        settings = f"sharedNoise, 1 colluder and minContributors {min_contributors}"
+        yield _row("", f"with {settings}, they would add {if_shared:.3g} times")
         return
-    deviation = shared * plan.noise_multiplier * plan.clip_norm / (learners * plan.expected_batch_size)
+
+    deviation = if_shared * plan.noise_multiplier * plan.clip_norm / (learners * plan.expected_batch_size)
     yield _noise(plan.noise_multiplier, deviation, "gradient") + f", if all {learners} learners have this size"
-    yield _row("sharing", f"{learners} learners add {shared:.3g} times the noise of training on their pooled data")
-    yield _row("", f"without sharedNoise, they would add {own:.3g} times")
+    yield _row("sharing", f"{learners} learners add {if_shared:.3g} times the noise of training on their pooled data")
+    yield _row("", f"without sharedNoise, they would add {if_separate:.3g} times")
+
     rounds = min(spec.termination.max_rounds, budget.trainings(plan.sampling_rate, plan.noise_multiplier, 1))
-    exposed = epsilon_of(budget.spent + rounds * plan.shared.cost_without_masks, budget.delta)
-    yield _row("", f"ε rests on the masks, and is {exposed:.3g} without them")
+    unmasked_epsilon = epsilon_of(budget.spent + rounds * plan.shared.cost_without_masks, budget.delta)
+    yield _row("", f"ε rests on the masks, and is {unmasked_epsilon:.3g} without them")
 
 
 def _privacy_of_learners(federation: Federation) -> Iterator[str]:
+    """Yield lines on privacy that protects whole learners: how long the budget lasts, and the noise in an update."""
     spec = federation.spec
     privacy = spec.differential_privacy
     assert privacy is not None
     assert spec.selection.poisson is not None
     budget = Budget(float(privacy.epsilon), float(privacy.delta))
-    planned = spec.termination.max_rounds
+    planned_rounds = spec.termination.max_rounds
     rate = float(spec.selection.poisson.probability)
     try:
-        noise = float(privacy.noise_multiplier or budget.noise_for(rate, 1, planned, planned))
+        noise = float(privacy.noise_multiplier or budget.noise_for(rate, 1, planned_rounds, planned_rounds))
     except BudgetSpentError:
         yield "warning: no amount of noise lets one round stay within the privacy budget; raise epsilon or delta"
         return
-    expected = rate * spec.total_learners
-    lasts = _lasts(budget, budget.trainings(rate, noise, 1), planned)
-    yield _row("privacy", f"{lasts} of about {expected:.3g} learners")
-    yield _noise(noise, noise * float(privacy.clip_norm) / expected, "update")
+    expected_learners = rate * spec.total_learners
+    lasts = _lasts(budget, budget.trainings(rate, noise, 1), planned_rounds)
+    yield _row("privacy", f"{lasts} of about {expected_learners:.3g} learners")
+    yield _noise(noise, noise * float(privacy.clip_norm) / expected_learners, "update")
 
 
 def _lasts(budget: Budget, rounds: int, planned: int) -> str:

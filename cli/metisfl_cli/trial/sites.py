@@ -46,22 +46,25 @@ def verdicts(definition: Definition, folder: Path) -> dict[str, Verdict | None]:
     if not groups:
         raise OfferError("the federation has no external group; give each site one with its name")
     code = _offered_code(definition)
-    found: dict[str, Verdict | None] = dict.fromkeys(group.name for group in groups)
-    without_model = {}
+
+    by_site: dict[str, Verdict | None] = dict.fromkeys(group.name for group in groups)
+    withholding_model = {}
     for group in groups:
         description = descriptions.get(group.name)
         if description is None:
             continue
         terms = StudyTerms.of(federation, "check", group)
         result = verdict(terms, code, description)
-        found[group.name] = result
+        by_site[group.name] = result
         dataset = description.spec.datasets.get(terms.dataset)
         if dataset and terms.trains and terms.initial_model_from_learner and not dataset.policy.send_initial_model:
-            without_model[group.name] = result
-    if all(group.name in without_model for group in federation.spec.training_groups):
-        for result in without_model.values():
+            withholding_model[group.name] = result
+
+    # Withholding the initial model is only a problem if no site sends one.
+    if all(group.name in withholding_model for group in federation.spec.training_groups):
+        for result in withholding_model.values():
             result.refusals.append("policy sendInitialModel: no site sends one; set spec.initialModel")
-    return found
+    return by_site
 
 
 def _offered_code(definition: Definition) -> Code:
@@ -78,16 +81,16 @@ def verdict(terms: StudyTerms, code: Code, description: Description) -> Verdict:
     """Compare a study with the description of one site."""
     if (dataset := description.spec.datasets.get(terms.dataset)) is None:
         return Verdict([f"it has no data set {terms.dataset}, only: {listed(description.spec.datasets) or 'none'}"])
-    found = Verdict([f"policy {each}" for each in _against_policy(terms, dataset)])
-    _compare_limits(terms, dataset, found)
+    result = Verdict([f"policy {each}" for each in _against_policy(terms, dataset)])
+    _compare_limits(terms, dataset, result)
     if terms.analyses and "data" not in dataset.own_parameters:
-        found.refusals.append(f"its data set {terms.dataset} has no parameter data, which names its file")
+        result.refusals.append(f"its data set {terms.dataset} has no parameter data, which names its file")
     elif dataset.table is not None:
-        _compare_table(terms, dataset, dataset.table, found)
+        _compare_table(terms, dataset, dataset.table, result)
     elif terms.table is not None:
-        found.doubts.append("its description has no columns to compare with spec.table")
-    found.refusals += (f"it lacks {each}" for each in _lacking(terms, code, description))
-    return found
+        result.doubts.append("its description has no columns to compare with spec.table")
+    result.refusals += (f"it lacks {each}" for each in _lacking(terms, code, description))
+    return result
 
 
 def _against_policy(terms: StudyTerms, dataset: DatasetDescription) -> Iterator[str]:
@@ -99,22 +102,23 @@ def _against_policy(terms: StudyTerms, dataset: DatasetDescription) -> Iterator[
 def _compare_limits(terms: StudyTerms, dataset: DatasetDescription, found: Verdict) -> None:
     """Check the limits that depend on what earlier studies have done, of which a description says little."""
     policy = dataset.policy
-    budget = policy.differential_privacy and policy.differential_privacy.max_epsilon
-    for name, most, is_needed in (
+    max_epsilon = policy.differential_privacy and policy.differential_privacy.max_epsilon
+    for name, limit, is_needed in (
         ("maxTrainings", policy.max_trainings, terms.trains),
         ("maxEvaluations", policy.max_evaluations, terms.kind.facts.has_model),
         ("maxStatistics", policy.max_statistics, terms.has_statistics),
         ("maxSums", policy.max_sums, bool(terms.analyses)),
-        (limits.EPSILON, budget, terms.trains),
+        (limits.EPSILON, max_epsilon, terms.trains),
     ):
         if not is_needed:
             continue
         if name in dataset.spent:
             found.refusals.append(f"policy {name}: nothing is left of this limit")
-        elif name == "maxTrainings" and isinstance(most, int) and most < terms.rounds:
-            found.refusals.append(f"policy {name}: it allows {most}, and the study has up to {terms.rounds} rounds")
-        elif most is not None:
-            found.doubts.append(f"policy {name}: it allows {most} over all studies, which may not last for this one")
+        elif name == "maxTrainings" and isinstance(limit, int) and limit < terms.rounds:
+            found.refusals.append(f"policy {name}: it allows {limit}, and the study has up to {terms.rounds} rounds")
+        elif limit is not None:
+            found.doubts.append(f"policy {name}: it allows {limit} over all studies, which may not last for this one")
+
     if (terms.analyses or terms.derived or terms.where) and policy.refuses_similar_rows:
         found.doubts.append("policy rowSets: it refuses an analysis whose rows differ by a few from those of another")
     if terms.scheme is Scheme.SWARM and terms.trains and not policy.merge:
@@ -122,19 +126,23 @@ def _compare_limits(terms: StudyTerms, dataset: DatasetDescription, found: Verdi
 
 
 def _compare_table(terms: StudyTerms, dataset: DatasetDescription, table: Table, found: Verdict) -> None:
-    least = dataset.policy.min_examples
-    if table.rows.below <= least:
-        found.refusals.append(f"policy minExamples: it needs {least} rows, and has fewer than {table.rows.below}")
-    elif table.rows.at_least < 2 * least:
-        found.doubts.append(f"policy minExamples: it may have fewer than {least} rows that are not held out")
+    min_examples = dataset.policy.min_examples
+    if table.rows.below <= min_examples:
+        found.refusals.append(
+            f"policy minExamples: it needs {min_examples} rows, and has fewer than {table.rows.below}"
+        )
+    elif table.rows.at_least < 2 * min_examples:
+        found.doubts.append(f"policy minExamples: it may have fewer than {min_examples} rows that are not held out")
     if terms.table is None:
         return
+
     parameters = {name: value for name, value in terms.parameters.items() if name not in dataset.own_parameters}
     try:
         options = FileOptions().overridden_by(parameters)
     except TableError as error:
         found.refusals.append(str(error))
         return
+
     # A study's own code, its options for reading, and clipping can all make a table fit.
     privacy = terms.differential_privacy
     clips = terms.table.is_private or bool(privacy and privacy.private_evaluations)
@@ -181,6 +189,7 @@ def _compare_column(declared: ColumnSpec, column: Column) -> tuple[str, str]:
     values = column.values or []
     if column.type == "Other":
         return "", f"{name} seems to hold identifiers, dates or free text"
+
     if declared.values is None:
         words = [repr(value) for value in values if not _is_number(value)]
         if words:
@@ -188,12 +197,13 @@ def _compare_column(declared: ColumnSpec, column: Column) -> tuple[str, str]:
         if column.type == "Category" and not values:
             return "", f"{name} is declared as numeric, but may have text"
         return "", ""
+
     if not values:
         return "", f"{name} has values that its description does not list"
     find = finder(declared.values)
-    others = [repr(value) for value in values if find(value) is None]
-    if others:
-        return f"{name} has values that are not declared: {listed(others)}", ""
+    undeclared = [repr(value) for value in values if find(value) is None]
+    if undeclared:
+        return f"{name} has values that are not declared: {listed(undeclared)}", ""
     return "", ""
 
 

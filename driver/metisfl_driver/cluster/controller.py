@@ -183,10 +183,11 @@ def _client(cluster: Cluster, name: str) -> ControllerClient[Stream]:
         try:
             return cluster.stream(proxy + request.path, request.query, request.headers)
         except RefusedError as error:
-            if not error.by_api_server or (error.code != 403 and _NOT_REACHED not in str(error)):
+            proxy_failed = error.by_api_server and (error.code == 403 or _NOT_REACHED in str(error))
+            if not proxy_failed:
                 raise
-            both = f"port-forwarding failed ({not_forwarded}), and so did the API server's proxy ({error})"
-            raise RefusedError(error.code, both, by_api_server=True) from error
+            message = f"port-forwarding failed ({not_forwarded}), and so did the API server's proxy ({error})"
+            raise RefusedError(error.code, message, by_api_server=True) from error
 
     return ControllerClient(transport, lambda: _token(cluster, name))
 
@@ -212,7 +213,8 @@ def content(secret: Json, key: str) -> str:
 
 def _is_blocked(error: RefusedError, cluster: Cluster, name: str) -> bool:
     """Whether the operator reaches the controller, and the API server does not."""
-    if not error.by_api_server or error.code < 500 or _NOT_REACHED not in str(error):
+    is_not_reached = error.by_api_server and error.code >= 500 and _NOT_REACHED in str(error)
+    if not is_not_reached:
         return False
     try:
         return holds(federation(cluster, name), "ControllerAvailable")

@@ -109,6 +109,7 @@ def _name_rule() -> str:
 
 
 def _add_rule(root: Schema, path: tuple[str, ...], cel: str, message: str) -> None:
+    """Add a CEL rule to the schema's node at `path`. A key that ends with [] leads to the items of a list."""
     node = root
     for key in path:
         node = node["properties"][key.removesuffix("[]")]

@@ -161,14 +161,14 @@ def _problems(found: Findings) -> list[str]:
     if _is_unprocessed(found):
         return ["The operator has not processed this federation: it is not running, or does not serve this namespace."]
     by_message: dict[str, str] = {}
-    for each in _conditions_with_problems(found):
-        by_message.setdefault(each["message"], f"{each['reason']}: {each['message']}")
+    for problem in _conditions_with_problems(found):
+        by_message.setdefault(problem["message"], f"{problem['reason']}: {problem['message']}")
     return list(by_message.values())
 
 
 def _advice(found: Findings) -> list[str]:
     """Return what the user can do about a federation's problems, as one line for each cause."""
-    meta = found.federation["metadata"]
+    metadata = found.federation["metadata"]
     if _is_unprocessed(found):
         return [
             "kubectl get pods -A -l app.kubernetes.io/name=metisfl-operator",
@@ -177,12 +177,15 @@ def _advice(found: Findings) -> list[str]:
     if state_loss(found.federation):
         return [ADVICE["StateLost"]]
     if holds(found.federation, "Suspended"):
-        return [f"it is suspended: metisfl resume {meta['name']} -n {meta['namespace']}"]
-    reasons = dict.fromkeys(reason for each in _conditions_with_problems(found) for reason in _causes(each))
+        return [f"it is suspended: metisfl resume {metadata['name']} -n {metadata['namespace']}"]
+
+    reasons = dict.fromkeys(reason for problem in _conditions_with_problems(found) for reason in _causes(problem))
     lines = [ADVICE[reason] for reason in reasons if reason in ADVICE]
     if holds(found.federation, "Failed") and "parent" not in found.federation["spec"]:
         lines.append("after fixing the cause, continue from the last version: metisfl retry NAME -n NS")
-    return [line.replace("NAME", meta["name"]).replace("NS", meta["namespace"]) for line in dict.fromkeys(lines)]
+    return [
+        line.replace("NAME", metadata["name"]).replace("NS", metadata["namespace"]) for line in dict.fromkeys(lines)
+    ]
 
 
 def _causes(problem: Json) -> list[str]:

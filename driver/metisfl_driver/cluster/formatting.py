@@ -58,7 +58,7 @@ def main_condition(federation: Json) -> str:
     """The most informative condition, as `Type: reason: message`."""
     if loss := state_loss(federation):
         return f"{STATE_LOST}: {loss}"
-    for kind, wanted in (
+    for kind, notable_status in (
         ("Failed", "True"),
         ("Complete", "True"),
         ("Suspended", "True"),
@@ -66,10 +66,10 @@ def main_condition(federation: Json) -> str:
         ("ControllerAvailable", "False"),
         ("Progressing", "False"),
     ):
-        found = condition(federation, kind)
-        if found.get("status") == wanted:
-            label = kind if wanted == "True" else f"{kind} is False"
-            return ": ".join(filter(None, [label, found.get("reason"), found.get("message")]))
+        current = condition(federation, kind)
+        if current.get("status") == notable_status:
+            label = kind if notable_status == "True" else f"{kind} is False"
+            return ": ".join(filter(None, [label, current.get("reason"), current.get("message")]))
     if federation.get("status", {}).get("conditions"):
         return "starting"
     if manager := other_manager(federation):
@@ -100,12 +100,19 @@ def table(federations: Iterable[Json], now: datetime, namespaces: bool) -> list[
     """One line for each federation, under a header, in columns. Then a line for each one that has warnings."""
     rows = [("NAMESPACE", *_COLUMNS) if namespaces else _COLUMNS]
     notes = []
-    for found in federations:
-        name = found["metadata"]["name"]
-        row = (name, state(found), rounds(found), learners(found), metric(found), age(found, now))
-        rows.append((found["metadata"]["namespace"], *row) if namespaces else row)
-        if holds(found, "Warnings"):
-            namespace = found["metadata"]["namespace"]
+    for federation in federations:
+        name = federation["metadata"]["name"]
+        row = (
+            name,
+            state(federation),
+            rounds(federation),
+            learners(federation),
+            metric(federation),
+            age(federation, now),
+        )
+        rows.append((federation["metadata"]["namespace"], *row) if namespaces else row)
+        if holds(federation, "Warnings"):
+            namespace = federation["metadata"]["namespace"]
             notes.append(f"{name} has warnings: metisfl status {name} -n {namespace}")
     return [*in_columns(rows), *notes]
 

@@ -31,12 +31,17 @@ def located(federation: Json, learner: str | None) -> tuple[str, str | None]:
     name = federation["metadata"]["name"]
     if learner is None:
         return name, None
-    groups = "|".join(re.escape(group["name"]) for group in federation["spec"]["learnerGroups"])
-    if not re.match(rf"({groups})-\d+(/|$)", learner):
+
+    any_group = "|".join(re.escape(group["name"]) for group in federation["spec"]["learnerGroups"])
+    starts_with_learner = re.match(rf"({any_group})-\d+(/|$)", learner)
+    if not starts_with_learner:
+        # The name of a pod begins with that of its federation.
         learner = learner.removeprefix(f"{name}-")
+
     *aggregators, learner = learner.split("/")
     is_controller = learner == "controller-0" or (aggregators and learner == WHOLE_GROUP)
-    return "-".join([name, *aggregators]), None if is_controller else learner
+    innermost_federation = "-".join([name, *aggregators])
+    return innermost_federation, None if is_controller else learner
 
 
 def read_log(
@@ -56,6 +61,8 @@ def read_log(
             raise ClusterError(f"the log of pod '{pod}' in {cluster.location} cannot be read: {error}") from error
         if not learner:
             raise ClusterError(_why_no_controller_log(cluster, federation)) from error
+
+        # The learner's pod is gone, so show what remains of its log.
         if kept := _kept(cluster, federation, learner, previous):
             if tail:
                 yield from kept[-tail:]

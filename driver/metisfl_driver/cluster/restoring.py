@@ -77,23 +77,28 @@ def restore(cluster: Cluster, archive: Archive, claim: Claim, image: str, second
     """
     volume = claim_manifest(claim, archive.manifest)
     pod = pod_manifest(claim, archive, image, None if _assigns_users(cluster) else _USER)
-    name = pod["metadata"]["name"]
-    path = f"{_path(cluster, 'pods')}/{name}"
+    pod_name = pod["metadata"]["name"]
+    pod_path = f"{_path(cluster, 'pods')}/{pod_name}"
+
     with (
         _created(cluster, "persistentvolumeclaims", volume),
         _created(cluster, "pods", pod) as uid,
         archive.path.open("rb") as file,
     ):
-        _until_ready(cluster, path, seconds)
+        _until_ready(cluster, pod_path, seconds)
         try:
-            cluster.send(f"{path}:{_PORT}/proxy/archive", file, archive.bytes)
+            cluster.send(f"{pod_path}:{_PORT}/proxy/archive", file, archive.bytes)
         except RefusedError as error:
             raise ClusterError(f"the archive could not be sent: {error}") from error
+
     try:
-        cluster.delete(path, uid)
+        cluster.delete(pod_path, uid)
     except ClusterError as error:
-        if not isinstance(error, RefusedError) or error.code not in _NOT_FOUND:
-            return f"pod '{name}' could not be deleted: {error}; kubectl delete pod {name} -n {cluster.namespace}"
+        is_already_gone = isinstance(error, RefusedError) and error.code in _NOT_FOUND
+        if not is_already_gone:
+            return (
+                f"pod '{pod_name}' could not be deleted: {error}; kubectl delete pod {pod_name} -n {cluster.namespace}"
+            )
     return None
 
 
@@ -149,8 +154,8 @@ def _created(cluster: Cluster, kind: str, manifest: Json) -> Iterator[str]:
     """Create an object and yield its uid. The object is deleted if the block raises. Raises ClusterError."""
     name = manifest["metadata"]["name"]
     path = f"{_path(cluster, kind)}/{name}"
-    run = uuid4().hex
-    labels = {**manifest["metadata"]["labels"], _RUN_LABEL: run}
+    run_id = uuid4().hex
+    labels = {**manifest["metadata"]["labels"], _RUN_LABEL: run_id}
     uid = ""
     try:
         uid = _create(cluster, kind, {**manifest, "metadata": {**manifest["metadata"], "labels": labels}})
@@ -159,8 +164,8 @@ def _created(cluster: Cluster, kind: str, manifest: Json) -> Iterator[str]:
         # The object may exist even if its creation got no response. The user needs the original error, whether or not
         # the deletion succeeds.
         with suppress(ClusterError):
-            if ours := uid or _uid_of(cluster, path, run):
-                cluster.delete(path, ours)
+            if created_uid := uid or _uid_of(cluster, path, run_id):
+                cluster.delete(path, created_uid)
         raise
 
 
@@ -175,17 +180,17 @@ def _assigns_users(cluster: Cluster) -> bool:
 
 def _until_ready(cluster: Cluster, path: str, seconds: float) -> None:
     """Wait until the pod at `path` is ready. Raises ClusterError if it ends, or is not ready within `seconds`."""
-    pod = path.rpartition("/")[2]
+    name = path.rpartition("/")[2]
     deadline = time.monotonic() + seconds
     while True:
-        found: Json = cluster.get(path)
-        conditions = {each["type"]: each for each in found.get("status", {}).get("conditions", [])}
+        pod: Json = cluster.get(path)
+        conditions = {each["type"]: each for each in pod.get("status", {}).get("conditions", [])}
         if conditions.get("Ready", {}).get("status") == "True":
             return
-        if found.get("status", {}).get("phase") in ("Failed", "Succeeded"):
-            raise ClusterError(f"pod '{pod}' ended: {_why_not_ready(found)}")
+        if pod.get("status", {}).get("phase") in ("Failed", "Succeeded"):
+            raise ClusterError(f"pod '{name}' ended: {_why_not_ready(pod)}")
         if time.monotonic() > deadline:
-            raise ClusterError(f"pod '{pod}' was not ready within {seconds:g} s: {_why_not_ready(found)}")
+            raise ClusterError(f"pod '{name}' was not ready within {seconds:g} s: {_why_not_ready(pod)}")
         time.sleep(_POLL_SECONDS)
 
 

@@ -74,21 +74,22 @@ class Watch:
 
         Raises ClusterError, SpecError, and TimeoutError after `seconds`.
         """
-        found = self.source.federation()
-        self.display.open(parse_federation(found), "")
+        federation = self.source.federation()
+        self.display.open(parse_federation(federation), "")
         began = self.monotonic()
         last_answer = began
         while True:
-            if (loss := state_loss(found)) and is_current(found):
+            if (loss := state_loss(federation)) and is_current(federation):
                 raise ClusterError(loss)
-            self._show(found)
-            if has_ended(found):
-                return found
+            self._show(federation)
+            if has_ended(federation):
+                return federation
             if seconds is not None and self.monotonic() - began >= seconds:
-                raise TimeoutError(f"the federation has not ended within {seconds:g} s: {_state(found)}")
+                raise TimeoutError(f"the federation has not ended within {seconds:g} s: {_state(federation)}")
+
             self.sleep(POLL_SECONDS)
             try:
-                found = self.source.federation()
+                federation = self.source.federation()
                 last_answer = self.monotonic()
             except ClusterError as error:
                 if self.monotonic() - last_answer > PATIENCE_SECONDS:
@@ -111,6 +112,7 @@ class Watch:
         except ClusterError as error:
             self._note(str(error))
             return
+
         self.display.update(Snapshot(document, rounds, {}, datetime.now(UTC)))
         if not document.state.final:  # The caller prints the final list.
             for line in self._warnings.lines(document.warnings):
@@ -122,6 +124,7 @@ class Watch:
             self._last_message = ""
 
     def _note(self, text: str) -> None:
+        """Show a note, unless it repeats the last one."""
         if text != self._last_message:
             self._last_message = text
             self.display.note(text)

@@ -38,6 +38,10 @@ _MAX_FEATURES = 10
 _MAX_POINTS = 12
 _MAX_VALUE_CHARACTERS = 200
 
+# The positions of the counts in the row of a regression's term.
+_ROWS_CELL = -2
+_EVENTS_CELL = -1
+
 _TIME_SCALES = {
     "PooledCurve": "time is transformed by a rounded Kaplan-Meier curve of all sites, so p is close to R's cox.zph",
     "SiteCurves": "time is transformed by each site's own Kaplan-Meier curve, so p differs from R's cox.zph",
@@ -98,9 +102,9 @@ def _regression(result: RegressionResult) -> Iterator[str]:
     rows = _term_rows(result)
     titles = ["term", "coefficient", "standard error", f"{_effect_name(result)} (95 % CI)", "p"]
     # The last two columns are only shown if they have values.
-    if any(row[-2] for row in rows):
+    if any(row[_ROWS_CELL] for row in rows):
         titles.append("rows")
-    if any(row[-1] for row in rows):
+    if any(row[_EVENTS_CELL] for row in rows):
         titles.append("events")
     yield from _table(titles, [row[: len(titles)] for row in rows])
 
@@ -141,20 +145,25 @@ def _diagnostics(result: RegressionResult) -> Iterator[str]:
         yield "the coefficients of a spline describe one curve together, and are no effects of their own"
     if any(term.entry and not term.is_spline for term in result.terms):
         yield "a term that is part of an interaction has its effect where the other parts are 0 or the reference"
+    yield from _heterogeneity(result)
+    yield from _hazards_tests(result)
+
+
+def _heterogeneity(result: RegressionResult) -> Iterator[str]:
+    """Yield a table of how much each term's effect differs between the sites."""
     digits = digits_of(result)
     rows = []
-    for each in result.heterogeneity:
-        measures = [f"{fixed(each.i_squared, 1)} %", digits.coefficient(each.tau_squared), digits.p(each.p)]
+    for effect in result.heterogeneity:
+        measures = [f"{fixed(effect.i_squared, 1)} %", digits.coefficient(effect.tau_squared), digits.p(effect.p)]
         if result.ratio_name:
-            interval = digits.interval(each.ratio, each.ratio_lower, each.ratio_upper)
+            interval = digits.interval(effect.ratio, effect.ratio_lower, effect.ratio_upper)
         else:
-            interval = digits.interval(each.estimate, each.lower, each.upper)
-        rows.append([_term_title(result, each.term), str(each.sites), *measures, interval])
+            interval = digits.interval(effect.estimate, effect.lower, effect.upper)
+        rows.append([_term_title(result, effect.term), str(effect.sites), *measures, interval])
     title = f"random-effects {_effect_name(result)} (95 % CI)"
     yield from _table(["heterogeneity", "sites", "I²", "τ²", "p", title], rows)
     if rows and result.ratio_name:
         yield "a site at which a group has no events contributes Firth's estimate, unless a warning says it is left out"
-    yield from _hazards_tests(result)
 
 
 def _hazards_tests(result: RegressionResult) -> Iterator[str]:
@@ -236,6 +245,7 @@ def _why_no_estimate(result: RegressionResult, term: Term) -> str:
 
 
 def _term(result: RegressionResult, term: Term) -> list[str]:
+    """Return a term's cells: its coefficient, its standard error, its effect with the interval, and its p-value."""
     if term.estimate is None:
         return ["", "", _why_no_estimate(result, term), ""]
     digits = digits_of(result)
@@ -309,6 +319,7 @@ def _baseline_footnotes(result: TableResult, rows: Sequence[Sequence[str]]) -> I
 
 
 def _difference(digits: Digits, line: Characteristic) -> str:
+    """Return the cell with the standardised mean difference: its value, its range, or a mark if it has neither."""
     if line.standardised_difference is not None:
         return digits.marked(fixed(line.standardised_difference, 2), any(cell.rounded for cell in line.cells))
     if line.difference_least is not None:
@@ -364,15 +375,18 @@ def _survival(result: SurvivalResult) -> Iterator[str]:
     yield _heading_of_groups(
         f"Kaplan-Meier estimate{_weighted(result)}; event {_event(result.event, result)}{by}", result
     )
-    groups = [
+
+    median_rows = [
         [_value(result, result.by, curve.name), known(curve.rows), _events(curve), _median(result, curve)]
         for curve in result.curves
     ]
-    yield from _table([group, "rows", "events", f"median {time} (95 % CI)"], groups)
+    yield from _table([group, "rows", "events", f"median {time} (95 % CI)"], median_rows)
     yield from _median_footnote(result)
+
     for name, test in (("log-rank test", result.log_rank), ("stratified by site", result.stratified_log_rank)):
         if test is not None:
             yield f"{name}: {_test(digits_of(result), test)}"
+
     titles = [group, time, "survival (95 % CI)", "at risk" if _counts_before(result) else "at risk after it"]
     if any(curve.at_times for curve in result.curves):
         yield from _survival_at_chosen_times(result, titles)
@@ -445,20 +459,21 @@ def _counts_before(result: SurvivalResult) -> bool:
 def _survival_at(result: SurvivalResult, curve: Curve, at: CurvePoint | SurvivalAt) -> list[str]:
     """Return the cells for one time of a curve: the group, the time, the survival, and the number at risk."""
     digits = digits_of(result)
-    risk = known(at.at_risk)
+    at_risk = known(at.at_risk)
     survival = digits.survival(at.survival, at.lower, at.upper)
     if isinstance(at, SurvivalAt):
         if at.survival is None and at.survival_least is not None and at.survival_most is not None:
             least, most = outwards(at.survival_least, at.survival_most, 2)
             survival = f"between {least:.2f} and {most:.2f}, no CI"
         if _counts_before(result):
-            risk = digits.marked(known(at.at_risk_before), at.at_risk_rounded)
+            at_risk = digits.marked(known(at.at_risk_before), at.at_risk_rounded)
     elif _counts_before(result):
-        risk = ""
-    return [_value(result, result.by, curve.name), known(at.time), survival, risk]
+        at_risk = ""
+    return [_value(result, result.by, curve.name), known(at.time), survival, at_risk]
 
 
 def _median(result: SurvivalResult, curve: Curve) -> str:
+    """Return the cell with a curve's median time and its interval. A published median is shown as a range."""
     median = _WITHOUT_TIME.get(curve.median_status, known(curve.median))
     if result.for_publication and result.median_step and curve.median:
         median = range_text(max(curve.median - result.median_step, 0), curve.median)
@@ -470,7 +485,7 @@ def _median(result: SurvivalResult, curve: Curve) -> str:
 
 def _test(digits: Digits, test: LogRankTest) -> str:
     p = digits.p(test.p)
-    relation = f"< {p[1:]}" if p.startswith("<") else f"= {p}"
+    relation = f"< {p.removeprefix('<')}" if p.startswith("<") else f"= {p}"
     return f"chi-square = {digits.statistic(test.chi_square)}, df = {test.degrees_of_freedom}, p {relation}"
 
 

@@ -27,7 +27,8 @@ class Digits:
         return fixed(value, 2 if abs(value) < 1000 else 0)
 
     def interval(self, value: float | None, lower: float | None, upper: float | None) -> str:
-        if value is None or lower is None or upper is None or abs(value) < 0.1 or not 0 < upper - lower < 0.02:
+        """Format an estimate with the limits of its interval, as in 1.25 (1.10 to 1.42)."""
+        if value is None or lower is None or upper is None or not _is_narrow(value, lower, upper):
             return _interval(self.estimate(value), self.estimate(lower), self.estimate(upper))
         # A narrow interval gets more decimals. Otherwise, a ratio per small unit would read 1.00 (1.00 to 1.00).
         decimals = min(math.ceil(-math.log10((upper - lower) / 2)), _MAX_DECIMALS)
@@ -132,6 +133,13 @@ def range_text(least: float | None, most: float | None, decimals: int | None = N
 
 def _interval(value: str, lower: str, upper: str) -> str:
     return value if lower == upper == HIDDEN else f"{value} ({lower} to {upper})"
+
+
+def _is_narrow(value: float, lower: float, upper: float) -> bool:
+    """Whether an interval is too narrow for the two decimals that its estimate would get."""
+    if abs(value) < 0.1:  # Such an estimate gets significant digits instead.
+        return False
+    return 0 < upper - lower < 0.02
 
 
 def _needs_exponent(value: float) -> bool:

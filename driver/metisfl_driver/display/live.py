@@ -34,6 +34,9 @@ _MOST_ROWS = 16
 _MOST_ERRORS = 3
 _BAR_WIDTH = 12
 _TREND_WIDTH = 24
+_LEAST_TREND_WIDTH = 4
+_METRIC_TEXT_COLUMNS = 3
+_METRIC_PADDING = 2
 _FIXED_LINES = 8
 """The number of lines that a frame needs for everything whose height does not vary."""
 
@@ -131,11 +134,13 @@ def _rounds(snapshot: Snapshot, federation: Federation, width: int) -> Renderabl
     termination = federation.spec.termination
     if not federation.spec.kind.facts.has_rounds:
         return Text(document.message, style="red" if document.state is FederationState.FAILED else "cyan")
-    left = time_left(document, snapshot.rounds, termination.max_duration_seconds, snapshot.now)
+
+    remaining = time_left(document, snapshot.rounds, termination.max_duration_seconds, snapshot.now)
     style = {FederationState.COMPLETE: "green", FederationState.FAILED: "red"}.get(document.state, "cyan")
     times = duration(training_time(document, snapshot.now))
-    if left is not None and not document.state.final:
-        times += f"  about {duration(left)} left"
+    if remaining is not None and not document.state.final:
+        times += f"  about {duration(remaining)} left"
+
     bar = Table.grid(padding=(0, 2))
     cells: list[RenderableType] = [
         Text(_STATES[document.state], style=style, no_wrap=True),
@@ -144,16 +149,17 @@ def _rounds(snapshot: Snapshot, federation: Federation, width: int) -> Renderabl
         ),
         Text(_reached(document, federation.spec.protocol.type.unit)),
     ]
-    below = []
+    lines_below = []
     if width < _WIDTH_FOR_BARS:
-        below.append(times)
+        lines_below.append(times)
     else:
         cells.append(Text(times, style="dim", no_wrap=True))
     bar.add_row(*cells)
-    below.append(": ".join(filter(None, [document.reason, document.message])))
+
+    lines_below.append(": ".join(filter(None, [document.reason, document.message])))
     if document.compiling:
-        below.append(compiling(document.compiling))
-    return Group(bar, *(Text(text, style="dim") for text in below if text))
+        lines_below.append(compiling(document.compiling))
+    return Group(bar, *(Text(text, style="dim") for text in lines_below if text))
 
 
 def _reached(document: FederationDocument, unit: str) -> str:
@@ -163,7 +169,7 @@ def _reached(document: FederationDocument, unit: str) -> str:
 
 
 def _learners(snapshot: Snapshot, width: int, most: int) -> RenderableType:
-    """A line for each learner."""
+    """Return a table of up to `most` learners, and a line that counts the others by their state."""
     document = snapshot.document
     # If not all learners fit, those with problems are shown.
     ordered = sorted(
@@ -247,16 +253,19 @@ def _errors(document: FederationDocument) -> list[Text]:
 
 def _metrics(snapshot: Snapshot, width: int, most: int) -> Table:
     """Return a table of up to `most` metrics, each with its newest value and a sparkline of its history."""
-    table = Table.grid(padding=(0, 2))
+    table = Table.grid(padding=(0, _METRIC_PADDING))
     rows = [
         (name, number(trend.values[-1]), f"version {trend.version}", trend.values)
         for name, trend in trends(snapshot.document, snapshot.rounds).items()
     ][:most]
+
+    # The sparklines get the width that the columns of text leave.
     room = width
-    for column in range(3):
-        room -= max((len(row[column]) for row in rows), default=0) + 2
+    for column in range(_METRIC_TEXT_COLUMNS):
+        room -= max((len(row[column]) for row in rows), default=0) + _METRIC_PADDING
+
     for name, value, version, values in rows:
-        bars = sparkline(values, min(_TREND_WIDTH, room)) if room >= 4 else ""
+        bars = sparkline(values, min(_TREND_WIDTH, room)) if room >= _LEAST_TREND_WIDTH else ""
         table.add_row(
             Text(name, no_wrap=True),
             Text(value, style="bold", no_wrap=True),

@@ -45,7 +45,8 @@ class QuietDisplay:
 
     def update(self, snapshot: Snapshot) -> None:
         for learner in self._sites(snapshot.document):
-            if learner.message not in ("", self._site_problems.get(learner.id)):
+            has_new_problem = learner.message not in ("", self._site_problems.get(learner.id))
+            if has_new_problem:
                 _print(self._console, f"{learner.id}: {' '.join(learner.message.split())}")
             self._site_problems[learner.id] = learner.message
 
@@ -120,7 +121,7 @@ class PlainDisplay(QuietDisplay):
     def _show_sites(self, document: FederationDocument) -> None:
         for learner in self._sites(document):
             self._show_site_state(learner, document)
-        if document.not_joined not in ([], self._not_joined):
+        if document.not_joined and document.not_joined != self._not_joined:
             _print(self._console, f"not yet joined: {', '.join(document.not_joined)}")
         self._not_joined = document.not_joined
 
@@ -157,23 +158,25 @@ def _round_line(entry: RoundDocument, snapshot: Snapshot, max_seconds: int | Non
     """Return the line for a committed round: its contributors, its duration, its metrics, and the time left."""
     document = snapshot.document
     total = f"/{document.max_rounds}" if document.max_rounds else ""
-    took = entry.ended_at - entry.started_at
-    if took or entry.participants:
-        work = f"{len(entry.contributors)} of {plural(len(entry.participants), 'learner')} in {duration(took)}"
+    elapsed = entry.ended_at - entry.started_at
+    if elapsed or entry.participants:
+        work = f"{len(entry.contributors)} of {plural(len(entry.participants), 'learner')} in {duration(elapsed)}"
     else:
         work = "participants are secret"
     parts = [f"{unit} {entry.number}{total}: {work}"]
     if entry.merger:
         parts.append(f"merged by {entry.merger}")
     parts += [f"{training_name(name)} {number(value)}" for name, value in entry.train_metrics.items()]
+
     version = _shown_version(entry, document)
     metrics = _metrics_of(version, snapshot)
     if metrics and version != entry.version:
         metrics[0] = f"version {version}: {metrics[0]}"
     parts += metrics
-    left = time_left(document, snapshot.rounds, max_seconds, snapshot.now)
-    if left is not None and not document.state.final:
-        parts.append(f"about {duration(left)} left")
+
+    remaining = time_left(document, snapshot.rounds, max_seconds, snapshot.now)
+    if remaining is not None and not document.state.final:
+        parts.append(f"about {duration(remaining)} left")
     return ", ".join(parts)
 
 

@@ -27,13 +27,15 @@ def statistics_lines(document: StatisticsDocument) -> Iterator[str]:
         f"counts below {document.min_count} are merged with others"
     )
     yield from map(printable, excluded_lines(document.excluded))
-    numbers = [column for column in document.columns if column.mean is not None]
-    if numbers:
+
+    numeric_columns = [column for column in document.columns if column.mean is not None]
+    if numeric_columns:
         heading = ["column", "missing", "mean", "deviation", *(f"{percent} %" for percent in _PERCENTS), "histogram"]
-        rows = [_number_row(column, document) for column in numbers]
+        rows = [_number_row(column, document) for column in numeric_columns]
         yield ""
         yield from _aligned([heading, *rows])
     yield from _category_lines(document)
+
     rounded = [printable(column.name) for column in document.columns if column.rounded]
     if rounded:
         yield f"mean and deviation are rounded, to hide a small count: {', '.join(rounded)}"
@@ -90,13 +92,19 @@ def _sparkline(bins: Sequence[Bin]) -> str:
     edges = np.array([each.upper for each in bins[:-1]], np.float64)
     if len(edges) < 2:
         return ""
+
     mean_width = (edges[-1] - edges[0]) / (len(edges) - 1)
     edges = np.array([edges[0] - mean_width, *edges, edges[-1] + mean_width])
+
+    # Redistribute the counts to bars of equal width, by interpolating their running total.
     counts_below = np.cumsum([0, *(each.count for each in bins)])
     bar_edges = np.linspace(edges[0], edges[-1], _WIDTH + 1)
     heights = np.diff(np.interp(bar_edges, edges, counts_below))
+
+    # Round up, so that a small count is visible, but not because of a floating-point error.
     highest = heights.max() or 1
-    return "".join(_BARS[int(np.ceil(8 * height / highest - 1e-9))] for height in heights)
+    levels = len(_BARS) - 1
+    return "".join(_BARS[int(np.ceil(levels * height / highest - 1e-9))] for height in heights)
 
 
 def _bar(fraction: float) -> str:

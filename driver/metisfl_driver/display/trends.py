@@ -27,21 +27,23 @@ class Trend:
 def trends(document: FederationDocument, rounds: Sequence[RoundDocument]) -> dict[str, Trend]:
     """The trend of every metric: means of the learners' training reports, then metrics of evaluated versions, then
     those of evaluators."""
-    found: dict[str, Trend] = {}
+    by_name: dict[str, Trend] = {}
     for entry in rounds:
         for name, value in entry.train_metrics.items():
-            found.setdefault(training_name(name), Trend()).add(entry.version, value)
+            by_name.setdefault(training_name(name), Trend()).add(entry.version, value)
+
     for entry in rounds:
         for metric in entry.metrics:
-            found.setdefault(metric.name, Trend()).add(metric.version, metric.value)
+            by_name.setdefault(metric.name, Trend()).add(metric.version, metric.value)
     for metric in document.metrics:
-        found.setdefault(metric.name, Trend(metric.version, [metric.value]))
+        by_name.setdefault(metric.name, Trend(metric.version, [metric.value]))
+
     for entry in rounds:
         for metric in entry.evaluator_metrics:
-            found.setdefault(evaluators_name(metric.name), Trend()).add(metric.version, metric.value)
+            by_name.setdefault(evaluators_name(metric.name), Trend()).add(metric.version, metric.value)
     for metric in document.evaluator_metrics:
-        found.setdefault(evaluators_name(metric.name), Trend(metric.version, [metric.value]))
-    return found
+        by_name.setdefault(evaluators_name(metric.name), Trend(metric.version, [metric.value]))
+    return by_name
 
 
 def sparkline(values: Sequence[float], width: int) -> str:

@@ -146,20 +146,23 @@ class Definition:
             key_file=key_file and key_file.absolute(),
             startup_timeout=startup_timeout,
         )
+
         key_file = key_file_of(self.federation.spec, folder, key_file, continues=resume or archive is not None)
         address = (address or SiteAddress()).checked(self.federation.spec, folder, resume=resume)
         uid = prepare_run(folder, self.federation, resume, archive)
         if key_file is not None:
             create_key(key_file)
+
         with disk_errors(folder.root), TemporaryDirectory(prefix="metisfl-fingerprints-") as fingerprints:
             if not self.is_stored:
                 origin.save(folder)
             self._write_inputs(folder)
-            code = [folder.source, self.beside] if self.source else [self.beside]
+
+            code_folders = [folder.source, self.beside] if self.source else [self.beside]
             host = HostSettings(
                 environment=dict(os.environ),
                 processors=usable_processors(),
-                import_paths=[*code, *import_paths],
+                import_paths=[*code_folders, *import_paths],
                 listen=address.listen,
                 endpoint=address.endpoint,
                 # The learners of a mock run may share invented rows.

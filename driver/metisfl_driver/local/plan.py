@@ -118,19 +118,20 @@ def learners_environment(federation: Federation, host: HostSettings) -> dict[str
     """Environment variables that all learners have in common, except the controller's address."""
     threads = str(_threads_per_learner(federation, host.processors))
     base = _base(host)
-    limits = {name: base.get(name, threads) for name in THREAD_VARIABLES}
+    thread_limits = {name: base.get(name, threads) for name in THREAD_VARIABLES}
     entrypoint = federation.spec.learner.entrypoint
-    key: dict[str, str] = {} if host.model_key is None else {LearnerVariable.MODEL_KEY_FILE: str(host.model_key)}
+    model_key: dict[str, str] = {} if host.model_key is None else {LearnerVariable.MODEL_KEY_FILE: str(host.model_key)}
     if (arguments := federation.spec.learner.command) and LearnerVariable.COMMAND not in host.learner_settings:
         base |= Command(arguments, host.import_paths[0].absolute()).local_variables(base)
+
     return base | {
-        **limits,
+        **thread_limits,
         **{name: base.get(name, value) for name, value in SHARING_VARIABLES.items()},
         LearnerVariable.ENTRYPOINT: entrypoint,
         LearnerVariable.SHARE_ERRORS: "true",
         LearnerVariable.FIXED_SEEDS: "true",
         LearnerVariable.LEDGER: "false",
-        **key,
+        **model_key,
         **host.learner_settings,
         LearnerVariable.LOG_FORMAT: "text",
         "PYTHONPATH": python_path(host.import_paths, base.get("PYTHONPATH"), entrypoint),
@@ -162,29 +163,32 @@ def learner_launches(
     launches: list[Launch] = []
     for group in federation.spec.learner_groups:
         variables = group_variables(group, host.environment)
-        common = learners_environment(federation, replace(host, environment={**host.environment, **variables}))
-        common[LearnerVariable.CONTROLLER] = from_this_machine(endpoints.grpc)
+        of_group = learners_environment(federation, replace(host, environment={**host.environment, **variables}))
+        of_group[LearnerVariable.CONTROLLER] = from_this_machine(endpoints.grpc)
         # The fork server has imported its libraries without the group's variables.
         forkable = has_built_in_learners(federation) and not variables
         device = {**federation.spec.learner.parameters, **group.parameters}.get("device", "")
         chooses_gpu = ":" in device or VISIBLE_GPUS in variables
+
         for ordinal in range(group.pods):
             name = f"{group.name}-{ordinal}"
-            own: dict[str, str] = {
+            of_learner: dict[str, str] = {
                 LearnerVariable.GROUP: group.name,
                 LearnerVariable.ORDINAL: str(ordinal),
                 LearnerVariable.STATE_DIR: str(folder.learner_state(name)),
             }
             if federation.spec.security.tls.enabled:
-                own[LearnerVariable.TLS_DIR] = str(folder.certificates.learners(group.name))
+                of_learner[LearnerVariable.TLS_DIR] = str(folder.certificates.learners(group.name))
             if not chooses_gpu:
-                own |= _gpu_variables(host.gpus, started + len(launches))
+                of_learner |= _gpu_variables(host.gpus, started + len(launches))
             if group.aggregator is not None:
-                below = folder.group(name)
-                own[LearnerVariable.ENTRYPOINT] = AGGREGATOR_ENTRYPOINT
-                own[LearnerVariable.ENDPOINT_FILE] = str(below.endpoints)
-                own[LearnerVariable.API_TOKEN_FILE] = str(below.token)
-            launches.append(Launch(f"{prefix}{name}", _module("metisfl_learner"), common | own, forkable=forkable))
+                group_folder = folder.group(name)
+                of_learner[LearnerVariable.ENTRYPOINT] = AGGREGATOR_ENTRYPOINT
+                of_learner[LearnerVariable.ENDPOINT_FILE] = str(group_folder.endpoints)
+                of_learner[LearnerVariable.API_TOKEN_FILE] = str(group_folder.token)
+            launches.append(
+                Launch(f"{prefix}{name}", _module("metisfl_learner"), of_group | of_learner, forkable=forkable)
+            )
     return launches
 
 
@@ -234,9 +238,9 @@ def _base(host: HostSettings) -> dict[str, str]:
 
     kept = inherited(host.environment, _KEPT)
     # gRPC would send even loopback traffic to a proxy from the environment.
-    own = from_this_machine(host.listen or ANY_PORT).rpartition(":")[0].strip("[]")
-    hosts = [kept.get("no_proxy") or kept.get("NO_PROXY"), LOOPBACK, "localhost", own]
-    exempt = ",".join(dict.fromkeys(filter(None, hosts)))
+    controller_host = from_this_machine(host.listen or ANY_PORT).rpartition(":")[0].strip("[]")
+    hosts = [kept.get("no_proxy") or kept.get("NO_PROXY"), LOOPBACK, "localhost", controller_host]
+    without_proxy = ",".join(dict.fromkeys(filter(None, hosts)))
     # Logs are UTF-8, whatever encoding the terminal has.
     output = {"PYTHONUNBUFFERED": "1", "PYTHONIOENCODING": "utf-8"}
-    return kept | output | {"no_proxy": exempt, "NO_PROXY": exempt}
+    return kept | output | {"no_proxy": without_proxy, "NO_PROXY": without_proxy}

@@ -96,6 +96,7 @@ def run_federation(
                     session.close()
                     restarts = supervisor.restarts()
                     group.stop(limits.stop, lambda: interrupts.impatient)
+
             outcome = conclude(folder, findings, failure, restarts, time.monotonic() - began, write_report)
             failed = outcome.failed_process or _failed_learner(findings, supervisor)
             return replace(outcome, failed_process=failed, refused_by=refused_by, shown_warnings=session.warnings.shown)
@@ -131,6 +132,7 @@ def interrupted(latest: FederationDocument | None, message: str, seconds: float)
 
 
 def _drive(session: Session, supervisor: Supervisor) -> Failure | None:
+    """Run the session from its start until the learners have exited. Returns why it has failed, or else None."""
     try:
         session.start()
         session.follow()
@@ -182,6 +184,7 @@ def conclude(
             seconds=seconds,
             failed_process=failure.process if failure else None,
         )
+
     warnings = [*findings.document.warnings, *folder.changes.warnings()]
     document = findings.document.model_copy(update={"warnings": warnings})
     ending = _ending(findings, failure)
@@ -204,6 +207,7 @@ def conclude(
         versions=installed_versions(),
     )
     _write_results(folder, record, findings, write_report)
+
     outcome = Outcome(
         complete=ending.complete,
         final=ending.final,

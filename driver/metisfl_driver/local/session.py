@@ -133,7 +133,9 @@ class Session:
         self._direct: list[str] = []
         """The learners of the controller itself, without those behind aggregators."""
         self._undelivered = ""
+        """Why models could not be copied to spec.output at the last poll; empty if they could."""
         self._unsaved = ""
+        """Why a model could not be saved in the run's folder; empty if all were."""
         self.latest: FederationDocument | None = None
         """The last document that the controller returned."""
         self.warnings = NewWarnings()
@@ -147,10 +149,12 @@ class Session:
             importlib.import_module(library)
         endpoints = self._await_endpoints(self._folder.endpoints)
         self._supervisor.replace(self._controller_launch(endpoints))
+
         token = self._token()
         connections = self._connections.enter_context(http_client(self._limits.response))
         self._client = ControllerClient(HttpTransport(connections, lambda: endpoints.http), self._token)
         self._show_address(page_address(endpoints.http, token))
+
         self._start_learners(learner_launches(self._federation, self._folder, self._host, endpoints))
         self._direct = self._learners.copy()
         self._start_groups()
@@ -206,7 +210,7 @@ class Session:
         waiting_since: float | None = time.monotonic()
         last_answer = time.monotonic()
         log = RoundLog()
-        changes = self._folder.changes.warnings()
+        change_warnings = self._folder.changes.warnings()
         while True:
             # Read before the document, so that a learner that exited because the federation has ended is not treated as
             # failed.
@@ -214,25 +218,31 @@ class Session:
             document = self._document()
             if document is not None:
                 last_answer = time.monotonic()
-                rounds = self._rounds(document, log)
-                self._display.update(Snapshot(document, rounds, self._supervisor.restarts(), datetime.now(UTC)))
-                self._report_deliveries(document)
+                self._show_progress(document, log)
                 if document.state.final:
                     return
-                for line in self.warnings.lines([*during_run(document.warnings), *changes]):
+                for line in self.warnings.lines([*during_run(document.warnings), *change_warnings]):
                     self._display.note(line)
                 if document.state is not FederationState.WAITING_FOR_LEARNERS:
                     waiting_since = None
                 self._judge_waiting(document, waiting_since)
+
             # Learners may leave as soon as the outcome is known, while the results are still being delivered.
             needs_learners = document is not None and document.state is not FederationState.DELIVERING
             self._supervisor.judge(name for name in ended if needs_learners or name == CONTROLLER)
             self._supervisor.restart_due()
+
             if time.monotonic() - last_answer > self._limits.silence:
                 raise RunFailedError(
                     f"the controller has not answered for {plural(round(self._limits.silence), 'second')}", CONTROLLER
                 )
             self._pause(ended)
+
+    def _show_progress(self, document: FederationDocument, log: RoundLog) -> None:
+        """Read the new rounds into `log`, and update the display."""
+        rounds = self._rounds(document, log)
+        self._display.update(Snapshot(document, rounds, self._supervisor.restarts(), datetime.now(UTC)))
+        self._report_deliveries(document)
 
     def _pause(self, ended: Sequence[str]) -> None:
         """Wait until the next poll, or until another process exits, as learners do when the federation has ended."""
@@ -256,11 +266,13 @@ class Session:
         spec = self._federation.spec
         is_complete = self.latest is not None and self.latest.state is FederationState.COMPLETE
         scripts_save = bool(spec.learner.command) and is_complete
+
         if scripts_save and None in codes.values():
             parameters = [{**spec.learner.parameters, **group.parameters} for group in spec.learner_groups]
             seconds = max(map(ending_seconds, parameters))
             self._display.note(f"waiting up to {seconds:.0f} s for the scripts to finish")
             codes = self._exit_codes(seconds)
+
         for name, code in codes.items():
             if code is None:
                 self._display.note(f"{name} did not exit and is being stopped")
@@ -334,6 +346,7 @@ class Session:
             return None
 
     def _save_model(self, file: Path, version: int) -> Path | None:
+        """Download a version into `file`, and return it. On failure, show and keep the reason, and return None."""
         assert self._client is not None
         try:
             key = None if self._host.model_key is None else ModelKey.read(self._host.model_key)
@@ -361,6 +374,7 @@ class Session:
         return endpoints
 
     def _document(self) -> FederationDocument | None:
+        """Fetch the controller's document, and keep it as `latest`. Returns None if the request fails."""
         assert self._client is not None
         try:
             self.latest = self._client.federation()
@@ -385,6 +399,7 @@ class Session:
         """Raise RunFailedError if the run has waited too long for its first learners."""
         if since is None or time.monotonic() - since <= self._limits.startup:
             return
+
         connected = [learner for learner in (*document.learners, *document.evaluators) if learner.connected]
         ready = {learner.id for learner in connected}
         missing = [name for name in self._direct if name not in ready and not self._evaluates(name)]

@@ -84,23 +84,26 @@ def run_site_group(site: SiteGroup, variables: Mapping[str, str], display: Displ
     `variables` is the aggregator's environment: see `metisfl_site.environment`. Raises TermsError, SpecError,
     RunFolderError, DiskError and OSError.
     """
-    state = Path(variables[LearnerVariable.STATE_DIR])
-    folder = RunFolder(state / "group")
-    folders = [*variables.get("PYTHONPATH", "").split(os.pathsep), *sys.path]
-    variables = {**variables, LearnerVariable.CODE_SHA256: code_of(site.entrypoint, folders).sha256}
+    state_dir = Path(variables[LearnerVariable.STATE_DIR])
+    folder = RunFolder(state_dir / "group")
+    import_folders = [*variables.get("PYTHONPATH", "").split(os.pathsep), *sys.path]
+    variables = {**variables, LearnerVariable.CODE_SHA256: code_of(site.entrypoint, import_folders).sha256}
     terms = _request_terms(variables).for_size(site.learners + site.others)
     command = Command.of_environment(variables)
     federation = terms.federation(site.entrypoint, site.members, command.arguments if command else None)
     uid = prepare_folder(folder, federation, terms)
+
     if command:
         # The link of an earlier run would end the scripts with another federation's model.
-        link = state / "group-model"
+        link = state_dir / "group-model"
         link.unlink(missing_ok=True)
         variables = {**variables, LearnerVariable.GROUP_MODEL: str(link)}
+
     for message in terms.warnings.values():
         display.note(f"warning: {message}")
     if LearnerVariable.POLICY in variables and federation.spec.table is None and site.learners + site.others > 1:
         display.note(_UNCHECKED_ROWS)
+
     aggregator = _aggregator_launch(terms, folder, variables)
     host = HostSettings(
         environment=variables,
@@ -120,6 +123,7 @@ def run_site_group(site: SiteGroup, variables: Mapping[str, str], display: Displ
         show_address=lambda address: None,
         beside=[aggregator],
     )
+
     if (refusing := outcome.refused_by) is None:
         return outcome
     message = _refusal_of(refusing)
@@ -178,19 +182,20 @@ def prepare_folder(folder: RunFolder, federation: Federation, terms: GroupTerms)
     group of an unrelated federation is moved aside, so that nothing it has trained reaches this one. In both cases the
     learners keep their state directories, like a learner without an aggregator.
     """
-    state = folder.root.parent
-    before = GroupTerms.saved(state)
+    state_dir = folder.root.parent
+    saved_terms = GroupTerms.saved(state_dir)
     run = RunIdentity.of(folder.root)
-    earlier = None
-    if run is not None and before is not None and before.federation_uid != terms.federation_uid:
-        if before.federation_uid in terms.earlier_uids:
+    moved_aside = None
+    if run is not None and saved_terms is not None and saved_terms.federation_uid != terms.federation_uid:
+        if saved_terms.federation_uid in terms.earlier_uids:
             renew_identity(folder, federation)
         else:
-            earlier = RunFolder(folder.root.rename(f"{folder.root}-{run.uid}"))
-    terms.save(state)
+            moved_aside = RunFolder(folder.root.rename(f"{folder.root}-{run.uid}"))
+
+    terms.save(state_dir)
     uid = prepare_run(folder, federation, resume=folder.marker.exists())
-    if earlier is not None and earlier.learner_states.exists():
-        earlier.learner_states.rename(folder.learner_states)
+    if moved_aside is not None and moved_aside.learner_states.exists():
+        moved_aside.learner_states.rename(folder.learner_states)
     return uid
 
 

@@ -58,9 +58,9 @@ def _of_operators(deployments: Iterable[Json], namespace: str) -> dict[str, Json
     for deployment in deployments:
         container = deployment["spec"]["template"]["spec"]["containers"][0]
         variables = {each["name"]: each.get("value", "") for each in container.get("env", ())}
-        served = variables.get(OperatorVariable.NAMESPACES)
+        served_namespaces = variables.get(OperatorVariable.NAMESPACES)
         rules = json.loads(variables.get(OperatorVariable.NETWORK_POLICIES) or "{}").get("learnerEgress")
-        if rules is not None and (not served or namespace in served.split(",")):
+        if rules is not None and (not served_namespaces or namespace in served_namespaces.split(",")):
             return {
                 "the operator's networkPolicies.restrictLearnerEgress": {"policyTypes": ["Egress"], "egress": rules}
             }

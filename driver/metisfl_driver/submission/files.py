@@ -122,9 +122,12 @@ def _treat_links_as_targets(reasons: _Reasons) -> None:
 
 
 def _add_included(reasons: _Reasons, folder: Path, include: Sequence[str]) -> None:
-    named = [each for pattern in include for each in _named(folder, pattern)]
+    """Update `reasons` with the files that the --include patterns name. Raises SubmissionError."""
+    included = [entry for pattern in include for entry in _named(folder, pattern)]
+    left_out: list[tuple[Path, Reason | None]] = [(path, reason) for path, reason in included if reason is not None]
+    sent: list[tuple[Path, Reason | None]] = [(path, reason) for path, reason in included if reason is None]
     # Those that are sent come last, because a key that is named is sent even if its folder is named, too.
-    for path, reason in sorted(named, key=lambda each: each[1] is None):
+    for path, reason in (*left_out, *sent):
         _list_folders_above(path, reasons)
         reasons[path] = reason
 
@@ -133,7 +136,9 @@ def _leave_out_records(reasons: _Reasons, folder: Path, include: Sequence[str]) 
     """Leave out files that look like records, except Python files and those that `include` names by their own paths."""
     own_paths = {_relative(folder, pattern) for pattern in include}
     for path, reason in reasons.items():
-        if reason is None and path.suffix != ".py" and path.relative_to(folder) not in own_paths and has_records(path):
+        if reason is not None or path.suffix == ".py":
+            continue
+        if path.relative_to(folder) not in own_paths and has_records(path):
             reasons[path] = Reason.RECORDS
 
 
@@ -147,11 +152,12 @@ def _relative(folder: Path, pattern: str) -> Path:
 
 
 def _list_folders_above(path: Path, reasons: _Reasons) -> None:
-    """Replaces a folder that is left out by its entries, so that the rest of it remains listed."""
+    """Replace each left-out folder above `path` by its entries, so that the rest of it remains listed."""
     for parent in reversed(path.parents):
         if reason := reasons.pop(parent, None):
-            entries = (each for each in sorted(parent.iterdir()) if not _is_of_tools(each) and any(_files_in(each)))
-            reasons.update(dict.fromkeys(entries, reason))
+            for entry in sorted(parent.iterdir()):
+                if not _is_of_tools(entry) and any(_files_in(entry)):
+                    reasons[entry] = reason
 
 
 def _walk(root: Path, folder: Path, ignores: _Ignores) -> Iterator[tuple[Path, Reason | None]]:
@@ -191,6 +197,7 @@ def _is_of_runs(folder: Path) -> bool:
 
 
 def _reason_against(path: Path, root: Path) -> Reason | None:
+    """Return why a file is left out by default, or None if it is sent."""
     suffix = path.suffix.lower()
     if not path.is_file() or suffix in _NOT_NEEDED or path.name in ("Dockerfile", "Makefile", "LICENSE"):
         return Reason.NOT_NEEDED
@@ -202,6 +209,7 @@ def _reason_against(path: Path, root: Path) -> Reason | None:
 
 
 def _is_data(path: Path, root: Path) -> bool:
+    """Whether a file counts as data, because of its type, its size, or the name of a folder that it is in."""
     suffix = path.suffix.lower()
     if suffix not in _SETTINGS or path.stat().st_size > MAX_SETTINGS_BYTES:
         return True
@@ -237,18 +245,20 @@ def _named(folder: Path, pattern: str) -> list[tuple[Path, Reason | None]]:
     relative = _relative(folder, pattern)
     if relative.is_absolute() or ".." in relative.parts or not relative.parts:
         raise SubmissionError(f"--include {pattern}: name a file or folder inside of {folder}")
+
     if (folder / relative).is_file():
         if contains_key(_beginning(folder / relative)):
             raise SubmissionError(
                 f"--include {pattern}: it contains a model key, which learners get only from a Secret"
             )
         return [(folder / relative, None)]
+
     if (folder / relative).exists():
-        found = [folder / relative]
+        named_paths = [folder / relative]
     else:
         matches = sorted(folder.glob(relative.as_posix()))
-        found = [each for each in matches if not _is_among_tools(each, folder)]
-    files = [each for path in found for each in _files_in(path)]
+        named_paths = [each for each in matches if not _is_among_tools(each, folder)]
+    files = [each for path in named_paths for each in _files_in(path)]
     if not files:
         raise SubmissionError(f"--include {pattern}: there is no such file in {folder}")
     return [(path, _reason_against_unnamed(path, folder)) for path in files]
@@ -296,12 +306,12 @@ def _ignores_in(folder: Path, name: str = ".gitignore") -> _Ignores:
 
 def _ignores_above(folder: Path) -> _Ignores:
     """Return the patterns of the repository that contains the project, unless they ignore the whole project."""
-    top = next((each for each in (folder, *folder.parents) if (each / ".git").exists()), folder)
-    ignores = list(_ignores_in(top, ".git/info/exclude"))
+    repository = next((each for each in (folder, *folder.parents) if (each / ".git").exists()), folder)
+    ignores = list(_ignores_in(repository, ".git/info/exclude"))
     for parent in reversed(folder.parents):
-        if parent.is_relative_to(top):
+        if parent.is_relative_to(repository):
             ignores += _ignores_in(parent)
-    if folder != top and _is_ignored(folder, ignores):
+    if folder != repository and _is_ignored(folder, ignores):
         return []
     return ignores
 

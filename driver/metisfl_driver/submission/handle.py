@@ -119,6 +119,7 @@ class SubmittedFederation:
                 raise RunError(f"{formatting.main_condition(found)}\nafter fixing this, continue with: retry()")
             if self._earlier_end is not None and found["status"].get("completionTime") == self._earlier_end:
                 self._warn_of_earlier_result(found)
+
             root = Path(output) if output else new_folder(RUNS, f"{self.name}-{datetime.now():%Y%m%d-%H%M%S}")
             return self._download(found, root.absolute(), model_key)
 
@@ -163,9 +164,10 @@ class SubmittedFederation:
         name = self.name
         root.mkdir(parents=True, exist_ok=True)
         # An existing federation.yaml may be the user's own, so it is not replaced.
-        own_file = root / "federation.yaml"
-        folder = RunFolder(root, given=own_file if own_file.exists() else None)
+        users_file = root / "federation.yaml"
+        folder = RunFolder(root, given=users_file if users_file.exists() else None)
         federation = parse_federation({**found, "metadata": {"name": name, "namespace": self.namespace}})
+
         with_controller(cluster, name)
         document = controller.progress(cluster, name)
         if document.global_model:
@@ -175,6 +177,7 @@ class SubmittedFederation:
         folder.best.unlink(missing_ok=True)  # An earlier download may have left one.
         if document.best:
             controller.fetch_model(cluster, name, document.best.version, folder.best, key)
+
         findings = Findings(
             document=document,
             rounds=read_rounds(partial(controller.rounds, cluster, name)),
@@ -186,12 +189,14 @@ class SubmittedFederation:
             statistics=controller.statistics(cluster, name) if federation.spec.table else None,
             analyses=controller.analyses(cluster, name) if federation.spec.analyses else None,
         )
+
         write_text(folder.federation, yaml_text(federation.model_dump(mode="json", by_alias=True, exclude_unset=True)))
         seconds = 0.0
         if document.start_time and document.completion_time:
             seconds = (document.completion_time - document.start_time).total_seconds()
         outcome = conclude(folder, findings, failure=None, restarts={}, seconds=seconds, write_report=write_report)
         summary = "\n".join(result_lines(outcome, folder, "retry()"))
-        if not outcome.complete or (outcome.model or outcome.results) is None:
+        has_result = (outcome.model or outcome.results) is not None
+        if not outcome.complete or not has_result:
             raise RunError(summary)
         return result_of(outcome, folder, summary)

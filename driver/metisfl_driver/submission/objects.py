@@ -52,6 +52,7 @@ class Submission:
         total = len(archive) + sum(map(len, data.values()))
         if total > MAX_BYTES:
             raise _too_large(project, f"{size(total)} after compression")
+
         source = _config_map(federation, data, {workspace.ARCHIVE: base64.b64encode(archive).decode()})
         federation["spec"].setdefault("learner", {})["sourceRef"] = {"name": source["metadata"]["name"]}
         return cls(project, federation, _controller_source(project, federation), source, pinned)
@@ -154,9 +155,15 @@ def _controller_source(project: Project, federation: dict[str, Any]) -> dict[str
 
 def _config_map(federation: dict[str, Any], data: dict[str, str], binary: dict[str, str]) -> dict[str, Any]:
     content = {field: files for field, files in zip(CONTENT_FIELDS, (data, binary), strict=True) if files}
-    meta = {key: value for key, value in federation["metadata"].items() if key == "namespace"}
+    namespace_field = {key: value for key, value in federation["metadata"].items() if key == "namespace"}
     name = pinned_name(federation["metadata"]["name"], source_sha256(content))
-    return {"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": name, **meta}, "immutable": True, **content}
+    return {
+        "apiVersion": "v1",
+        "kind": "ConfigMap",
+        "metadata": {"name": name, **namespace_field},
+        "immutable": True,
+        **content,
+    }
 
 
 def _pins(pinned: Pinned) -> dict[str, str]:

@@ -42,35 +42,38 @@ class Project:
         file = path
         try:
             file = federation_file(path)
-            text = FederationFile.read(file)
-            federation = text.federation(overrides)
+            contents = FederationFile.read(file)
+            federation = contents.federation(overrides)
             learner_source = federation.spec.learner.source_ref
             controller_source = federation.spec.controller.source_ref
-            embedded = text.source(learner_source.name) if learner_source else {}
-            for_controller = text.source(controller_source.name) if controller_source else {}
+            embedded = contents.source(learner_source.name) if learner_source else {}
+            for_controller = contents.source(controller_source.name) if controller_source else {}
             selection = select(file.parent, include, _data_paths(federation))
             modules = _top_level_modules(selection) if _custom_modules(federation) else {}
-            sent = {f"ConfigMap {source.name}" for source in (learner_source, controller_source) if source}
-            others = [each for each in _objects(text) if each not in sent]
+            submitted_objects = {f"ConfigMap {source.name}" for source in (learner_source, controller_source) if source}
+            other_objects = [name for name in _objects(contents) if name not in submitted_objects]
         except SpecError as error:
             raise SubmissionError("\n".join(f"{file}: {problem}" for problem in error.problems)) from error
         except TextError as error:
             raise SubmissionError(f"a Python file in {file.parent} cannot be read: {error}") from error
         except OSError as error:
             raise SubmissionError(f"{error.filename or file} cannot be read: {error.strerror or error}") from error
+
         if file.name not in include:
             # The Federation file is not sent, because any edit of it, such as more rounds, would count as changed code.
             selection.sent.pop(file.name, None)
             selection.left_out.pop(file.name, None)
+
         modules |= embedded | for_controller
-        needed = any(f"{module}.py" in modules for module in _custom_modules(federation))
+        controller_needs_files = any(f"{module}.py" in modules for module in _custom_modules(federation))
+
         project = cls(
             folder=file.parent,
             federation=federation,
             selection=selection,
             embedded=embedded,
-            controller_files=modules if needed else {},
-            other_objects=others,
+            controller_files=modules if controller_needs_files else {},
+            other_objects=other_objects,
         )
         if problems := list(project._missing_in_pods()):
             raise SubmissionError("\n".join(f"{file}: {problem}" for problem in problems))
@@ -116,15 +119,17 @@ class Project:
         yield from self._missing_for_controller()
 
     def _missing_code(self) -> Iterator[str]:
+        """Describe the entrypoint's module and the files of the command that the learners' pods would lack."""
         spec = self.federation.spec
         module = spec.learner.entrypoint.partition(":")[0].replace(".", "/")
         for name in (f"{module}.py", f"{module}/__init__.py"):
             if (why := self._why_not_sent(name)) and name not in self.embedded:
                 yield f"spec.learner.entrypoint: {name} is not sent ({why}); send it with --include {name}"
+
         for argument in spec.learner.command or ():
             for group in spec.learner_groups:
-                sent = argument in self.embedded or _is_mounted(argument, group)
-                if group.pods and not sent and (problem := self._lack_of(argument, group)):
+                is_provided = argument in self.embedded or _is_mounted(argument, group)
+                if group.pods and not is_provided and (problem := self._lack_of(argument, group)):
                     yield f"spec.learner.command of group {group.name} names {argument}, {problem}"
 
     def _missing_for_parameters(self) -> Iterator[str]:
@@ -145,10 +150,11 @@ class Project:
                     f"the controller only gets the Python files next to the Federation file, and {module} is not one "
                     "that is sent; move it there, or put it into spec.controller.image"
                 )
-        initial = spec.initial_model.file
-        if initial is not None and not (posixpath.isabs(initial) and _is_mounted(initial, spec.controller)):
+
+        model_file = spec.initial_model.file
+        if model_file is not None and not (posixpath.isabs(model_file) and _is_mounted(model_file, spec.controller)):
             yield (
-                f"spec.initialModel.file: the controller's pod has no {initial}; name a file on a volume of "
+                f"spec.initialModel.file: the controller's pod has no {model_file}; name a file on a volume of "
                 "spec.controller, or use from: Url"
             )
 
@@ -160,14 +166,19 @@ class Project:
         advice = f"mount a volume with it below {workspace.DIRECTORY}, or send it with --include"
         if _is_path(value) and (why := self._why_not_sent(value)):
             return f"which is not sent ({why}); {advice} {value}"
+
         # A learner that reads all files of a folder would train on some of them without an error.
-        folder = posixpath.normpath(value)
-        sent = [name for name in self.selection.sent if name.startswith(f"{folder}/")]
-        if _is_path(value) or any(not name.endswith(".py") for name in sent):
-            for name, why in self.selection.left_out.items():
-                if name.startswith(f"{folder}/") and why is not Reason.NOT_NEEDED and not _is_mounted(name, group):
-                    named = name if why in (Reason.KEY, Reason.LINK) else value
-                    return f"of which {name} is not sent ({why}); {advice} {named}"
+        prefix = f"{posixpath.normpath(value)}/"
+        sent_from_folder = [name for name in self.selection.sent if name.startswith(prefix)]
+        may_name_data = _is_path(value) or any(not name.endswith(".py") for name in sent_from_folder)
+        if not may_name_data:
+            return None
+        for name, why in self.selection.left_out.items():
+            is_needed = name.startswith(prefix) and why is not Reason.NOT_NEEDED
+            if is_needed and not _is_mounted(name, group):
+                # Keys and links are only sent if --include has their own paths.
+                to_include = name if why in (Reason.KEY, Reason.LINK) else value
+                return f"of which {name} is not sent ({why}); {advice} {to_include}"
         return None
 
     def _why_not_sent(self, path: str) -> Reason | None:
@@ -176,8 +187,8 @@ class Project:
         if any(PurePosixPath(sent).is_relative_to(name) for sent in self.selection.sent):
             return None
         for left_out, reason in self.selection.left_out.items():
-            contained = PurePosixPath(name).is_relative_to(left_out) and (self.folder / name).exists()
-            if contained or PurePosixPath(left_out).is_relative_to(name):
+            is_inside_left_out = PurePosixPath(name).is_relative_to(left_out) and (self.folder / name).exists()
+            if is_inside_left_out or PurePosixPath(left_out).is_relative_to(name):
                 return reason
         return None
 
@@ -187,16 +198,28 @@ def _is_path(value: str) -> bool:
 
 
 def _data_paths(federation: Federation) -> list[str]:
-    """The paths in the project that pods have on a volume, or that the parameter `data` names."""
+    """Return the paths that hold data, relative to the project's folder.
+
+    These are the paths at which pods mount a volume, and those that the parameter `data` names.
+    """
     spec = federation.spec
-    paths = [str(mount.get("mountPath")) for group in spec.learner_groups for mount in group.volume_mounts]
-    values = ({**spec.learner.parameters, **group.parameters}.get("data", "") for group in spec.learner_groups)
-    located = (_in_pods(path) for path in (*paths, *filter(_is_path, values)))
-    root = PurePosixPath(workspace.DIRECTORY)
-    return [str(path.relative_to(root)) for path in located if root in path.parents]
+    candidates: list[str] = []
+    for group in spec.learner_groups:
+        candidates += [str(mount.get("mountPath")) for mount in group.volume_mounts]
+    for group in spec.learner_groups:
+        parameters = {**spec.learner.parameters, **group.parameters}
+        data = parameters.get("data", "")
+        if _is_path(data):
+            candidates.append(data)
+
+    # Only a path below the pods' copy of the project can name one of the project's files.
+    project_in_pods = PurePosixPath(workspace.DIRECTORY)
+    paths_in_pods = [_in_pods(candidate) for candidate in candidates]
+    return [str(path.relative_to(project_in_pods)) for path in paths_in_pods if project_in_pods in path.parents]
 
 
 def _in_pods(path: str) -> PurePosixPath:
+    """Return the absolute path that `path` has in a pod, whose working directory holds the project."""
     return PurePosixPath(posixpath.normpath(posixpath.join(workspace.DIRECTORY, path)))
 
 

@@ -53,18 +53,28 @@ def looks_like_records(name: str, content: bytes) -> bool:
         text = decoded(content)
     except TextError:
         text = content.decode("latin-1")
+
     suffix = PurePosixPath(name).suffix.lower()
     if suffix == ".py":
         return _code_has_table(text)
     if _SQL_ROWS.search(text):
         return True
+
     with suppress(*_NOT_PARSED), warnings.catch_warnings(action="ignore"):
         document = _parsed(text, suffix)
-        if any(map(_is_container, _entries(document))) or isinstance(document, dict) or _is_column(document):
+        if _has_structure(document):
             return _document_is_table(document, lists_may_nest=suffix not in _OF_SETTINGS)
+
+    # The file has no structure that a parser finds, so it is judged as text.
     if suffix == ".sql":
         return _text_is_table(text, is_query=True)
     return _fields_recur(text) or _text_is_table(text)
+
+
+def _has_structure(document: Any) -> bool:
+    """Whether a parsed document is a mapping, a column or a nested list. Plain text often parses as a single value."""
+    is_nested = any(map(_is_container, _entries(document)))
+    return is_nested or isinstance(document, dict) or _is_column(document)
 
 
 def _parsed(text: str, suffix: str) -> Any:
@@ -90,21 +100,22 @@ def _document_is_table(document: Any, *, lists_may_nest: bool = True) -> bool:
 
     `lists_may_nest`: a row without named fields can hold lists and mappings. Settings describe layers in this form.
     """
-    in_rows = 0
-    elsewhere = 0
+    values_in_rows = 0
+    other_values = 0
     seen = set()  # YAML can name the same list many times.
+    # Each value comes with whether it is part of a row, and whether the document has nothing beside it.
     pending = [(document, False, True)]
     while pending:
         value, is_in_row, is_alone = pending.pop()
         if _is_column(value):
-            in_rows += len(value)
-        elif isinstance(value, str) and value.count("\n") >= MIN_RECORDS and _text_is_table(value):
-            in_rows += value.count("\n")
+            values_in_rows += len(value)
+        elif _is_table_in_string(value):
+            values_in_rows += value.count("\n")
         elif not _is_container(value):
             if is_in_row:
-                in_rows += 1
+                values_in_rows += 1
             else:
-                elsewhere += 1
+                other_values += 1
         elif id(value) not in seen:
             seen.add(id(value))
             entries = _entries(value)
@@ -112,7 +123,7 @@ def _document_is_table(document: Any, *, lists_may_nest: bool = True) -> bool:
             for entry in entries:
                 is_row = is_in_row or (is_table and _is_container(entry))
                 pending.append((entry, is_row, is_alone and len(entries) == 1))
-    return in_rows > elsewhere
+    return values_in_rows > other_values
 
 
 def _is_table(container: Any, *, is_alone: bool, lists_may_nest: bool) -> bool:
@@ -124,6 +135,10 @@ def _is_table(container: Any, *, is_alone: bool, lists_may_nest: bool) -> bool:
     return (is_flat or may_nest) and _are_rows(entries, is_whole_file=is_whole_file)
 
 
+def _is_table_in_string(value: Any) -> bool:
+    return isinstance(value, str) and value.count("\n") >= MIN_RECORDS and _text_is_table(value)
+
+
 def _is_column(value: Any) -> bool:
     return isinstance(value, list) and sum(type(each) in (int, float) for each in value) >= _MIN_IN_COLUMN
 
@@ -133,14 +148,17 @@ def _are_rows(entries: list[Any], *, is_whole_file: bool) -> bool:
 
     Entries that are columns also count. They all have the same fields, which are the rows' numbers.
     """
-    fields = [_fields(entry) for entry in entries if _is_container(entry)]
-    counts = Counter(name for each in fields for name in each)
-    least = min(MIN_RECORDS, len(entries)) if is_whole_file else MIN_RECORDS
-    needed = max(least, len(fields) // 2 + 1)
-    if sum(count >= needed for count in counts.values()) >= 2:
+    fields_of_entries = [_fields(entry) for entry in entries if _is_container(entry)]
+    occurrences = Counter(name for fields in fields_of_entries for name in fields)
+
+    fewest_rows = min(MIN_RECORDS, len(entries)) if is_whole_file else MIN_RECORDS
+    majority = len(fields_of_entries) // 2 + 1
+    common_fields = [name for name, count in occurrences.items() if count >= max(fewest_rows, majority)]
+    if len(common_fields) >= 2:
         return True
-    are_columns = len(fields) >= 2 and all(each == fields[0] for each in fields)
-    return are_columns and sum(str(name).isdecimal() for name in counts) >= MIN_RECORDS
+
+    are_columns = len(fields_of_entries) >= 2 and all(fields == fields_of_entries[0] for fields in fields_of_entries)
+    return are_columns and sum(str(name).isdecimal() for name in occurrences) >= MIN_RECORDS
 
 
 def _fields(entry: Any) -> set[Any]:
@@ -166,13 +184,15 @@ def _fields_recur(text: str) -> bool:
     """Return whether a text mostly consists of named values whose names recur, as the fields of records do."""
     if "{{" in text or "{%" in text:  # A template has placeholders instead of values.
         return False
-    field = _XML_FIELD if text.lstrip().startswith("<") else _FIELD
-    names = Counter(field.findall(text))
-    recurring = [count for count in names.values() if count >= MIN_RECORDS]
-    lines = sum(bool(line.strip()) for line in text.splitlines())
-    fields = names.total()
-    is_mostly_fields = _MAX_LINES_OF_FIELD * fields >= lines
-    return len(recurring) >= 2 and 2 * sum(recurring) > fields and is_mostly_fields
+    pattern = _XML_FIELD if text.lstrip().startswith("<") else _FIELD
+    occurrences = Counter(pattern.findall(text))
+    field_count = occurrences.total()
+    line_count = sum(bool(line.strip()) for line in text.splitlines())
+
+    recurring_counts = [count for count in occurrences.values() if count >= MIN_RECORDS]
+    most_fields_recur = 2 * sum(recurring_counts) > field_count
+    is_mostly_fields = _MAX_LINES_OF_FIELD * field_count >= line_count
+    return len(recurring_counts) >= 2 and most_fields_recur and is_mostly_fields
 
 
 def _text_is_table(text: str, *, is_query: bool = False) -> bool:
@@ -202,6 +222,7 @@ def _without_setting(line: str) -> str:
 
 
 def _width(cells: list[str]) -> int:
+    """Return the number of cells in a row, or 0 if fewer than two of them are filled."""
     filled = sum(bool(cell.strip()) for cell in cells)
     return len(cells) if filled >= 2 else 0
 
@@ -219,10 +240,10 @@ def _width_by_spaces(line: str) -> int:
 
 def _are_mostly_equal(widths: list[int]) -> bool:
     """Whether most lines are rows of one width. `widths` has the number of cells in each line, or 0 if it is no row."""
-    rows = max(Counter(filter(None, widths)).values(), default=0)
-    if rows > 1 and rows == len(widths):
+    equal_rows = max(Counter(filter(None, widths)).values(), default=0)
+    if equal_rows > 1 and equal_rows == len(widths):
         return True
-    return rows >= MIN_RECORDS and 2 * rows > len(widths)
+    return equal_rows >= MIN_RECORDS and 2 * equal_rows > len(widths)
 
 
 def _code_has_table(source: str) -> bool:

@@ -68,7 +68,7 @@ def pin(file: Path, index_url: str | None = None, *, default_image: bool = True)
     releases, warnings = _releases(file, listed)
     versions = {name: release.version for name, release in releases.items()}
     wanted = [requirement for requirement, _ in listed.wanted]
-    named = {str(canonicalize_name(requirement.name)) for requirement in wanted}
+    named_in_file = {str(canonicalize_name(requirement.name)) for requirement in wanted}
     options = list(listed.options)
     if index_url:
         options.append(f"--index-url {index_url}")  # For pip, the last of these options applies.
@@ -76,24 +76,24 @@ def pin(file: Path, index_url: str | None = None, *, default_image: bool = True)
     problems, build_warnings = _check_builds(wanted, versions, options, default_image=default_image)
     warnings += build_warnings
 
-    unsuited = _python_problems(releases)
-    for name, problem in unsuited.items():
-        if name in named:
+    python_problems = _python_problems(releases)
+    for name, problem in python_problems.items():
+        if name in named_in_file:
             problems.append(f"{problem}; ask for an earlier version, or use another image")
         else:
             warnings.append(f"{problem}, so pods choose its version" if default_image else problem)
     if problems and default_image:
-        other = "if your cluster has another default image, name it in the groups' `image`"
-        raise SubmissionError("\n".join([*(f"{file}: {problem}" for problem in problems), other]))
+        advice = "if your cluster has another default image, name it in the groups' `image`"
+        raise SubmissionError("\n".join([*(f"{file}: {problem}" for problem in problems), advice]))
     if "keras" in versions and not any(name.startswith("tensorflow") for name in versions):
         warnings.append("Keras needs a backend; add tensorflow-cpu, or set KERAS_BACKEND in the groups' env")
 
-    unpinned = {*named, learner_image.OWN}
+    not_dependencies = {*named_in_file, learner_image.OWN}
     if default_image:
-        unpinned.update(unsuited)
+        not_dependencies.update(python_problems)
     return Pinned(
-        requirements=[*options, *_requirement_lines(listed, versions, named)],
-        dependencies={name: version for name, version in sorted(versions.items()) if name not in unpinned},
+        requirements=[*options, *_requirement_lines(listed, versions, named_in_file)],
+        dependencies={name: version for name, version in sorted(versions.items()) if name not in not_dependencies},
         constraints=[str(each) for each in listed.constraints],
         warnings=[*warnings, *problems],
     )
@@ -104,7 +104,8 @@ def _check_builds(
 ) -> tuple[list[str], list[str]]:
     """Return the problems and the warnings about builds that PyPI lacks. Another package index may have them."""
     builds = list(learner_image.build_problems(filter(_applies, wanted), versions))
-    if not any(_INDEX_OPTION.match(option) for option in options):
+    has_other_index = any(_INDEX_OPTION.match(option) for option in options)
+    if not has_other_index:
         return builds, []
     if not default_image or any("cpu" in option for option in options):
         return [], []
@@ -136,18 +137,20 @@ def _requirement_lines(listed: RequirementsFile, versions: Mapping[str, str], na
 
 def _releases(file: Path, listed: RequirementsFile) -> tuple[dict[str, _Release], list[str]]:
     """Return the releases of the requirements and their dependencies by name, and warnings."""
-    here = [requirement for requirement, _ in listed.wanted if _applies(requirement)]
-    for requirement, constraint in product(here, filter(_applies, listed.constraints)):
+    applicable = [requirement for requirement, _ in listed.wanted if _applies(requirement)]
+    for requirement, constraint in product(applicable, filter(_applies, listed.constraints)):
         if _contradicts(requirement, constraint):
             raise SubmissionError(f"{file}: {requirement} contradicts the constraint {constraint}")
-    releases, complete = _installed([*here, *listed.of_extras], listed.constraints)
-    if complete:
+
+    releases, all_installed = _installed([*applicable, *listed.of_extras], listed.constraints)
+    if all_installed:
         return releases, []
+
     try:
         resolved, needed = _resolved(file, listed)
     except SubmissionError as error:
         # Packages for the pods' platform or index may not exist for this machine.
-        if not all(_is_exact(each) or canonicalize_name(each.name) in releases for each in here):
+        if not all(_is_exact(each) or canonicalize_name(each.name) in releases for each in applicable):
             raise SubmissionError(f"{error}; correct the file, install them, or give exact versions") from error
         return releases, [f"{error}; pods choose the versions of their dependencies"]
     dependencies, _ = _installed(needed, listed.constraints)
@@ -172,28 +175,33 @@ def _installed(
 ) -> tuple[dict[str, _Release], bool]:
     """The installed releases of the requirements and their dependencies, and whether all requirements are met."""
     releases: dict[str, _Release] = {}
-    waiting = [(requirement, True) for requirement in requirements]
-    complete = True
+    # Each requirement comes with whether the caller has named it. The others are dependencies.
+    pending = [(requirement, True) for requirement in requirements]
+    all_met = True
     seen: set[tuple[str, frozenset[str]]] = set()
-    while waiting:
-        requirement, is_named = waiting.pop()
+    while pending:
+        requirement, is_named = pending.pop()
         name = canonicalize_name(requirement.name)
         try:
-            found = distribution(name)
+            package = distribution(name)
         except PackageNotFoundError:
-            complete = False
+            all_met = False
             continue
+
         limits = [each for each in constraints if canonicalize_name(each.name) == name and _applies(each)]
         if is_named:
             limits.append(requirement)
-        if not all(each.specifier.contains(found.version, prereleases=True) for each in limits):
-            complete = False
-        elif (name, frozenset(requirement.extras)) not in seen:
-            seen.add((name, frozenset(requirement.extras)))
-            python = found.metadata.get_all("Requires-Python") or [""]
-            releases[name] = _Release(_public(found.version), python[0])
-            waiting += [(each, False) for each in _needed(found.requires, requirement.extras)]
-    return releases, complete
+        if not all(limit.specifier.contains(package.version, prereleases=True) for limit in limits):
+            all_met = False
+            continue
+
+        name_with_extras = (name, frozenset(requirement.extras))
+        if name_with_extras not in seen:
+            seen.add(name_with_extras)
+            requires_python = package.metadata.get_all("Requires-Python") or [""]
+            releases[name] = _Release(_public(package.version), requires_python[0])
+            pending += [(each, False) for each in _needed(package.requires, requirement.extras)]
+    return releases, all_met
 
 
 def _needed(declared: Iterable[str] | None, extras: Iterable[str]) -> list[Requirement]:
@@ -220,16 +228,16 @@ def _pip_report(file: Path, listed: RequirementsFile) -> list[dict[str, Any]]:
         command = [*workspace.pip(sys.executable), "install", "--dry-run", "--quiet", "--no-input", "--report", "-"]
         with TemporaryDirectory() as folder:
             for option, lines in (("-r", requirements), ("-c", constraints)):
-                written = Path(folder, f"pip{option}.txt")
-                written.write_text("".join(f"{line}\n" for line in lines), encoding="utf-8")
-                command += [option, str(written)]
-            done = subprocess.run(
+                list_file = Path(folder, f"pip{option}.txt")
+                list_file.write_text("".join(f"{line}\n" for line in lines), encoding="utf-8")
+                command += [option, str(list_file)]
+            process = subprocess.run(
                 command, cwd=file.parent, capture_output=True, text=True, errors="replace", timeout=_RESOLVE_SECONDS
             )
-        if done.returncode == 0:
-            packages: list[dict[str, Any]] = json.loads(done.stdout)["install"]
+        if process.returncode == 0:
+            packages: list[dict[str, Any]] = json.loads(process.stdout)["install"]
             return packages
-        why = done.stderr.strip().rpartition("\n")[2]
+        why = process.stderr.strip().rpartition("\n")[2]
     except (subprocess.TimeoutExpired, ModuleNotFoundError, ValueError, KeyError) as error:
         why = str(error)
     raise SubmissionError(f"{file}: some requirements are not installed here, and pip cannot resolve them ({why})")

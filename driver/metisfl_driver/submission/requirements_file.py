@@ -44,20 +44,20 @@ class RequirementsFile:
     @classmethod
     def read(cls, file: Path) -> Self:
         """Read a file and those that it includes. Raises SubmissionError."""
-        found = cls()
+        listed = cls()
         for where, line, constrains in _lines(file):
             if (extras := _own_extras(line, file.parent)) is not None:
                 if not constrains:
-                    found.of_extras += requirements_of_extras(extras, where)
+                    listed.of_extras += requirements_of_extras(extras, where)
                 continue
             if _KEPT_OPTIONS.match(line):
-                found.options.append(line)
+                listed.options.append(line)
             elif constrains:
-                found.constraints.append(_parsed(where, line))
+                listed.constraints.append(_parsed(where, line))
             else:
-                found.wanted.append((_parsed(where, line), line))
+                listed.wanted.append((_parsed(where, line), line))
             refuse_credentials(where, line)
-        return found
+        return listed
 
 
 def refuse_credentials(where: str, text: str) -> None:
@@ -79,13 +79,18 @@ def _lines(file: Path, including: tuple[Path, ...] = (), constrains: bool = Fals
         text = read_text(file, _MAX_BYTES)
     except (OSError, TextError) as error:
         raise SubmissionError(f"{file} cannot be read: {getattr(error, 'strerror', None) or error}") from error
-    continued = ""
+
+    continued = ""  # The earlier lines that end with a backslash.
     for number, written in enumerate(text.splitlines(), 1):
         without_comment = re.sub(r"(^|\s)#.*", "", continued + written)
         line = " ".join(without_comment.split())
-        continued = line.removesuffix("\\") + " " if line.endswith("\\") else ""
-        if continued or not line:
+        if line.endswith("\\"):
+            continued = line.removesuffix("\\") + " "
             continue
+        continued = ""
+        if not line:
+            continue
+
         included = _INCLUDE.fullmatch(line)
         if included is None:
             yield f"{file}, line {number}", line, constrains
@@ -104,7 +109,8 @@ def _own_extras(line: str, folder: Path) -> list[str] | None:
     """
     target = re.sub(r"^(-e|--editable)[ =]*", "", line)
     path = unquote(_EXTRAS.sub("", target).removeprefix("file://"))
-    if not (_OWN_NAME.search(target) or (_LOCATION.match(line) and _project_name(folder / path) == OWN)):
+    names_this_project = _OWN_NAME.search(target) or (_LOCATION.match(line) and _project_name(folder / path) == OWN)
+    if not names_this_project:
         return None
     extras = _EXTRAS.search(target)
     return re.findall(r"[\w.-]+", extras[1]) if extras else []

@@ -18,6 +18,8 @@ from metisfl_driver.submission.egress import restriction
 from metisfl_driver.submission.objects import Submission
 from metisfl_driver.submission.project import Project
 
+_QUEUE_NAME = re.compile(r"[a-z0-9]([-.a-z0-9]{0,61}[a-z0-9])?")
+
 
 @dataclass(frozen=True)
 class Request:
@@ -43,8 +45,9 @@ class Request:
         meta = submission.federation["metadata"]
         queue = self.queue
         labels = meta.get("labels") or {}
-        if queue is not None and not re.fullmatch(r"[a-z0-9]([-.a-z0-9]{0,61}[a-z0-9])?", queue):
+        if queue is not None and not _QUEUE_NAME.fullmatch(queue):
             raise SubmissionError(f"{queue!r} is not the name of a queue; list them with: kubectl get localqueues")
+
         if queue is None and cluster is not None and LABEL_QUEUE not in labels:
             # Otherwise, a change that is submitted without --queue would take the federation out of its queue.
             with suppress(ClusterError):
@@ -90,6 +93,8 @@ def send(cluster: Cluster, submission: Submission) -> Json:
     for config_map in submission.config_maps:
         _apply(cluster, config_map)
     applied = federations.apply(cluster, submission.federation)
+
+    # The ConfigMaps can only name the Federation as their owner once it has a uid.
     meta = applied["metadata"]
     owner = {"apiVersion": applied["apiVersion"], "kind": applied["kind"], "name": meta["name"], "uid": meta["uid"]}
     for config_map in submission.config_maps:

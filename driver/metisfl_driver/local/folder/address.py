@@ -44,13 +44,15 @@ class SiteAddress:
             if self.listen or self.endpoint:
                 raise RunFolderError("--listen and --endpoint are for sites, and no learner group has external: true")
             return self
-        before = _stored(folder) if resume else SiteAddress()
-        listen = self.listen or before.listen
-        endpoint = self.endpoint or before.endpoint
+
+        stored = _stored(folder) if resume else SiteAddress()
+        listen = self.listen or stored.listen
+        endpoint = self.endpoint or stored.endpoint
         if listen is None:
             if endpoint is not None:
                 raise RunFolderError("--endpoint requires --listen, the address of this machine that it leads to")
             return self
+
         host, port = _split("--listen", listen)
         if endpoint is not None:
             endpoint_host, endpoint_port = _split("--endpoint", endpoint)
@@ -58,6 +60,7 @@ class SiteAddress:
                 raise RunFolderError("--endpoint needs a host that sites can reach, and both options a port above 0")
         elif host in _EVERYWHERE:
             raise RunFolderError(f"sites cannot connect to {listen}: name this machine with --endpoint HOST:PORT")
+
         is_local = _is_loopback(_host_of(listen)) and _is_loopback(_host_of(endpoint or listen))
         if not spec.security.tls.enabled and not is_local:
             raise RunFolderError(

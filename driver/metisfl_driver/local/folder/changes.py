@@ -58,6 +58,7 @@ def _differences(earlier: FederationSpec, current: FederationSpec) -> list[str]:
         # A study is expected to gain sites, and the table of learners shows them.
         if group.name not in earlier_groups and not group.external:
             changes.append(f"group {group.name} is added")
+
     added_or_removed = tuple(f"learnerGroups.{name}." for name in earlier_groups ^ current_groups)
     for path in before | after:
         if path.startswith(added_or_removed):

@@ -67,21 +67,24 @@ def prepare_run(
         if not resume:
             undo.callback(_clear, folder)
         _remove_left_overs(folder)
+
         if archive_file is not None:
             folder.partitions.save(_restore(folder, archive_file, federation), federation.spec)
         elif controlled is None:  # The clients of a simulation cannot change.
             folder.partitions.save(_partition_plan(folder, federation), federation.spec)
         if resume and folder.federation.exists():
             folder.changes.record(folder.federation, federation.spec, folder.history)
+
         folder.logs.mkdir(parents=True, exist_ok=True)
         folder.endpoints.unlink(missing_ok=True)
         _write_federation(folder, federation, run.uid)
         _create_credentials(folder, federation, run.uid)
+
         if folder.has_ended():
             _mark_as_continued(folder)
         if is_another_study:
             _remove_results(folder)
-        undo.pop_all()
+        undo.pop_all()  # The folder is prepared, so it is not cleared.
     return run.uid
 
 

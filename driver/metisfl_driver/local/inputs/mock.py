@@ -37,6 +37,7 @@ _SPARE = 4
 _MAX_ANALYSIS_NAME = 63
 _FIRST_DATE = np.datetime64("2000-01-01")
 _DAYS = 10_000
+_ROWS_PER_FEATURE = 20
 _SHARED = 0.5
 """The weight of one hidden value of each row in all of its columns, so that models have something to learn."""
 
@@ -126,9 +127,11 @@ def invented(spec: FederationSpec, seed: int) -> dict[str, list[Any]]:
     hidden = generator.normal(size=rows)
     columns = {}
     for column in recipe.table.columns:
+        # Mix the hidden value and the column's own noise into a standard normal value, and map that to (0, 1).
         normal = _SHARED * hidden + (1 - _SHARED**2) ** 0.5 * generator.normal(size=rows)
         uniform = np.array([NormalDist().cdf(each) for each in normal]).clip(1e-9, 1 - 1e-9)
         columns[column.name] = _values(column, kinds.get(column.name), uniform)
+
     valid = _valid(recipe, criteria, kinds, columns)
     if recipe.table.person:
         columns[recipe.table.person] = [f"mock-{seed}-{row}" for row in range(rows)]
@@ -137,8 +140,9 @@ def invented(spec: FederationSpec, seed: int) -> dict[str, list[Any]]:
 
 def _needed_rows(recipe: Recipe) -> int:
     """Return a number of rows that is enough to fit a model, and to count each value of a category."""
+    # A number is one feature, and a category is one for each of its values.
     widths = [len(column.values or ()) or 1 for column in recipe.columns.values()]
-    for_models = 20 * sum(widths)
+    for_models = _ROWS_PER_FEATURE * sum(widths)
     for_counts = 8 * recipe.table.min_count * max(widths)
     return min(_MOST_ROWS, max(_FEWEST_ROWS, for_models, for_counts))
 
@@ -162,6 +166,7 @@ def _valid(
 
 
 def _as_read(column: ColumnSpec, values: list[Any]) -> NDArray[Any]:
+    """Return the values as a learner reads them: categories as indices, and numbers and dates (in days) as floats."""
     if column.values is not None:
         indices = {value: index for index, value in enumerate(column.values)}
         return np.array([indices[each] for each in values], np.int32)
@@ -184,16 +189,19 @@ def _kinds(spec: FederationSpec, recipe: Recipe, nodes: list[Node]) -> dict[str 
             counts.append(analysis.outcome)
         elif analysis.family is Family.BINOMIAL:
             binary.append(analysis.outcome)
+
+    # A column that is used as a condition or compared with 0 and 1 is binary. Other constants make it a count.
     for node in nodes:
-        sources = [name for each in node.arguments for name in _sources(each)]
-        codes = {*node.constants, *(value for each in node.arguments for value in each.constants)}
+        sources = [name for argument in node.arguments for name in _sources(argument)]
+        constants = {*node.constants, *(value for argument in node.arguments for value in argument.constants)}
         if node.operation == "truth":
             binary += sources
-        elif node.operation in ("==", "!=", "in") and codes:
-            if codes <= {0, 1}:
+        elif node.operation in ("==", "!=", "in") and constants:
+            if constants <= {0, 1}:
                 binary += sources
             else:
                 counts += sources
+
     # The sources of a derived column are of the same kind.
     for name, formula in reversed(recipe.formulas.items()):
         for names in (durations, counts, binary):
@@ -212,6 +220,7 @@ def _sources(node: Node) -> Iterator[str]:
 
 
 def _values(column: ColumnSpec, kind: str | None, uniform: NDArray[np.float64]) -> list[Any]:
+    """Turn numbers between 0 and 1 into values of the column. `kind` is its entry in the result of `_kinds`."""
     if column.values is not None:
         return [column.values[index] for index in (uniform * len(column.values)).astype(int)]
     if column.type is ColumnType.DATE:
@@ -220,7 +229,9 @@ def _values(column: ColumnSpec, kind: str | None, uniform: NDArray[np.float64]) 
         return [int(each > 0.6) for each in uniform]
     low, high = _range_of(column, kind)
     if kind == "count":
-        return [int(each) for each in np.floor(np.ceil(low) + uniform * (np.floor(high) - np.ceil(low) + 1))]
+        lowest_count = np.ceil(low)
+        possible_counts = np.floor(high) - lowest_count + 1
+        return [int(count) for count in np.floor(lowest_count + uniform * possible_counts)]
     return [float(each) for each in (low + uniform * (high - low)).clip(low, high)]
 
 

@@ -202,8 +202,8 @@ def _next_steps(outcome: Outcome, folder: RunFolder, resume_command: str) -> lis
         lines.append(f"send the missing metrics with: metisfl track {shlex.quote(shown_path(folder.root))}")
     if not outcome.complete:
         # Most failures are caused by the learner's code or by an option, and would happen again without a change.
-        first = "" if outcome.interrupted else "after fixing this, "
-        lines.append(f"{first}continue with: {resume_command}")
+        condition = "" if outcome.interrupted else "after fixing this, "
+        lines.append(f"{condition}continue with: {resume_command}")
     return lines
 
 
@@ -218,6 +218,7 @@ def _metric_lines(outcome: Outcome) -> list[str]:
         for name, value in _last_metrics(outcome).items():
             version = outcome.metric_versions.get(name)
             texts[name] = _metric_text(value, outcome.errors.get(name), version, outcome.pooled.get(name))
+
     rows = list(texts.items())
     if baseline := outcome.baseline:
         rows.append(("baseline", f"{baseline.metric} {number(baseline.value)} by {baseline.method}"))
@@ -249,11 +250,12 @@ def _model_files(outcome: Outcome) -> dict[str, tuple[Path | None, str]]:
     best_file = (outcome.best_model, f" ({best_text(best)})")
     if best.version == outcome.model_version:
         return {"model": (outcome.model, f" (version {outcome.model_version})"), "best": best_file}
-    name = evaluators_name(best.metric) if best.source == MetricSource.EVALUATORS else best.metric
-    last = f"version {outcome.model_version}, the last one"
-    if outcome.metric_versions.get(name) == outcome.model_version:
-        last += f", {name} {number(_last_metrics(outcome)[name])}"
-    return {"best": best_file, "model": (outcome.model, f" ({last})")}
+
+    metric = evaluators_name(best.metric) if best.source == MetricSource.EVALUATORS else best.metric
+    last_remark = f"version {outcome.model_version}, the last one"
+    if outcome.metric_versions.get(metric) == outcome.model_version:
+        last_remark += f", {metric} {number(_last_metrics(outcome)[metric])}"
+    return {"best": best_file, "model": (outcome.model, f" ({last_remark})")}
 
 
 def _personal_lines(folder: RunFolder) -> list[str]:
