@@ -17,11 +17,14 @@ def count_pairs(
     """
     if np.isnan(times).any() or np.isnan(risks).any():
         return np.nan, np.nan
-    # In this order, the examples that an event is compared with are a prefix of the list.
+
+    # Sort by falling time, with the censored examples before the events of the same time. In this order, the examples
+    # that an event is compared with are a prefix of the list.
     _, time_ranks = np.unique(times, return_inverse=True)
     keys = -2 * time_ranks + events
     order = np.argsort(keys)
     keys = keys[order]
+
     _, risk_ranks = np.unique(risks, return_inverse=True)
     ranks = risk_ranks[order]
     has_event = events[order] == 1
@@ -35,12 +38,15 @@ def _smaller_in_prefixes(ranks: NDArray[np.intp], lengths: NDArray[np.intp], lim
     A prefix consists of one block for each bit of its length. All blocks of one size are sorted and searched at once.
     """
     count = len(ranks)
-    twice = 0
+    twice_the_sum = 0
     for bit in range(count.bit_length()):
-        in_blocks = np.sort((np.arange(count) >> bit) * count + ranks)
-        asked = ((lengths >> bit) & 1) == 1
-        blocks = (lengths[asked] >> bit) - 1
-        wanted = np.sort(blocks * count + limits[asked])
-        ends = np.searchsorted(in_blocks, wanted, "left") + np.searchsorted(in_blocks, wanted, "right")
-        twice += int(ends.sum()) - 2 * int((blocks << bit).sum())
-    return twice / 2
+        # The key `block * count + rank` sorts by block, and by rank within each block.
+        sorted_keys = np.sort((np.arange(count) >> bit) * count + ranks)
+        has_block = ((lengths >> bit) & 1) == 1
+        blocks = (lengths[has_block] >> bit) - 1
+        limit_keys = np.sort(blocks * count + limits[has_block])
+
+        # The two searches count each smaller key twice and each equal key once. Earlier blocks are then subtracted.
+        ends = np.searchsorted(sorted_keys, limit_keys, "left") + np.searchsorted(sorted_keys, limit_keys, "right")
+        twice_the_sum += int(ends.sum()) - 2 * int((blocks << bit).sum())
+    return twice_the_sum / 2

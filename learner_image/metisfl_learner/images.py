@@ -79,21 +79,24 @@ def class_folders(context: LearnerContext, folder: Path, classes: Sequence[str])
     Raises ValueError as `images_by_class` does, if there are no images, or if a subfolder with images is not among
     `classes`.
     """
-    found, skipped = images_by_class(folder)
+    images_of_classes, skipped = images_by_class(folder)
     if skipped:
         context.logger.info("%s: skipped %s", folder, describe_files(skipped))
     unread = [file for file in skipped if file.suffix.lower() in _OTHER_IMAGES and file.parent != folder]
     if unread:
         message = "images in a format that Pillow cannot read are not used; convert them to JPEG or PNG"
         context.warn("RowsDropped", message, private=f"{describe_files(unread)} in {folder}")
-    if not found:
+    if not images_of_classes:
         raise ValueError(f"{folder} must be a folder with a subfolder of images for each class")
-    if unknown := sorted(found.keys() - set(classes)):
+    if unknown := sorted(images_of_classes.keys() - set(classes)):
         raise ValueError(
             f"{folder} has the classes {listed(unknown)}, which are not among {listed(classes)}; add them to the "
             "classes in the learner's code, or rename their folders"
         )
-    return {folder / images[0].relative_to(folder).parts[0]: classes.index(name) for name, images in found.items()}
+    return {
+        folder / images[0].relative_to(folder).parts[0]: classes.index(name)
+        for name, images in images_of_classes.items()
+    }
 
 
 def read_image(file: Path) -> Image.Image:
@@ -152,10 +155,10 @@ def _has_wide_channels(image: ImageFile.ImageFile) -> bool:
         return True
     if image.format == "TIFF":
         return bool(np.max(image.getexif().get(_TIFF_BITS_PER_SAMPLE, 1)) > 8)
-    arguments = image.tile[0][3] if image.tile else None
-    if image.format == "PPM" and isinstance(arguments, tuple) and isinstance(arguments[-1], int):
-        return arguments[-1] > 255
-    return ";16B" in str(arguments)
+    decoder_arguments = image.tile[0][3] if image.tile else None
+    if image.format == "PPM" and isinstance(decoder_arguments, tuple) and isinstance(decoder_arguments[-1], int):
+        return decoder_arguments[-1] > 255
+    return ";16B" in str(decoder_arguments)
 
 
 def _on_background(image: Image.Image) -> Image.Image:

@@ -48,16 +48,16 @@ def held_out_split(labels: ArrayLike, fraction: float = 0.2, seed: int = 0) -> S
     Raises PartitionError if the training set or the test set would be empty.
     """
     members = _members(_Values.of(labels, "labels"))
-    total = sum(len(m) for m in members)
-    wanted = round(fraction * total)
-    if not 0 < fraction < 1 or not 0 < wanted < total:
+    total = sum(len(indices) for indices in members)
+    test_size = round(fraction * total)
+    if not 0 < fraction < 1 or not 0 < test_size < total:
         raise PartitionError(f"a fraction of {fraction} of {total} examples leaves one side of the split empty")
     random = np.random.RandomState(seed)
-    sizes = _apportion(wanted, np.array([len(m) for m in members], dtype=np.float64))
-    test = np.concatenate([random.permutation(m)[:size] for m, size in zip(members, sizes, strict=True)])
-    mask = np.zeros(total, dtype=bool)
-    mask[test] = True
-    return Split(train=np.flatnonzero(~mask), test=np.flatnonzero(mask))
+    sizes = _apportion(test_size, np.array([len(indices) for indices in members], dtype=np.float64))
+    test = np.concatenate([random.permutation(indices)[:size] for indices, size in zip(members, sizes, strict=True)])
+    is_test = np.zeros(total, dtype=bool)
+    is_test[test] = True
+    return Split(train=np.flatnonzero(~is_test), test=np.flatnonzero(is_test))
 
 
 def iid(examples: int, index: int, count: int, seed: int = 0, weights: Sequence[float] | None = None) -> Indices:
@@ -189,15 +189,21 @@ def _by_quantity(examples: int, count: int, alpha: float, seed: int, minimum: in
 def _dirichlet(labels: _Values, count: int, alpha: float, seed: int, minimum: int) -> _Division:
     members = _members(labels)
     random = np.random.RandomState(seed)
+
+    # Draw until each partition is large enough, and keep the draw whose smallest partition is largest.
     best = _draw(random, members, count, alpha)
     for _ in range(_DRAWS):
         if best.smallest >= minimum:
             break
         best = max(best, _draw(random, members, count, alpha), key=lambda draw: draw.smallest)
+
+    # Sort the examples by the partition that owns them.
     owners = np.concatenate([np.repeat(np.arange(count), sizes) for sizes in best.sizes])
     order = np.argsort(owners, kind="stable")
     examples = np.concatenate(best.shuffled)[order]
     owners = owners[order]
+
+    # Fill the partitions that are still too small with the last examples of the largest ones.
     sizes = best.sizes.sum(axis=0)
     ends = np.cumsum(sizes)
     for giver, taker in _transfers(sizes, minimum):
@@ -249,8 +255,8 @@ def _apportion(total: int, shares: NDArray[np.float64]) -> Indices:
     """Return integers proportional to `shares` with the sum `total` (largest remainder method)."""
     exact = total * shares / shares.sum()
     sizes: Indices = np.floor(exact).astype(np.int64)
-    rest = np.argsort(sizes - exact, kind="stable")[: total - sizes.sum()]
-    sizes[rest] += 1
+    rounded_up = np.argsort(sizes - exact, kind="stable")[: total - sizes.sum()]
+    sizes[rounded_up] += 1
     return sizes
 
 

@@ -105,9 +105,10 @@ class PooledMetrics:
             self._predictions.decisions.append(np.array([targets, predicted]))
         if CONFUSION_MATRIX in self.names and classes**2 > MAX_SUMS:
             raise ValueError(f"a confusion matrix has at most {int(MAX_SUMS**0.5)} classes, and there are {classes}")
-        counts = np.array(
-            [np.bincount(each, minlength=classes) for each in (targets[targets == predicted], targets, predicted)]
-        )
+
+        # The three rows count, for each class, the correct predictions, the targets and all predictions.
+        correct = targets[targets == predicted]
+        counts = np.array([np.bincount(each, minlength=classes) for each in (correct, targets, predicted)])
         for name in _OF_CLASSES:
             self._add(name, lambda: counts[:, 1:] if classes == 2 else counts)
         self._add(CONFUSION_MATRIX, lambda: np.bincount(targets * classes + predicted, minlength=classes**2))
@@ -159,6 +160,7 @@ class PooledMetrics:
             classes = np.arange(1 if values.shape[1] == 2 else 0, values.shape[1])
             self._check_columns(len(classes))
             with np.errstate(invalid="ignore"):
+                # The log-odds of each class against all others.
                 odds = [values[:, each] - np.logaddexp.reduce(np.delete(values, each, 1), axis=1) for each in classes]
             self.add_logits(np.reshape(targets, (-1, 1)) == classes, np.transpose(odds))
 
@@ -206,6 +208,7 @@ class PooledMetrics:
         self._add("perplexity", lambda: [tokens, total])
 
     def _add_columns(self, name: str, of_column: Callable[[Any, Any], Sums], targets: Any, scores: Any) -> None:
+        """Add to the metric `name` the sums that `of_column` computes from each column's targets and scores."""
         if name in self.names:
             targets, scores = _columns(targets, scores)
             self._check_columns(targets.shape[1])

@@ -171,6 +171,7 @@ class PrivateTraining:
         rows = values.reshape(len(values), math.prod(values.shape[1:]))
         if self.persons is not None and len(sizes := self.sizes(len(rows))):
             with np.errstate(over="ignore", invalid="ignore"):
+                # Average the gradients of each person's rows, which are consecutive.
                 rows = np.add.reduceat(rows, np.cumsum(sizes) - sizes) / sizes[:, None]
         return self._clipped_sum(rows).reshape(values.shape[1:])
 
@@ -203,6 +204,7 @@ class PrivateTraining:
             )
 
     def _clipped_sum(self, rows: NDArray[np.float64]) -> NDArray[np.float64]:
+        """Return the sum of the finite rows, each divided by its norm or by `clip_norm`, whichever is larger."""
         rows = rows[np.isfinite(rows).all(axis=1)]
         self._units_clipped += int(rows.any(axis=1).sum())
         # Squares of very small or large values would underflow or overflow.

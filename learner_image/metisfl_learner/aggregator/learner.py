@@ -65,6 +65,7 @@ class Aggregator(Learner):
         self.train_examples = sum(learner.train_examples for learner in status.learners)
         # Report at least 1 while learners are missing. With 0, the parent would never ask the group to evaluate.
         self.test_examples = sum(learner.test_examples for learner in status.learners) or int(not is_complete(status))
+
         self._tensors = tensors = self._group.call(self._controller.tensors)
         self.ties = {**tensors.ties, **tensors.declared_ties}
         self.input_names = InputNames.from_json(tensors.input_names).lists
@@ -123,9 +124,9 @@ class Aggregator(Learner):
         self._begun = task.progress
         self._result = None
         request = training_request(self.context.federation_uid, weights, task, time.monotonic(), evaluate=True)
-        found = self._group.run(request, self._sent(weights), task.progress, until_evaluated=True)
-        if found.evaluate or found.evaluation is not None:
-            return self._evaluation(found)
+        group_round = self._group.run(request, self._sent(weights), task.progress, until_evaluated=True)
+        if group_round.evaluate or group_round.evaluation is not None:
+            return self._evaluation(group_round)
         # The round began without an evaluation, and the parent asks for one after a restart.
         self._result = self.train(weights, task)
         return self.evaluate_without_training(weights, task.progress)
@@ -181,8 +182,8 @@ class Aggregator(Learner):
     def federation_ended(self, reason: str) -> None:
         self._group.end(reason)
 
-    def _evaluation(self, found: RequestedRoundDocument) -> Evaluation:
-        if (means := found.evaluation) is None:
+    def _evaluation(self, group_round: RequestedRoundDocument) -> Evaluation:
+        if (means := group_round.evaluation) is None:
             return Evaluation(max(1, self.test_examples), {})
         return Evaluation(means.examples, means.metrics, metric_examples=means.metric_examples, sums=means.sums)
 

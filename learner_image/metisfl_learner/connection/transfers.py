@@ -256,9 +256,12 @@ async def send(call: Any, first: pb.UploadRequest, content: Content, packer: Zst
     """Send a result on an Upload stream and wait for the receipt. If the receipt arrives early, nothing more is sent.
     Raises AioRpcError or TransferError."""
     replies: AsyncIterator[pb.UploadResponse] = aiter(call)
+
+    # A small upload that needs no further grant is sent as one message.
     if first.header.granted and first.ByteSize() + sum(content.sections.sizes) <= ATTACHED_BYTES:
         await _begin(call, await _with_attached(first, content, packer))
         return _receipt(await _next(replies, GRANT_SECONDS))
+
     receipt: asyncio.Task[pb.UploadResponse] | None = None
     try:
         await _begin(call, first)
@@ -269,12 +272,13 @@ async def send(call: Any, first: pb.UploadRequest, content: Content, packer: Zst
                 await _ended(replies)
                 return reply.receipt
             offsets = _granted(reply, content)
+
         # Read while sending, because the receipt may arrive early, and gRPC discards unread messages when a stream
         # ends.
         receipt = asyncio.create_task(_next(replies, None))
-        whole = await _send_rest(call, content, packer, offsets, receipt)
+        has_sent_all = await _send_rest(call, content, packer, offsets, receipt)
         outcome = _receipt(await _within(RECEIPT_SECONDS, receipt, "no receipt was received"))
-        if not whole:
+        if not has_sent_all:
             await _ended(replies)
         return outcome
     finally:

@@ -154,13 +154,15 @@ class SiteBudget:
                     "the site's data were used with unit Example or another table.person, so the ε of a person is "
                     "not known",
                 )
-            own = largest(each.divergences for each in accounts if each.key == (name, member))
-            others = total(each for each in accounts if each.federation != name)
-            budget = Budget(self.epsilon, self.delta, own + others, accounts[0].order if accounts else None)
+
+            spent_here = largest(each.divergences for each in accounts if each.key == (name, member))
+            spent_elsewhere = total(each for each in accounts if each.federation != name)
+            order = accounts[0].order if accounts else None
+            budget = Budget(self.epsilon, self.delta, spent_here + spent_elsewhere, order)
             try:
                 for_metrics = self._reserved(terms, accounts, member)
                 available = replace(budget, spent=budget.spent + for_metrics)
-                if isinstance(steps, Answer) and not own.any():
+                if isinstance(steps, Answer) and not spent_here.any():
                     # Statistics would be wasted on a study in which the site cannot train.
                     steps.with_first_training(available, terms.differential_privacy)
                 noise = max(least_noise, steps.noise(available, terms.differential_privacy))
@@ -170,12 +172,14 @@ class SiteBudget:
                 if terms.differential_privacy.private_evaluations:
                     problem += ", or what is left is too little for this study with its private metrics"
                 raise self.site.refusal("differentialPrivacy.maxEpsilon", problem) from None
+
             assert after.order is not None
-            spent = own + divergences(steps.rate, noise, steps.count)
+            spent = spent_here + divergences(steps.rate, noise, steps.count)
             record.budget.save(Account(name, member, after.order, spent, person))
             if record.dataset is None:
                 BudgetFile(state_dir / OWN_BUDGET).save(Account(uid, member, after.order, spent, person))
             has_sibling = any(each.federation.rpartition("/")[0] == uid for each in accounts if each.federation != name)
+
         if steps.shared is not None and has_sibling:
             # A row of two learners counts twice in one sum, which would cost four times as much. The accounts only add
             # up if this learner adds the whole noise, and its share of the others' noise as well.
@@ -242,6 +246,8 @@ class Budgets:
                 warn("BudgetRecordLost", "this learner has lost track of the budget spent on its held-out rows")
             elif has_unreported and (is_lost or not recorded):
                 warn("BudgetRecordLost", "this learner has lost track of a training that it may have begun")
+
+            # The federation's budget plans the noise, and the site's budget may raise it.
             try:
                 noise = planned = steps.noise(budget, terms.differential_privacy)
                 after = steps.charged(budget, planned, terms.differential_privacy)
@@ -250,11 +256,13 @@ class Budgets:
             if self._site is not None:
                 noise = self._site.charge(terms, steps, planned, self.state_dir)
                 after = steps.charged(budget, noise, terms.differential_privacy)
+
             assert after.order is not None
             self._file.save(
                 Account(steps.account(terms.federation_uid), "", after.order, after.spent, terms.protected_person)
             )
             self._compare_with_dataset(terms, steps, noise, after, warn)
+
         if noise > _NOTICEABLE * planned:
             problem = "the rest of the site's own privacy budget needs more noise than the federation's"
             if steps.shared is not None:
@@ -302,19 +310,22 @@ def _federation_budget(
     assert terms.differential_privacy is not None
     epsilon = terms.differential_privacy.epsilon
     delta = terms.differential_privacy.delta
-    names = list(map(steps.account, (terms.federation_uid, *terms.earlier_uids)))
-    earlier = (each for each in accounts if each.federation in names)
+    account_names = list(map(steps.account, (terms.federation_uid, *terms.earlier_uids)))
+    earlier = (each for each in accounts if each.federation in account_names)
     if (person := terms.protected_person) is not None and any(each.person != person for each in earlier):
         raise FatalError(
             ExitCode.REFUSED,
             "this federation has spent its budget with unit Example or another table.person, so the ε of a person is "
             "not known: start a new federation",
         )
-    own = next((each for each in accounts if each.federation == names[0]), None)
-    if own is not None and not is_lost:
-        return Budget(epsilon, delta, own.divergences, own.order)
+
+    current = next((each for each in accounts if each.federation == account_names[0]), None)
+    if current is not None and not is_lost:
+        return Budget(epsilon, delta, current.divergences, current.order)
+
+    # Without a usable account, take the most that the controller or any of the accounts knows of.
     try:
-        recorded = [each.divergences for each in accounts if each.federation in names]
-        return Budget(epsilon, delta, largest([as_divergences(known), *recorded]), own.order if own else None)
+        recorded = [each.divergences for each in accounts if each.federation in account_names]
+        return Budget(epsilon, delta, largest([as_divergences(known), *recorded]), current.order if current else None)
     except ValueError as error:
         raise FatalError(ExitCode.REFUSED, f"the controller's task is invalid: {error}") from error

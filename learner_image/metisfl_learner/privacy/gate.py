@@ -449,6 +449,7 @@ class Gate:
             del evaluation.undefined_metrics[:], evaluation.local_baseline[:]
         if not self._share_sums:
             del evaluation.sums[:]
+
         self._hide_small_counts(evaluation, warn, persons)
         if not self.private_metrics and (evaluation.metrics or evaluation.sums or evaluation.local_baseline):
             self._warn_of_exact_metrics(warn)
@@ -468,24 +469,26 @@ class Gate:
 
     def _hide_small_counts(self, evaluation: pb.Evaluation, warn: Warn, persons: NDArray[np.int64] | None) -> None:
         """Hide small counts in the sums of those pooled metrics that respect `table.minCount`."""
-        for index, each in reversed(list(enumerate(evaluation.sums))):
-            if (hide := POOLED_METRICS[each.name].without_small_counts) is None:
+        # Go backwards, so that deleting an entry does not shift those that are still to come.
+        for index, metric_sums in reversed(list(enumerate(evaluation.sums))):
+            if (hide := POOLED_METRICS[metric_sums.name].without_small_counts) is None:
                 continue
             min_count = self._min_count if persons is None else least_rows(persons, self._min_count)
-            exact = sums_of(each.name, each.values)
-            sums = hide(exact, min_count)
-            if sums is None:
-                warn("MetricsWithheld", f"{each.name} is not sent: it would show a count below table.minCount")
+            exact = sums_of(metric_sums.name, metric_sums.values)
+            released = hide(exact, min_count)
+            if released is None:
+                warn("MetricsWithheld", f"{metric_sums.name} is not sent: it would show a count below table.minCount")
                 del evaluation.sums[index]
                 continue
-            each.values[:] = sums.ravel()
-            if each.name == CALIBRATION and calibration.hides_error(exact, sums):
+
+            metric_sums.values[:] = released.ravel()
+            if metric_sums.name == CALIBRATION and calibration.hides_error(exact, released):
                 message = "bins of calibration with a count below table.minCount are merged, so errors cancel"
                 warn("CalibrationMerged", f"{message}; {calibration.AT_MOST} is an upper bound of the true error")
                 # An aggregator may already have the bound of its learners, from before they merged their bins.
                 if all(metric.name != calibration.AT_MOST for metric in evaluation.metrics):
                     bound = calibration.upper_bound(exact)
-                    evaluation.metrics.add(name=calibration.AT_MOST, value=bound, examples=each.examples)
+                    evaluation.metrics.add(name=calibration.AT_MOST, value=bound, examples=metric_sums.examples)
 
     @property
     def _min_count(self) -> int:

@@ -191,12 +191,14 @@ class Masks(Protection):
                 "the controller's release does not pass on attestations, so a sum cannot be unmasked if a contributor "
                 "is lost after it has sent its values; upgrade the controller",
             )
-        count = sum(not member.attests for member in roster.members)
-        if not count:
+
+        outdated = sum(not member.attests for member in roster.members)
+        if not outdated:
             return
+
         # Check identities first, so that a stranger is not mistaken for an older learner.
         self._identities.check(roster)
-        problem = f"the release of {count} of {len(roster.members)} learners does not attest what they were told"
+        problem = f"the release of {outdated} of {len(roster.members)} learners does not attest what they were told"
         if self._colluders:
             raise SecureAggregationError(f"{problem}, so they would not add their shares of the noise; upgrade them")
         if self._comparison.is_required:
@@ -274,11 +276,13 @@ class Masks(Protection):
         return session
 
     def _mask(self, session: _Session, result: Result, encoder: UpdateEncoder) -> Content:
+        """Return the upload of a result: its update as integers, packed if the roster asks for that, and masked."""
         assert session.roster is not None
         # The update stays as it is: if the controller restarts, it is masked again, with new keys.
-        section = aligned_zeros(encoder.uploads.nbytes + 4 * SPARE_WORDS)
+        section = aligned_zeros(encoder.uploads.nbytes + 4 * SPARE_WORDS)  # A word has 4 bytes.
         vector = masked_values(section)[:-SPARE_WORDS]
         self._write_integers(session.roster, result, encoder.layout, vector)
+
         told = self._told(session, result, encoder.layout)
         packing = _packing(session.roster, encoder)
         if packing is not None:
@@ -290,8 +294,9 @@ class Masks(Protection):
         """Write the weighted update to `vector` as the integers that are masked, and warn if values were clipped."""
         (update,) = result.content.buffers
         quantisation = Quantisation(self._terms.clipping_range, len(roster.members))
-        largest = roster.largest_examples
-        weight = self._weight(result.report, largest)
+        largest_examples = roster.largest_examples
+        weight = self._weight(result.report, largest_examples)
+
         clipped = 0
         for segment, part in masked_parts(layout):
             values = segment.of(update)
@@ -307,7 +312,8 @@ class Masks(Protection):
             else:
                 # These values are not changes and do not grow with the number of steps, so FedNova does not divide
                 # them.
-                fixed_point.split(values, relative_weight(result.report.examples, largest), vector[part])
+                fixed_point.split(values, relative_weight(result.report.examples, largest_examples), vector[part])
+
         if clipped:
             self._warn(
                 "ValuesClipped",

@@ -36,6 +36,8 @@ class Questions:
     policy: PolicySpec
     record: SiteRecord
     _about: tuple[Terms, int] | None = None
+    """The terms and the number of rows of the current collection."""
+
     _asked: defaultdict[str, set[str]] = field(default_factory=lambda: defaultdict(set))
     """The questions of the current collection, by their kind."""
 
@@ -45,8 +47,10 @@ class Questions:
         question = read_question(text)
         if not isinstance(question, Presence | PrivateQuestion):
             self._check_contributors(question.contributors)
-        most = MAX_STEPS if isinstance(question, Ranges) else 1
-        if self._about != (terms, rows) or len(self._asked[question.kind] | {text}) > most:
+
+        max_of_kind = MAX_STEPS if isinstance(question, Ranges) else 1
+        begins_collection = self._about != (terms, rows) or len(self._asked[question.kind] | {text}) > max_of_kind
+        if begins_collection:
             self.record.count("statistics", self.policy.max_statistics)
             self._about = (terms, rows)
             self._asked.clear()

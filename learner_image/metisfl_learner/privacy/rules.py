@@ -141,14 +141,14 @@ class Rules:
         if allowed.person is not None and comparable(table.person or "") != comparable(allowed.person):
             raise PolicyError("table.person", f"the federation must set table.person to {allowed.person!r}")
         if allowed.columns is not None:
-            names = set(map(comparable, allowed.columns))
-            read = [column.name for column in table.columns]
+            allowed_names = set(map(comparable, allowed.columns))
+            read_names = [column.name for column in table.columns]
             if table.person and not allowed.person:
                 # The person's column decides which rows are counted, so statistics depend on it.
-                read.append(table.person)
-            other = [name for name in read if comparable(name) not in names]
-            if other:
-                raise PolicyError("table.columns", f"the federation may not read the column {other[0]!r}")
+                read_names.append(table.person)
+            forbidden = [name for name in read_names if comparable(name) not in allowed_names]
+            if forbidden:
+                raise PolicyError("table.columns", f"the federation may not read the column {forbidden[0]!r}")
         if collects:
             self._check_min_count(table, allowed.min_count)
 
@@ -257,6 +257,7 @@ class Rules:
         message.undefined_metrics[:] = [name for name in message.undefined_metrics if enough and self._lists(name)]
 
     def _drop(self, metrics: MutableSequence[_Figure], examples: int, warn: Warn) -> None:
+        """Delete the metrics that the policy does not list, and those of too few examples, which cause a warning."""
         for index, metric in reversed(list(enumerate(metrics))):
             if not self._lists(metric.name):
                 del metrics[index]
@@ -344,6 +345,7 @@ class Rules:
             )
         if required.unit == "Person" and not offered.persons:
             raise PolicyError("differentialPrivacy.unit", "the federation has Example, and must have Person")
+
         if offered.colluders and required.shared_noise is None:
             raise PolicyError(
                 "differentialPrivacy.sharedNoise",
@@ -354,16 +356,18 @@ class Rules:
                 "differentialPrivacy.sharedNoise.minColluders",
                 f"the federation has {offered.colluders}, and must have {required.shared_noise.min_colluders} or more",
             )
+
         limits = (("maxEpsilon", offered.epsilon, required.max_epsilon), ("delta", offered.delta, required.delta))
         for name, value, limit in limits:
             if value > float(limit):
                 raise PolicyError(f"differentialPrivacy.{name}", f"the federation has {value:g}, and may have {limit}")
+
         if offered.private_evaluations:
             with suppress(BudgetSpentError):
-                both = epsilon_of(2 * metrics_cost(offered.epsilon, offered.delta), float(required.delta))
-                if both > float(required.max_epsilon):
+                total_epsilon = epsilon_of(2 * metrics_cost(offered.epsilon, offered.delta), float(required.delta))
+                if total_epsilon > float(required.max_epsilon):
                     raise PolicyError(
                         "differentialPrivacy.maxEpsilon",
-                        f"training and private metrics have ε {offered.epsilon:g} each, which add up to {both:.3g} in "
-                        f"the data set's record, and may have {required.max_epsilon}",
+                        f"training and private metrics have ε {offered.epsilon:g} each, which add up to "
+                        f"{total_epsilon:.3g} in the data set's record, and may have {required.max_epsilon}",
                     )

@@ -59,13 +59,16 @@ class _Study:
         self.key = key
         self.snapshot, order = Snapshot.of(used, bytes.fromhex(key))
         self.rows: dict[RecordedSet, RowSet] = {}
+
+        # The digest covers the study's declaration and all of its sets, with the rows in the snapshot's order.
         content = hmac.new(bytes.fromhex(key), f"{terms.table}{terms.analyses}{self.snapshot.name}".encode(), "sha256")
         sets = {}
         for name, variants in used.sets.items():
             sets[name] = [rows[order] for rows in variants]
-        parts = {name: _reordered(some, order) for name, some in used.of_columns.items()}
-        conditions = {name: _reordered(some, order) for name, some in used.conditions.items()}
-        for rows in chain(*sets.values(), *(some.values() for some in (*parts.values(), *conditions.values()))):
+        parts = {name: _reordered(by_column, order) for name, by_column in used.of_columns.items()}
+        conditions = {name: _reordered(by_text, order) for name, by_text in used.conditions.items()}
+        subsets = [each.values() for each in (*parts.values(), *conditions.values())]
+        for rows in chain(*sets.values(), *subsets):
             content.update(np.packbits(rows).data)
         self.exception = f"{terms.federation}/{content.hexdigest()[:12]}"
         """Names the study for `rowSetExceptions`. It changes with the analyses and with the site's rows. It does not
@@ -74,12 +77,14 @@ class _Study:
         run = _digest(terms.federation_uid + self.exception)
         entries = {each.name: each.model_dump_json(exclude={"name"}) for each in read_analyses(terms.analyses)}
         for analysis, entry in (entries or {TABLE: terms.table}).items():
-            own = parts.get(analysis, {})
-            columns = _with_sources([name for name in used.columns.get(analysis, ()) if name not in own], used)
+            # A column with missing values has a set of its own. The other columns share the analysis's sets.
+            rows_by_column = parts.get(analysis, {})
+            other_columns = [name for name in used.columns.get(analysis, ()) if name not in rows_by_column]
+            columns = _with_sources(other_columns, used)
             whole = RecordedSet(terms.federation, run, analysis, _digest(entry), 0, "", "", columns)
             self.rows |= {replace(whole, variant=at): rows for at, rows in enumerate(sets[analysis])}
             self.rows |= {replace(whole, condition=words): rows for words, rows in conditions.get(analysis, {}).items()}
-            for name, rows in own.items():
+            for name, rows in rows_by_column.items():
                 self.rows[replace(whole, columns=_with_sources([name], used), is_part=True)] = rows
         # A site without rows for an analysis adds zeros.
         self.rows = {each: rows for each, rows in self.rows.items() if rows.any()}
@@ -95,21 +100,25 @@ class _Study:
     def similar(self, sets: Sequence[RecordedSet], history: RowHistory, min_count: int) -> list[_Similar]:
         """Return for each analysis of these sets the first similar set among them or in the history, if there is
         one."""
-        found: dict[str, _Similar] = {}
-        for own in sets:
-            if own.condition and (persons := self.snapshot.count(self.rows[own], min_count)) < min_count:
-                found.setdefault(own.analysis, _Similar(own, own, Difference(persons)))
-        sizes = {own: np.count_nonzero(self.rows[own]) for own in sets}
-        for comparison, other, rows, later in self._others(sets, history) if sets else ():
-            size = np.count_nonzero(rows)
-            for own in later:
-                if own.analysis in found or not own.is_compared_with(other):
+        by_analysis: dict[str, _Similar] = {}
+
+        # A condition that selects only a few persons reveals them without any other set.
+        for checked in sets:
+            if checked.condition and (persons := self.snapshot.count(self.rows[checked], min_count)) < min_count:
+                by_analysis.setdefault(checked.analysis, _Similar(checked, checked, Difference(persons)))
+
+        # Compare each set with those before it, and with the recorded ones.
+        sizes = {checked: np.count_nonzero(self.rows[checked]) for checked in sets}
+        for comparison, other, rows, later_sets in self._others(sets, history) if sets else ():
+            other_size = np.count_nonzero(rows)
+            for checked in later_sets:
+                if checked.analysis in by_analysis or not checked.is_compared_with(other):
                     continue
-                if comparison.counts_rows and abs(sizes[own] - size) >= min_count:
+                if comparison.counts_rows and abs(sizes[checked] - other_size) >= min_count:
                     continue
-                if difference := comparison.small_difference(rows, self.rows[own], min_count):
-                    found[own.analysis] = _Similar(own, other, difference)
-        return list(found.values())
+                if difference := comparison.small_difference(rows, self.rows[checked], min_count):
+                    by_analysis[checked.analysis] = _Similar(checked, other, difference)
+        return list(by_analysis.values())
 
     def _others(
         self, sets: Sequence[RecordedSet], history: RowHistory
@@ -142,10 +151,10 @@ class SimilarRows:
         self._log = log
         self._refuses = policy is not None and policy.refuses_similar_rows
         self._exceptions = (policy and policy.row_set_exceptions) or ()
-        least = 1
+        policy_min_count = 1
         if policy is not None:
-            least = (policy.table and policy.table.min_count) or _USUAL_MIN_COUNT
-        self._min_count = max(terms.table_spec.min_count, least)
+            policy_min_count = (policy.table and policy.table.min_count) or _USUAL_MIN_COUNT
+        self._min_count = max(terms.table_spec.min_count, policy_min_count)
         self._in_memory = RowHistory()
         self._study: _Study | None = None
         self._judged: set[str | None] = set()
@@ -199,15 +208,19 @@ class SimilarRows:
             )
 
     def _admit(self, history: RowHistory, used: UsedRows, analysis: str | None) -> None:
+        """Raise PolicyError for similar rows that the policy refuses. Otherwise, report them and record the sets."""
         if self._study is None or self._study.key != history.key:
             self._study = _Study(self._terms, used, history.key)
         study = self._study
+
         sets = study.unrecorded(history, analysis)
         similar = study.similar(sets, history, self._min_count)
         if similar and self._refuses and study.exception not in self._exceptions:
             self._tell(history, similar, "refused", f". To allow it, add {study.exception} to rowSetExceptions")
             history.save()
             raise self._refusal(similar[0], study.exception)
+
+        # The census only sums over the rows of its criteria.
         if analysis is None:
             sets = [each for each in sets if each.condition in used.criteria.get(each.analysis, ())]
             similar = study.similar(sets, history, self._min_count) if similar else []
@@ -227,6 +240,7 @@ class SimilarRows:
                 self._note(notice)
 
     def _tell(self, history: RowHistory, similar: Sequence[_Similar], outcome: Outcome, advice: str) -> None:
+        """Write a notice of each similar set to the log, the ledger and the history, which keeps a refusal once."""
         now = datetime.now(UTC).isoformat(timespec="seconds")
         for each in similar:
             notice = Notice(now, self._terms.federation, outcome, f"{each}{advice}")
@@ -258,6 +272,7 @@ class SimilarRows:
         )
 
     def _with_history(self, action: Callable[[RowHistory], None]) -> None:
+        """Call `action` with the locked history of the record, or with one in memory if there is no usable record."""
         if self._record is not None:
             try:
                 with RowHistory.locked(self._record) as history:

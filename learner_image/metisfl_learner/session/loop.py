@@ -281,6 +281,7 @@ class Session:
             gate=gate,
             warnings=WarningSender(warnings, share_text=self._share_errors),
         )
+
         lease_id = (await self.lease.current()).id
         stream = self._client.sums()
         try:
@@ -290,6 +291,7 @@ class Session:
             stream.close()
             raise
         stream.close()
+
         if end.stop:
             await self._worker.run(lambda: contribution.federation_ended(end.stop, end.statistics))
         return end.stop
@@ -328,10 +330,13 @@ class Session:
         reader = asyncio.create_task(self._read(stream, runner, answered))
         writer = asyncio.create_task(self._write(stream, runner, lease, answered))
         renewal = asyncio.create_task(self._renew(runner))
+
         try:
             await asyncio.wait({reader, writer, renewal}, return_when=asyncio.FIRST_COMPLETED)
             if not reader.done() and not renewal.done():
+                # Only the writer has failed. The reader may still learn why the stream broke.
                 await asyncio.wait({reader}, timeout=CLOSE_SECONDS)
+
             if reader.done():
                 return reader.result()
             if renewal.done():
@@ -353,6 +358,7 @@ class Session:
                 self._retries.contact()
 
     async def _read(self, stream: TaskStream, runner: TaskRunner, answered: asyncio.Event) -> _End:
+        """Carry out the controller's messages until STOP. Sets `answered` when the first one arrives."""
         while True:
             task = await stream.receive()
             answered.set()
@@ -378,6 +384,7 @@ class Session:
                 await answered.wait()
         for unacknowledged in runner.unacknowledged():
             self._outbox.put(unacknowledged)
+
         warnings = WarningSender(self._warnings, share_text=self._share_errors)
         delayed = DelayedHeartbeats(max(lease.heartbeat_seconds, 1), time.monotonic())
         while True:
@@ -385,6 +392,7 @@ class Session:
             message = warnings.attach(queued or runner.heartbeat())
             now = time.monotonic()
             message.has_personal_tensors = runner.has_personal_tensors and self._personal_output is not None
+
             if self._trains and message.HasField("evaluation"):
                 # The training has begun by now. In short rounds, the learner would otherwise always seem to evaluate.
                 delayed.delay(runner.heartbeat(), now)
@@ -412,21 +420,25 @@ class Session:
                 await asyncio.sleep(RETRY_SECONDS)
             await asyncio.sleep(RENEWAL_SECONDS)
 
-    async def _recover(self, code: grpc.StatusCode | None, words: str) -> None:
+    async def _recover(self, code: grpc.StatusCode | None, details: str) -> None:
         """Wait before the next attempt. Raises FatalError if another attempt would not help."""
-        if code in REFUSALS and _OTHER_LAYOUT in words:
+        # A refused layout gets one more attempt, with the layout of earlier releases.
+        if code in REFUSALS and _OTHER_LAYOUT in details:
             if self._has_earlier_layout and not self._layout_refusal:
-                self._log.info("trying the layout of earlier releases, because %s", words)
-                self._layout_refusal = words
+                self._log.info("trying the layout of earlier releases, because %s", details)
+                self._layout_refusal = details
                 self.lease.lost()
                 return
-            words = self._layout_refusal or words
+            details = self._layout_refusal or details
+
         if code in REFUSALS:
-            raise FatalError(ExitCode.REFUSED, f"the controller refused this learner: {words}")
-        if (reason := explain_tls_error(words)) is not None:
+            raise FatalError(ExitCode.REFUSED, f"the controller refused this learner: {details}")
+        if (reason := explain_tls_error(details)) is not None:
             if not self._client.has_enrolled:
-                raise FatalError(ExitCode.REFUSED, f"not connected to {self._client.address}: {reason} ({words})")
-            words = f"{OTHER_SERVER}: {words}"
+                raise FatalError(ExitCode.REFUSED, f"not connected to {self._client.address}: {reason} ({details})")
+            details = f"{OTHER_SERVER}: {details}"
+
+        # Choose the delay, and decide whether the next attempt joins again.
         if code == grpc.StatusCode.UNAUTHENTICATED:
             if self._served:
                 # The controller has restarted and responds, so retry quickly. One that has never served this learner
@@ -438,13 +450,14 @@ class Session:
             self.lease.lost()
         if self._retries.unanswered >= MAX_UNANSWERED:
             self._on_contact(False)
-        name = code.name if code is not None else "closed"
+
+        status = code.name if code is not None else "closed"
         if delay is None:
             raise FatalError(
                 ExitCode.UNREACHABLE,
-                f"the controller could not be reached for {self._retries.silent_seconds:.0f} s ({name}: {words})",
+                f"the controller could not be reached for {self._retries.silent_seconds:.0f} s ({status}: {details})",
             )
-        self._log.warning("not connected, next attempt in %.1f s (%s: %s)", delay, name, words)
+        self._log.warning("not connected, next attempt in %.1f s (%s: %s)", delay, status, details)
         await asyncio.sleep(delay)
 
 

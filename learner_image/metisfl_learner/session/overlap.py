@@ -63,16 +63,21 @@ class OverlappingHandlers(TaskHandlers):
             ahead.cancel()
 
     async def _train(self, running: RunningTask) -> Result:
+        """Return a training's result. Takes over an early training if there is one, and may begin the next."""
         ahead = self._ahead
         self._ahead = None
+
+        # A masked round that is repeated starts from the same model as before: see `_masked`.
         if self._masked is not None and not self._masked.is_for(running.task):
             self._masked = None
         if ahead is None and self._masked is not None:
             ahead = self._start(replace(self._masked, steps=running.steps))
+
         if ahead is not None:
             return await self._take_over(running, ahead)
         if not announces_next(running.task) or not self._may_overlap(running.steps):
             return await super()._train(running)
+
         steps = running.steps
         await asyncio.to_thread(steps.begin)
         received = await self._download_model(running)

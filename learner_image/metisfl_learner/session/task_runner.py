@@ -291,6 +291,7 @@ class TaskRunner:
             self._outbox.put(self.heartbeat())
 
     async def _run_task(self, running: RunningTask) -> None:
+        """Execute a task, and pass its result to the tracker or report its failure. Raises FatalError."""
         try:
             if (result := await self._handlers.execute(running)) is not None:
                 self._running = None
@@ -322,6 +323,7 @@ class TaskRunner:
                 self._outbox.put(self.heartbeat())
 
     async def _upload(self, result: Result) -> None:
+        """Protect and upload a result, and pass the receipt to the tracker. A refusal counts as a rejection."""
         encoder = self._prepared.encoder
         try:
             protected = await self._protection.protect(result, encoder)

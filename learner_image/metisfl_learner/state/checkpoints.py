@@ -102,6 +102,8 @@ class Checkpoints(ArrayStore):
         earlier = [label for label in self._stores if self._precedes(label, now)]
         if earlier:
             return max(earlier)
+
+        # No checkpoint precedes this task, as when the federation has returned to an earlier round.
         oldest = min(self._stores)
         if not oldest.predecessors or now.version == 0:
             return None
@@ -109,6 +111,7 @@ class Checkpoints(ArrayStore):
             return oldest
         if now.training[0] == 1:
             return None  # In a group, round 1 does not start from version 0.
+
         outcome = "is used although it contains later rounds" if self._essential else "starts anew"
         self._context.warn(
             "LearnerStateAhead",
@@ -125,14 +128,18 @@ class Checkpoints(ArrayStore):
         return label.training < now.training or (label.training == now.training and self._saved_at is now)
 
     def _save(self, now: Moment | None, *parts: Flat) -> None:
+        """Save a training's state as a new checkpoint. Any other save overwrites the checkpoint that is in use."""
         current = self._current(now)
         if now is not None and now.overlaps and now.training is None:
             message = f"the next training has already run, so it lacks what evaluate() has changed in the {self._what}"
             self._context.warn("EvaluationStateLost", f"{message}; change it in training, or turn overlap off")
+
         if now is None or now.training is None or self._saved_at is now:
             self._write(current or _Label(), parts)
             return
-        label = _Label(*now.training, now.version + 1, 0 if current is None else current.predecessors + 1)
+
+        predecessors = 0 if current is None else current.predecessors + 1
+        label = _Label(*now.training, now.version + 1, predecessors)
         if self._write(label, parts):
             self._saved_at = now
             # After an early training, the round before it is not committed yet.
@@ -146,6 +153,7 @@ class Checkpoints(ArrayStore):
             self._stores.pop(label).delete()
 
     def _write(self, label: _Label, parts: tuple[Flat, ...]) -> bool:
+        """Write the checkpoint `label`, and return whether it exists afterwards."""
         store = self._stores.get(label) or self._create(label)
         store.save(*parts)
         if store.exists:
@@ -204,26 +212,27 @@ class _Files:
     def inherit(self) -> dict[_Label, FileStore]:
         """Copy the checkpoints of the federation that this one continues. That one may be resumed, too."""
         for uid in self._context.timeline.earlier_uids:
-            if found := self._by_learner(uid):
+            if by_learner := self._by_learner(uid):
                 # A site enrols again after a restore, and may get another ordinal.
-                learner = min(found) if len(found) == 1 else self._learner
-                for label, store in found.get(learner, {}).items():
+                learner = min(by_learner) if len(by_learner) == 1 else self._learner
+                for label, store in by_learner.get(learner, {}).items():
                     if (array := store.load(None)) is not None:
                         self.create(label).save(array)
                 break
         return self.own()
 
     def _by_learner(self, uid: str) -> dict[str, dict[_Label, FileStore]]:
-        found: dict[str, dict[_Label, FileStore]] = {}
+        """Return the checkpoints of the federation `uid` in the directory, by the digest of their learner's ID."""
+        stores: dict[str, dict[_Label, FileStore]] = {}
         # Earlier releases kept one file without a label.
         unlabelled = f"{self._what}-{_digest(uid, self._context.learner_id, *self._kind)}.npy"
         for path in self._directory.glob(f"{self._what}-*.npy"):
             if path.name == unlabelled:
-                found.setdefault(self._learner, {})[_Label()] = self._open(path)
+                stores.setdefault(self._learner, {})[_Label()] = self._open(path)
             elif path.name.startswith(self._prefix(uid)) and (match := self._NAME.fullmatch(path.name)):
                 learner, *label = match.groups()
-                found.setdefault(learner, {})[_Label(*map(int, label))] = self._open(path)
-        return found
+                stores.setdefault(learner, {})[_Label(*map(int, label))] = self._open(path)
+        return stores
 
     def _prefix(self, uid: str) -> str:
         return f"{self._what}-{_digest(uid, *self._kind)}"

@@ -105,6 +105,7 @@ def _is_value(value: Any) -> bool:
 
 
 def _belongs_to_process(value: Any) -> bool:
+    """Return whether an object is of a kind that the whole process shares, or is a callable with an importable name."""
     if isinstance(value, _OF_PROCESS):
         return True
     if not callable(value):
@@ -121,9 +122,11 @@ def _belongs_to_process(value: Any) -> bool:
 def _saved(value: Any, path: str) -> list[Saved]:
     """Save one object's own state and its attributes. Raises SnapshotError if it could not be restored."""
     kind: type = type(value)
+    # The first class that is known, or that has state beside its attributes, decides how the object is saved.
     base = next(each for each in kind.__mro__ if each in SAVERS or not _has_only_attributes(each))
     # The attributes of a class are not saved, so a class that a function defines could carry state.
-    saved = SAVERS[base](value) if base in SAVERS and (kind is base or _belongs_to_process(kind)) else None
+    has_saver = base in SAVERS and (kind is base or _belongs_to_process(kind))
+    saved = SAVERS[base](value) if has_saver else None
     if saved is None:
         raise SnapshotError(f"{path}, of type {kind.__qualname__}, cannot be reset; create it in load_client()")
     if method := _cached_method(kind):
@@ -131,7 +134,9 @@ def _saved(value: Any, path: str) -> list[Saved]:
             f"{path}.{method}() has a cache, which would give a client the result of the one before; use "
             "functools.cached_property, or a cached function outside the class"
         )
-    if not kind.__dictoffset__:
+
+    has_attributes = kind.__dictoffset__ != 0
+    if not has_attributes:
         return [saved]
     attributes = vars(value)
     before = dict(attributes)

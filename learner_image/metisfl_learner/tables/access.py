@@ -211,27 +211,31 @@ class TableAccess:
         recipe = recipe_of(spec)
         if recipe.is_plain:
             return self._part_in_group(rows), []
+
+        # Select rows in the whole file, because that is what the site's gate checks.
         assert rows.digests is not None
-        contents = rows.digests[0]
+        row_digests = rows.digests[0]
         rows = replace(rows, digests=rows.digests[-1])
-        whole = Derivation(rows, recipe, clips=self.clips)
+        of_file = Derivation(rows, recipe, clips=self.clips)
         names = [column.name for column in spec.columns]
-        whole.require_rows()
-        kept = whole.selection.kept
+        of_file.require_rows()
+        kept = of_file.selection.kept
         if recipe.has_expressions:
-            persons = None if spec.person is None else rows.digests
-            conditions = {TABLE: whole.conditions(names, kept)}
+            person_digests = None if spec.person is None else rows.digests
+            conditions = {TABLE: of_file.conditions(names, kept)}
             sets = {TABLE: [kept]}
             columns = {TABLE: names}
-            self.used_rows.append(UsedRows(contents, persons, sets, columns, {}, recipe.sources, conditions))
+            self.used_rows.append(UsedRows(row_digests, person_digests, sets, columns, {}, recipe.sources, conditions))
         if self.clips:
-            for problem in whole.replaced(names):
+            for problem in of_file.replaced(names):
                 log.warning("%s: %s; such values are clipped or filled", rows.name, problem)
         if recipe.where:
             log.info("%s: %d of %d rows meet spec.where", rows.name, kept.sum(), len(kept))
+
         part = self._part_in_group(rows)
-        own = whole if part is rows else Derivation(part, recipe, clips=self.clips)
-        return own.table(names), flow.counts(own.selection.excluded, None if spec.person is None else part.digests)
+        of_part = of_file if part is rows else Derivation(part, recipe, clips=self.clips)
+        part_persons = None if spec.person is None else part.digests
+        return of_part.table(names), flow.counts(of_part.selection.excluded, part_persons)
 
     def _part_in_group(self, rows: Rows) -> Rows:
         return rows if self.group is None else self.group.part_of(rows)
@@ -258,25 +262,28 @@ class TableAccess:
         rows = self.kept[key]
         for reason, message, private in rows.warnings:
             warn(reason, message, private=private)
+
+        # The first digests are those of the cells, and the last those of the persons, if the table has any.
         assert rows.digests is not None
-        contents = rows.digests[0]
+        row_digests = rows.digests[0]
         rows = replace(rows, digests=rows.digests[-1])
         # Each analysis names its own outcome.
         without_outcome = spec.model_copy(update={"target": None, "event": None})
         split = whole = Split.of(rows, without_outcome, Share.of(None, None), self.split_key)
         if self.group is not None:
-            if (own := self.group.part_of(rows)) is not rows:
-                split = Split.of(own, without_outcome, Share.of(None, None), self.split_key)
+            if (own_rows := self.group.part_of(rows)) is not rows:
+                split = Split.of(own_rows, without_outcome, Share.of(None, None), self.split_key)
             self.group.add(split)
-        remembered = digest_file(self.splitting, self.declaration + self.analyses)
+
+        record_file = digest_file(self.splitting, self.declaration + self.analyses)
         analysed = AnalysedRows(
             self.analyses,
             spec,
             split,
-            WholeFile(whole, contents),
+            WholeFile(whole, row_digests),
             masked=self.masked,
             warn=warn,
-            digest_file=remembered,
+            digest_file=record_file,
         )
         raise StatisticsNeeded(analysed, analysed.used_rows)
 
@@ -289,6 +296,7 @@ class TableAccess:
         self.persons_not_counted = not self.alone and needed > max(min_count, hidden_below)
 
     def _check(self, split: Split, log: ContextLogger, warn: Warn) -> None:
+        """Warn if one side of the split is empty, or if rows have changed sides. Counts the table as divided."""
         from metisfl_learner.tables.moved_rows import watch_split
 
         if not (len(split.train) and len(split.test)):
@@ -302,6 +310,7 @@ class TableAccess:
         self._divided += 1
 
     def _statistics(self, spec: TableSpec, site: SiteRows, warn: Warn) -> StatisticsDocument | None:
+        """Return the federation's statistics, or the site's own if it is alone; None if the table needs none."""
         from metisfl.api.statistics import StatisticsDocument
         from metisfl.tables.counted import Counted
         from metisfl.tables.statistics import statistics_of_rows
@@ -310,13 +319,15 @@ class TableAccess:
             return None
         rows = site.split.rows
         if self.alone and not self.statistics:
-            own = spec.model_copy(update={"min_count": 1})
+            without_hiding = spec.model_copy(update={"min_count": 1})
             counted = site.split.counted if site.rows else site.split.test
-            self.statistics = statistics_of_rows(Counted(own, rows.columns, counted)).to_json()
+            self.statistics = statistics_of_rows(Counted(without_hiding, rows.columns, counted)).to_json()
+
         self._counted = self._counted or rows.name
         if site.rows and rows.name != self._counted and not self.evaluator:
             message = "only the first table of a learner is in the statistics; join the tables in one DataFrame"
             warn("TableNotCounted", message, private=rows.name)
+
         statistics = StatisticsDocument.model_validate_json(self.statistics)
         if not self.alone:
             site.compare(statistics)

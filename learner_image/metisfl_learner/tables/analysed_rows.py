@@ -53,16 +53,19 @@ class _Selection:
     def __init__(self, split: Split, entries: Sequence[AnalysisSpec], table: TableSpec) -> None:
         self._derivation = derivation = Derivation(split.rows, recipe_of(table), entries)
         evaluation = derivation.evaluation
-        study = derivation.selection
+        study_selection = derivation.selection
         self._within = derivation.within(table)
         persons = None if table.person is None else split.names
         self.excluded: list[int] = []
-        for selection in (study, *self._within.values()):
+        for selection in (study_selection, *self._within.values()):
             self.excluded += flow.counts(selection.excluded, persons)
-        self.kept = study.kept.copy()
+
+        # `self.kept` is a mask over all rows of the split. The arrays after it have only the kept rows.
+        self.kept = study_selection.kept.copy()
         if table.has_complete_rows:
             for name in {name for each in entries for name in each.reads(table)}:
                 self.kept &= ~is_missing(evaluation.column(name))
+
         kept = slice(None) if self.kept.all() else self.kept  # A slice copies nothing.
         self.columns = {each.name: _read_only_floats(evaluation.column(each.name)[kept]) for each in table.columns}
         self.selected = {where: each.kept[kept] for where, each in self._within.items() if where is not None}
@@ -80,9 +83,10 @@ class _Selection:
         return [digest.hexdigest(), hashlib.sha256(persons).hexdigest()]
 
     def rows(self, analysis: Analysis) -> Rows:
+        """Return the rows that the analysis gets, with the number of those that were left out as incomplete."""
         where = analysis.spec.where
-        own = slice(None) if where is None else self.selected[where]
-        columns = {name: _read_only_floats(self.columns[name][own]) for name in analysis.columns}
+        selected = slice(None) if where is None else self.selected[where]
+        columns = {name: _read_only_floats(self.columns[name][selected]) for name in analysis.columns}
         within = self._within[where].kept
         incomplete = within & ~self.kept
         persons = None
@@ -92,7 +96,7 @@ class _Selection:
             incomplete_persons = len(np.unique(self._persons[incomplete]))
         return Rows(
             columns,
-            self.held_out[own],
+            self.held_out[selected],
             persons,
             incomplete=int(incomplete.sum()),
             incomplete_persons=incomplete_persons,
@@ -112,11 +116,11 @@ class _Selection:
     def used(self, analysis: Analysis) -> list[RowSet]:
         """Return the sets of the split's rows that the analysis may sum over."""
         rows = self.rows(analysis)
-        found = [analysis.used(rows)]
+        row_sets = [analysis.used(rows)]
         if type(analysis).used is Analysis.used:
             # Its code does not say which rows it uses, and most code leaves out those with a missing value.
-            found.append(rows.complete(*analysis.columns))
-        return self._in_split(analysis, found)
+            row_sets.append(rows.complete(*analysis.columns))
+        return self._in_split(analysis, row_sets)
 
     def of_columns(self, analysis: Analysis) -> dict[str, RowSet]:
         """Return the used rows of each column that has missing values. Only an analysis of type Table leaves out
@@ -128,9 +132,10 @@ class _Selection:
         present = {name: used & rows.complete(name) for name in analysis.columns}
         return {name: self._in_split(analysis, [each])[0] for name, each in present.items() if (each != used).any()}
 
-    def _in_split(self, analysis: Analysis, found: Sequence[RowSet]) -> list[RowSet]:
-        sets = np.zeros((len(found), len(self.kept)), np.bool_)
-        sets[:, self.kept & self._within[analysis.spec.where].kept] = found
+    def _in_split(self, analysis: Analysis, row_sets: Sequence[RowSet]) -> list[RowSet]:
+        """Convert masks over the rows that the analysis gets into masks over all rows of the split."""
+        sets = np.zeros((len(row_sets), len(self.kept)), np.bool_)
+        sets[:, self.kept & self._within[analysis.spec.where].kept] = row_sets
         return list(sets)
 
 
@@ -216,8 +221,10 @@ class AnalysedRows:
         )
 
     def _answer_step(self, step: Step) -> Summands:
+        """Answer one step of an analysis. The first step that is asked of an analysis selects and checks its rows."""
         if (analysis := self._analyses.get(step.analysis)) is None:
             raise AnalysisError(f"spec.analyses has no '{step.analysis}'")
+
         if self._current is None or self._current[0] != step.analysis:
             rows = self._rows(step.analysis)
             if self._whole is not self._own and analysis.spec.compares_sites:
@@ -230,6 +237,7 @@ class AnalysedRows:
                 # A group that has lost its state takes its census again, in the middle of an analysis.
                 self._check_unchanged(is_beginning=self._has_answered_census and step.step == 1)
             self._current = step.analysis, rows, Sizes(self.rows, int(analysis.used(rows).sum()))
+
         _, rows, sizes = self._current
         return step.answer(analysis.contribute(rows, step.question), sizes)
 
@@ -282,6 +290,7 @@ def _read_only_floats(values: NDArray[Any]) -> NDArray[np.float64]:
 
 @contextmanager
 def _confidential() -> Iterator[None]:
+    """Turn an exception of an analysis's code into one whose text stays at the site."""
     try:
         yield
     except AnalysisError:

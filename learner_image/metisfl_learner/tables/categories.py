@@ -42,14 +42,19 @@ def declares_labels(cells: Cells, values: Sequence[str], notation: Notation) -> 
     index_of = _matcher(values, notation)
     own = notation.own
     labels = labels_of(cells, own)
+
+    # The labels win if a label and its code match different declared values.
     for code, label in labels.items():
         by_label = index_of(label)
         by_code = index_of(code)
         if by_label >= 0 and by_code >= 0 and by_label != by_code:
             return True
+
     # The site has said what the codes that it maps mean.
     if contradict_codes({code: label for code, label in labels.items() if code not in own.values}):
         return True
+
+    # Otherwise, the reading that leaves fewer values unknown wins. In a tie, the labels do.
     codes = [code for code in distinct_codes(cells)[0] if code in labels and code not in own.missing]
     unknown_labels = sum(index_of(labels[code]) == UNKNOWN for code in codes)
     return unknown_labels <= sum(index_of(code) == UNKNOWN for code in codes)
@@ -96,26 +101,29 @@ def _matcher(values: Sequence[str], notation: Notation) -> Callable[[str], int]:
     declared values, and these win over other markers, so NA can be a country."""
     own = notation.own
     find_declared = finder(values)
-    meanings = dict.fromkeys(own.missing, ABSENT)
+
+    # The spellings that the column's options declare as missing, or map to a value.
+    index_by_option = dict.fromkeys(own.missing, ABSENT)
     for spelling, value in own.values.items():
         index = find_declared(value)
         if index is None:
             problem = f"{PREFIX}values.{own.name} maps to {shown(value)}, which is none of the values {_listed(values)}"
             raise TableError(problem, own.name)
-        meanings[spelling] = index
+        index_by_option[spelling] = index
+
     # Declared values are searched with the site's, so that a mapping of 'aa' leaves a declared 'AA' as it is.
-    known = {value.strip(): index for index, value in enumerate(values)} | meanings
+    known = {value.strip(): index for index, value in enumerate(values)} | index_by_option
     find_known = finder(list(known))
-    indices = list(known.values())
-    find_own = finder(list(meanings))
+    known_indices = list(known.values())
+    find_in_options = finder(list(index_by_option))
     markers = {*MISSING, *map(comparable, notation.shared)}
-    own_indices = list(meanings.values())
+    option_indices = list(index_by_option.values())
 
     def index_of(text: str) -> int:
         if (at := find_known(text)) is not None:
-            return indices[at]
-        if (at := find_own(text)) is not None and own_indices[at] == find_declared(text):
-            return own_indices[at]
+            return known_indices[at]
+        if (at := find_in_options(text)) is not None and option_indices[at] == find_declared(text):
+            return option_indices[at]
         return ABSENT if comparable(text) in markers else UNKNOWN
 
     return index_of

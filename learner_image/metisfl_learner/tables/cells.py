@@ -122,6 +122,8 @@ class Sheet:
         return [cells.text(index) for cells in self.columns]
 
     def without_empty_rows(self) -> Sheet:
+        """Return the sheet without the rows whose cells are all empty."""
+        # Each column narrows down the rows that may be empty.
         empty = np.arange(len(self.rows))
         for cells in self.columns:
             candidates = cells if len(empty) == len(self.rows) else cells.take(empty)
@@ -153,13 +155,13 @@ def _are_among(texts: Any, markers: Sequence[str]) -> NDArray[np.bool_]:
     """Return which texts are null or one of the markers. This is faster than is_in, because most markers have a
     character that no number has."""
     content = bytes(texts.buffers()[2] or b"")
-    found = np.asarray(texts.is_null()) if texts.null_count else np.zeros(len(texts), np.bool_)
+    is_marker = np.asarray(texts.is_null()) if texts.null_count else np.zeros(len(texts), np.bool_)
     for marker in markers:
         if not marker:
-            found |= np.asarray(pc.binary_length(texts)) == 0
+            is_marker |= np.asarray(pc.binary_length(texts)) == 0
         elif all(byte in content for byte in marker.encode()):
-            found |= np.asarray(pc.equal(texts, marker), np.bool_)
-    return found
+            is_marker |= np.asarray(pc.equal(texts, marker), np.bool_)
+    return is_marker
 
 
 def decoded(text: bytes, encoding: str = "utf-8") -> str:

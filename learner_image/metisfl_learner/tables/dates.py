@@ -38,13 +38,13 @@ def to_days(cells: Cells, notation: Notation) -> NDArray[np.float64]:
     markers = {*MISSING_NUMBERS, "nat", *(each.lower() for each in notation.missing)}
     patterns = [date_pattern(each) for each in (_ISO, notation.dates) if each]
     texts, positions = distinct_codes(cells)
-    days = np.full(len(texts), np.nan)
+    distinct_days = np.full(len(texts), np.nan)
     for index, text in enumerate(each.strip().lower() for each in texts):
         if markers.isdisjoint((text, text.removesuffix(" 00:00:00"))):
-            days[index] = _day(text, patterns)
-    found = days[positions]
+            distinct_days[index] = _day(text, patterns)
+    row_days = distinct_days[positions]
 
-    wrong = np.isinf(found)
+    wrong = np.isinf(row_days)
     if wrong.any():
         at = int(wrong.argmax())
         text = texts[positions[at]].strip()
@@ -54,7 +54,7 @@ def to_days(cells: Cells, notation: Notation) -> NDArray[np.float64]:
         )
         raise CellError(at, problem + own.missing_advice(text), int(wrong.sum()))
 
-    empty = _perhaps_empty(found)
+    empty = _perhaps_empty(row_days)
     if empty.any():
         at = int(empty.argmax())
         text = texts[positions[at]].strip()
@@ -62,7 +62,7 @@ def to_days(cells: Cells, notation: Notation) -> NDArray[np.float64]:
         raise CellError(at, problem + own.missing_advice(text), int(empty.sum()))
 
     is_iso = np.array([bool(patterns[0].fullmatch(each.strip().lower())) for each in texts], np.bool_)
-    doubtful = _perhaps_swapped(found, is_iso[positions])
+    doubtful = _perhaps_swapped(row_days, is_iso[positions])
     if doubtful.any():
         at = int(doubtful.argmax())
         problem = (
@@ -71,24 +71,25 @@ def to_days(cells: Cells, notation: Notation) -> NDArray[np.float64]:
         )
         raise CellError(at, problem, int(doubtful.sum()))
 
-    known = np.flatnonzero(~np.isnan(found))
+    known = np.flatnonzero(~np.isnan(row_days))
     if _are_eastern_midnights(texts[each] for each in np.unique(positions[known])):
         problem = (
             f"{shown(texts[positions[known[0]]])} and the other dates look like local midnights that were converted to "
             "UTC, which makes them one day too early; export the column as dates, or in local time"
         )
         raise CellError(int(known[0]), problem, len(known))
-    return np.asarray(found)
+    return np.asarray(row_days)
 
 
 def _perhaps_empty(days: NDArray[np.float64]) -> NDArray[np.bool_]:
     """Return which dates are probably placeholders for an empty date: a program's day zero, far from all others."""
     distances = np.abs(days - _DAY_ZERO)
-    empty = (distances <= 1) & ~((distances > 1) & (distances < _FAR)).any()
+    has_dates_nearby = ((distances > 1) & (distances < _FAR)).any()
+    empty = (distances <= 1) & ~has_dates_nearby
     for epoch in _EPOCHS:
-        others = days[np.abs(days - epoch) > 1]
+        other_days = days[np.abs(days - epoch) > 1]
         # People were born on these days, so they only count if they are long before all others.
-        if len(others) and others.min() > epoch + _FAR:
+        if len(other_days) and other_days.min() > epoch + _FAR:
             empty |= np.abs(days - epoch) <= 1
     return np.asarray(empty)
 
@@ -100,9 +101,10 @@ def _are_eastern_midnights(texts: Iterable[str]) -> bool:
     """
     hours = set()
     for text in texts:
-        if not (found := _UTC_HOUR.search(text.strip().lower())):
+        if not (time := _UTC_HOUR.search(text.strip().lower())):
             return False
-        hours.add(int(found[1]) + int(found[2]) / 60)
+        hour, minute = time.groups()
+        hours.add(int(hour) + int(minute) / 60)
     return bool(hours) and min(hours) > 12 and max(hours) - min(hours) <= 1
 
 

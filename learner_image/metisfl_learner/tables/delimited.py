@@ -72,9 +72,10 @@ def _separator(heads: dict[str, list[list[str]]], request: Request) -> str:
     rows the same length."""
 
     def regular_rows(separator: str) -> int:
+        """Count the rows of the commonest length above 1. Returns 0 if they are fewer than half of all rows."""
         lengths = Counter(len(row) for row in heads[separator] if any(row))
-        most = max((count for length, count in lengths.items() if length > 1), default=0)
-        return most if 2 * most >= lengths.total() else 0
+        commonest_count = max((count for length, count in lengths.items() if length > 1), default=0)
+        return commonest_count if 2 * commonest_count >= lengths.total() else 0
 
     def rank(separator: str) -> tuple[int, int, bool]:
         # Commas also occur in numbers and in text, so another separator that fits as well is the right one.
@@ -85,8 +86,8 @@ def _separator(heads: dict[str, list[list[str]]], request: Request) -> str:
     best = max(heads, key=rank)
     if best == "," and ";" in heads and not request.options.names:
         # One column with decimal commas: only the heading has no comma.
-        first, *others = [",".join(row) for row in heads[best] if row] or [""]
-        if "," not in first and any("," in row for row in others) and all(map(_DECIMAL_COMMA.fullmatch, others)):
+        heading, *below = [",".join(row) for row in heads[best] if row] or [""]
+        if "," not in heading and any("," in row for row in below) and all(map(_DECIMAL_COMMA.fullmatch, below)):
             return ";"
     return best
 
@@ -140,20 +141,24 @@ def _regular_columns(content: bytes, separator: str, skipped: int, width: int) -
         return None
     if not _quotes_enclose_cells(content, separator, skipped):
         return None
+
     # Blocks that fit into the processor's cache are parsed faster, but a block must be longer than any row.
-    block = min(max(width, _NARROW) * _BLOCK_BYTES_OF_COLUMN, _LARGEST_BLOCK_BYTES)
-    half = block // 2
-    has_long_line = any(content.find(b"\n", at, at + half) < 0 for at in range(0, len(content) - half, half))
+    block_bytes = min(max(width, _NARROW) * _BLOCK_BYTES_OF_COLUMN, _LARGEST_BLOCK_BYTES)
+    half_block = block_bytes // 2
+    has_long_line = any(
+        content.find(b"\n", at, at + half_block) < 0 for at in range(0, len(content) - half_block, half_block)
+    )
     if has_long_line:
-        block = _LARGEST_BLOCK_BYTES
+        block_bytes = _LARGEST_BLOCK_BYTES
     names = list(map(str, range(width)))
 
     def parsed(piece: slice) -> Any:
+        # Each later piece begins with a line break, which Arrow would read as an empty row.
         skip = 1 if piece.start else skipped
         return pyarrow.csv.read_csv(
             pa.BufferReader(pa.py_buffer(content)[piece]),
             # Arrow's own threads would ignore the learner's limit.
-            pyarrow.csv.ReadOptions(column_names=names, skip_rows=skip, block_size=block, use_threads=False),
+            pyarrow.csv.ReadOptions(column_names=names, skip_rows=skip, block_size=block_bytes, use_threads=False),
             pyarrow.csv.ParseOptions(delimiter=separator, ignore_empty_lines=False),
             pyarrow.csv.ConvertOptions(column_types=dict.fromkeys(names, pa.string()), check_utf8=False),
         ).combine_chunks()
@@ -175,11 +180,14 @@ def _quotes_enclose_cells(content: bytes, separator: str, skipped: int) -> bool:
     start = sum(map(len, content[:_HEAD_BYTES].splitlines(keepends=True)[:skipped]))
     if content.find(b'"', start) < 0:  # Often only the headings have quotes.
         return True
-    ends = rf"\x{{{ord(separator):x}}}\r\n"
-    cell = rf'(?:"(?:[^"\r\n]|"")*"|[^"{ends}]*)'
+
+    cell_ends = rf"\x{{{ord(separator):x}}}\r\n"
+    cell = rf'(?:"(?:[^"\r\n]|"")*"|[^"{cell_ends}]*)'
+
+    # View the content from `start` on as one Arrow string, without a copy.
     offsets = pa.py_buffer(np.array([start, len(content)], np.int64))
     text = pa.Array.from_buffers(pa.large_string(), 1, [None, offsets, pa.py_buffer(content)])
-    return bool(pc.match_substring_regex(text, rf"\A{cell}(?:[{ends}]{cell})*\z")[0].as_py())
+    return bool(pc.match_substring_regex(text, rf"\A{cell}(?:[{cell_ends}]{cell})*\z")[0].as_py())
 
 
 def _pieces(content: bytes) -> list[slice]:
@@ -199,8 +207,8 @@ def _irregular_columns(
     width = max(index + 1 for index, heading in enumerate(headings) if heading.strip())
     rows: list[list[str]] = []
     records = _records(content, separator, strict=True)
-    line = 0
-    joined = None
+    previous_line = 0
+    first_joined = None
     try:
         for row in records:
             if len(rows) < skipped or not any(map(str.strip, row)):
@@ -211,20 +219,22 @@ def _irregular_columns(
                     f"{shown(separator.join(row))}. If it is a note, remove it. Otherwise, give it one cell for each "
                     f"heading, and put cells that contain {separator!r} in quotation marks"
                 )
-            elif joined is None and records.line_num > line + 1 and _joins_rows(row, separator):
-                joined = f"row {len(rows) + 1}, lines {line + 1} to {records.line_num}"
-            line = records.line_num
+            elif first_joined is None and records.line_num > previous_line + 1 and _joins_rows(row, separator):
+                first_joined = f"row {len(rows) + 1}, lines {previous_line + 1} to {records.line_num}"
+            previous_line = records.line_num
             padded = row + [""] * len(headings)
             rows.append(padded[: len(headings)])
     except csv.Error as error:
         raise TableError(f"row {len(rows) + 1} has a quotation mark that is not closed properly ({error})") from None
-    if joined:
+
+    if first_joined:
         warn(
             "RowsDropped",
             "lines that look like rows are between two quotation marks, and are read as the text of one cell; if they "
             "are rows, remove the marks",
-            private=f"first in {joined}",
+            private=f"first in {first_joined}",
         )
+
     body = rows[skipped:]
     columns = []
     for index in range(len(headings)):

@@ -68,11 +68,13 @@ class Derivation:
         """Return the selected rows that also meet each `where` of the analyses."""
         evaluation = self.evaluation
         wheres = dict.fromkeys(each.where for each in self._analyses)
-        found = {each: evaluation.select(evaluation.recipe.criteria_of(each), self.selection.kept) for each in wheres}
+        selections = {
+            each: evaluation.select(evaluation.recipe.criteria_of(each), self.selection.kept) for each in wheres
+        }
         for each in self._analyses:
-            self.check(found[each.where].trace)
-            self.check(evaluation.trace(each.reads(table), found[each.where].kept))
-        return found
+            self.check(selections[each.where].trace)
+            self.check(evaluation.trace(each.reads(table), selections[each.where].kept))
+        return selections
 
     def table(self, names: Sequence[str]) -> Rows:
         """Return the selected rows with these columns."""
@@ -88,15 +90,16 @@ class Derivation:
 
         The conditions are those of `spec.where`, those of `traces`, and those behind the columns `names` within `rows`.
         """
-        found: dict[str, RowSet] = {}
+        rows_by_text: dict[str, RowSet] = {}
         persons = None if self.evaluation.recipe.table.person is None else self._rows.digests
         for trace in (self.selection.trace, *traces, self.evaluation.extremes(names, rows, persons)):
-            for (node, part), each in trace.conditions.items():
-                words = f"'{node.text}' ({part})"
-                while words in found and not np.array_equal(found[words], each):
-                    words += " again"
-                found[words] = each
-        return found
+            for (node, part), selected in trace.conditions.items():
+                text = f"'{node.text}' ({part})"
+                # Conditions with the same text can select different rows, and each needs its own key.
+                while text in rows_by_text and not np.array_equal(rows_by_text[text], selected):
+                    text += " again"
+                rows_by_text[text] = selected
+        return rows_by_text
 
 
 def _as_written(values: np.typing.NDArray[np.float64]) -> np.typing.NDArray[np.float64]:

@@ -55,6 +55,7 @@ def row_digests(sheet: Sheet, converted: Columns, position: Callable[[str], int]
             row = sheet.rows[digests.argmin()]
             raise TableError(f"row {row}, column '{person}': the person is missing; every row needs one", person)
         return digests
+
     numbers = {position(name): values for name, values in converted.items() if values.dtype.kind == "f"}
     headings = list(map(comparable, sheet.headings))
 
@@ -63,13 +64,14 @@ def row_digests(sheet: Sheet, converted: Columns, position: Callable[[str], int]
         # As float32, because formats differ in the digits that they keep.
         is_parsed = index in numbers and not cells.labels  # Labels may have been read in place of the codes.
         column = _of_converted(cells, numbers[index]) if is_parsed else _of_cells(cells, np.float32)
+        # The heading ties each value to its column. The factor is odd, so that the product loses no bits.
         column *= _of_words(pa.array([headings[index]]))[0] | np.uint64(1)
         return column
 
     # R and pandas write the numbers of rows without a heading. They change when rows are removed.
-    named = [index for index, heading in enumerate(headings) if not _ROW_NUMBERS.fullmatch(heading)]
+    hashed_columns = [index for index, heading in enumerate(headings) if not _ROW_NUMBERS.fullmatch(heading)]
     digests = np.zeros(len(sheet.rows), np.uint64)
-    for column in in_threads(of_column, named, len(sheet.rows)):
+    for column in in_threads(of_column, hashed_columns, len(sheet.rows)):
         digests += column
     return digests
 
@@ -94,14 +96,15 @@ def _of_converted(cells: Cells, numbers: NDArray[np.float64]) -> Digests:
     markers and spellings such as 1,234 are parsed.
     """
     digests = _of_numbers(numbers, np.float32)
-    again = np.flatnonzero(~((numbers < 1000) & (numbers > -1000)))
-    large = numbers[again]
-    again = again[np.isnan(large) | (large == np.rint(large))]
-    if len(again) and cells.numbers is None:  # Most are empty, and taking them would copy all texts.
-        again = again[np.asarray(pc.binary_length(cells.texts))[again] > 0]
-    if len(again):
-        stored = None if cells.numbers is None else cells.numbers[again]
-        digests[again] = _of_cells(Cells(cells.texts.take(again), stored), np.float32)
+
+    reread = np.flatnonzero(~((numbers < 1000) & (numbers > -1000)))
+    large_or_missing = numbers[reread]
+    reread = reread[np.isnan(large_or_missing) | (large_or_missing == np.rint(large_or_missing))]
+    if len(reread) and cells.numbers is None:  # Most are empty, and taking them would copy all texts.
+        reread = reread[np.asarray(pc.binary_length(cells.texts))[reread] > 0]
+    if len(reread):
+        stored = None if cells.numbers is None else cells.numbers[reread]
+        digests[reread] = _of_cells(Cells(cells.texts.take(reread), stored), np.float32)
     return digests
 
 
@@ -125,12 +128,16 @@ def _of_texts(cells: Cells, precision: Any) -> Digests:
         _plain_numbers(texts[:_SAMPLE_ROWS])
         if not np.isinf(numbers := _plain_numbers(texts)).any():
             return _of_numbers(numbers, precision)
+
+    # Hash each different text as a word.
     distinct, positions = cells.encoded
     words = pc.utf8_lower(pc.utf8_trim_whitespace(distinct))
     if pc.any(pc.ends_with(words, "00:00:00")).as_py():  # Workbooks have no dates without a time.
         words = pc.replace_substring_regex(words, "[ t]00:00:00$", "")
     digests = _of_words(words)
     digests[np.asarray(pc.is_in(words, _MISSING))] = 0
+
+    # Replace the digests of the words that are numbers in some notation.
     candidates = np.flatnonzero(pc.match_substring_regex(words, rf"^([-+−.,e\d]|{_SPACE})+$"))
     spelt = words.take(candidates)
     for pattern, replacement in _SPELLINGS:
@@ -166,11 +173,15 @@ def _of_words(words: Any) -> Digests:
     offsets = np.frombuffer(words.buffers()[1], np.int64, len(words) + 1, 8 * words.offset)
     content = np.frombuffer(words.buffers()[2] or b"", np.uint8)
     for start in range(0, len(words), _BLOCK_ROWS):
-        ends = offsets[start : start + _BLOCK_ROWS + 1]
-        positions = np.arange(ends[0], ends[-1]) - np.repeat(ends[:-1] - 1, np.diff(ends))
-        sums = np.zeros(len(positions) + 1, np.uint64)
-        np.cumsum(_mixed((positions << 8 | content[ends[0] : ends[-1]]).view(np.uint64)), out=sums[1:])
-        digests[start : start + _BLOCK_ROWS] = _mixed(np.diff(sums[ends - ends[0]]))
+        borders = offsets[start : start + _BLOCK_ROWS + 1]
+        # The position of each byte in its word, counted from 1.
+        positions = np.arange(borders[0], borders[-1]) - np.repeat(borders[:-1] - 1, np.diff(borders))
+        byte_digests = _mixed((positions << 8 | content[borders[0] : borders[-1]]).view(np.uint64))
+
+        # The sum over a word is the difference between the running sums at its two borders.
+        running_sums = np.zeros(len(positions) + 1, np.uint64)
+        np.cumsum(byte_digests, out=running_sums[1:])
+        digests[start : start + _BLOCK_ROWS] = _mixed(np.diff(running_sums[borders - borders[0]]))
     return digests
 
 

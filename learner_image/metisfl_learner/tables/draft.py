@@ -62,23 +62,26 @@ def draft(
     types = types or {}
     with naming(str(file)):
         sheet = examples_of(file, Request([], options, _check_width, note, logged(note)), [])
-        named = _named(sheet.headings, options)
-        positions = positions_of(named, sheet.headings)
-        check_options(options, [each.name for each in named])
+        column_options = _named(sheet.headings, options)
+        positions = positions_of(column_options, sheet.headings)
+        check_options(options, [each.name for each in column_options])
         if target is not None:
-            (position,) = positions_of([ColumnOptions(target)], [each.name for each in named])
-            target = named[position].name
+            (position,) = positions_of([ColumnOptions(target)], [each.name for each in column_options])
+            target = column_options[position].name
+
         cells = [sheet.columns[at] for at in positions]
-        notations = notations_of(sheet, named, cells, options)
+        notations = notations_of(sheet, column_options, cells, options)
         columns = [
             _Column(each, notation, sheet.rows, notation.own.name == target, note)
             for each, notation in zip(cells, notations, strict=True)
         ]
+
         _refuse_other_rows(sheet, dict(zip(positions, columns, strict=True)), options)
         for at, each in enumerate(sheet.columns):
             if at and not sheet.headings[at].strip() and not each.are_empty().all():
                 note(f"column {at + 1} is left out, because it has no heading")
         declarations = [column.declaration(types.get(comparable(column.name))) for column in columns]
+
     drafted: dict[str, Any] = {"columns": [each for each in declarations if each]}
     if target is not None:
         drafted["target"] = target
@@ -106,12 +109,13 @@ def _person(columns: Sequence[_Column], note: Callable[[str], None]) -> str | No
         return None
     # Columns such as ward_id repeat too, but have few values.
     column = max(repeating, key=lambda each: (len(each.counts) >= _MIN_PERSONS, each.names_person, len(each.counts)))
-    found = f"column '{column.name}' has {len(column.counts)} different values in {len(column.rows)} rows"
-    if len(column.counts) >= _MIN_PERSONS and column.counts.total() == len(column.rows):
-        note(f"{found}, so it becomes table.person: rows with the same value are held out together")
+    observation = f"column '{column.name}' has {len(column.counts)} different values in {len(column.rows)} rows"
+    is_complete = column.counts.total() == len(column.rows)
+    if len(column.counts) >= _MIN_PERSONS and is_complete:
+        note(f"{observation}, so it becomes table.person: rows with the same value are held out together")
         return column.name
     note(
-        f"{found}. If it identifies persons, the metrics will be too good for new persons, unless you set "
+        f"{observation}. If it identifies persons, the metrics will be too good for new persons, unless you set "
         "table.person to it in federation.yaml. Every row then needs a value"
     )
     return None
@@ -125,12 +129,14 @@ def _check_width(headings: Sequence[str]) -> None:
 
 
 def _named(headings: Sequence[str], options: FileOptions) -> list[ColumnOptions]:
+    """Return the options of each column with a heading, then those whose declared heading the file lacks."""
     renamed = {comparable(each.heading): each for each in options.columns.values() if each.heading}
     named = [renamed.pop(comparable(each), None) or options.of(" ".join(each.split())) for each in headings]
     return [each for each in (*named, *renamed.values()) if comparable(each.name)]
 
 
 def names_identifier(name: str) -> bool:
+    """Return whether a heading is a usual name of an identifier, such as patient_id or patientID."""
     return _IDENTIFIER.fullmatch(comparable(re.sub("(?<=[a-z])(?=I[Dd]$)", " ", name))) is not None
 
 
@@ -173,15 +179,21 @@ class _Column:
 
     @cached_property
     def is_identifier(self) -> bool:
+        """Whether its name or its values suggest an identifier: row numbers, or unique numbers with leading zeros."""
         if self.is_target or not self.are_whole:
             return False
         if names_identifier(self.name):
             # A column 'patient' can also say whether somebody is one.
             return len(self.counts) > 2 or comparable(self.name).endswith("id")
-        if self.error or not len(self.distinct) == len(self.rows) > _MAX_CLASSES:
+        if self.error or not self._differs_in_each_row:
             return False
         is_counter = self.filled[0] in (0, 1) and bool((np.diff(self.filled) == 1).all())
         return is_counter or bool(pc.any(pc.match_substring_regex(self.cells.texts, r"^0\d")).as_py())
+
+    @property
+    def _differs_in_each_row(self) -> bool:
+        """Whether each row has another number, in more rows than a target can have classes."""
+        return len(self.distinct) == len(self.rows) > _MAX_CLASSES
 
     @property
     def names_person(self) -> bool:
@@ -197,18 +209,20 @@ class _Column:
         """The number of rows with each value, in the order in which the values first occur."""
         counted = pc.value_counts(self.cells.texts)
         written = (self.cells.labels.get(text) or text for text in counted.field("values").to_pylist())
-        found = list(zip(written, counted.field("counts").to_pylist(), strict=True))
+        text_counts = list(zip(written, counted.field("counts").to_pylist(), strict=True))
         if (stored := self.cells.numbers) is not None:
             numbers, repeats = np.unique(stored[~np.isnan(stored)], return_counts=True)
             texts = (self.cells.labels.get(float(number)) or as_text(number) for number in numbers)
-            found += zip(texts, repeats.tolist(), strict=True)
+            text_counts += zip(texts, repeats.tolist(), strict=True)
+
+        # Apply the site's options: a marker becomes empty, and a mapped spelling becomes its value.
         meanings = dict.fromkeys(self.notation.missing, "") | dict(self.notation.own.values)
         find = finder(list(meanings))
-        meant = list(meanings.values())
+        meant_values = list(meanings.values())
         counts: Counter[str] = Counter()
-        for text, count in found:
-            at = find(text) if meant else None
-            value = without_midnight(text) if at is None else meant[at]
+        for text, count in text_counts:
+            at = find(text) if meant_values else None
+            value = without_midnight(text) if at is None else meant_values[at]
             if comparable(value) not in MISSING:
                 counts[value] += count
         return counts
@@ -222,12 +236,16 @@ class _Column:
             return self._number() if decided is ColumnType.NUMBER else self._as_category()
         if not self.is_numeric or (self.error and self.has_many_words):
             return self._words()
-        has_codes = self.are_whole and 0 < len(self.distinct) <= (_MAX_CLASSES if self.is_target else _MAX_CODES)
+
+        max_codes = _MAX_CLASSES if self.is_target else _MAX_CODES
+        has_codes = self.are_whole and 0 < len(self.distinct) <= max_codes
         if self.error:
             is_category = has_codes and len(self.counts) <= min(2 * _MAX_CODES, len(self.rows) // 2)
             outcome = "is categorical, and not numeric" if is_category else "has a cell that learners will refuse"
             self._note(f"{outcome}: in row {self.rows[self.error.index]}, {self.error}")
             return self._words() if is_category else self._number()
+
+        # Numbers that all have a value label are the codes of a category.
         if self.cells.labels and len(self.distinct) and set(self.distinct.tolist()) <= self.cells.labels.keys():
             return self._words()
         return self._number_or_codes(has_codes=has_codes)
@@ -245,7 +263,7 @@ class _Column:
             return self._category(values, int(repeats.min()))
         if not len(self.filled):
             self._note("has no values in this file: check its type")
-        elif self.are_whole and len(self.distinct) == len(self.rows) > _MAX_CLASSES:
+        elif self.are_whole and self._differs_in_each_row:
             self._note("has another whole number in each row: remove it if it is an identifier")
         return self._number()
 
@@ -261,16 +279,20 @@ class _Column:
     def _words(self) -> dict[str, Any] | None:
         """Declare the column as a category of its texts. Returns None, with a note, if they do not fit a category."""
         counts = self.counts if len(self.counts) > 10 * MAX_VALUES else self._without_other_cases()
-        most = MAX_VALUES if self.is_target else min(MAX_VALUES, max(2, len(self.rows) // 2))
-        dates = 0 if self.is_target else sum(DATE.fullmatch(text) is not None for text in counts)
-        if len(counts) > 2 and 2 * dates > len(counts):
+        max_values = MAX_VALUES if self.is_target else min(MAX_VALUES, max(2, len(self.rows) // 2))
+        date_count = 0 if self.is_target else sum(DATE.fullmatch(text) is not None for text in counts)
+
+        if len(counts) > 2 and 2 * date_count > len(counts):
             problem = "it has dates; declare it with type Date to derive a numeric column such as an age"
-        elif not 0 < len(counts) <= most:
-            problem = f"it has {len(counts)} different values in {len(self.rows)} rows, and a category at most {most}"
+        elif not 0 < len(counts) <= max_values:
+            problem = (
+                f"it has {len(counts)} different values in {len(self.rows)} rows, and a category at most {max_values}"
+            )
         elif max(map(len, counts)) > MAX_TEXT:
             problem = f"it has values of more than {MAX_TEXT} characters"
         else:
             return self._category(sorted(counts), min(counts.values()))
+
         if self.error:
             problem += (
                 f". In row {self.rows[self.error.index]}, {shown(self.cells.text(self.error.index))} is not a number"
@@ -283,19 +305,21 @@ class _Column:
     def _without_other_cases(self) -> Counter[str]:
         """Return the counts, with spellings that differ only in case merged. Yes and YES are one word, which gets its
         first spelling. AA, Aa and aa are codes, whose case matters."""
-        groups: dict[str, list[str]] = {}
+        spellings: dict[str, list[str]] = {}
         for text in self.counts:
-            groups.setdefault(comparable(text), []).append(text)
-        varied = {key: texts for key, texts in groups.items() if len(texts) > 1}
-        codes = next((texts for key, texts in varied.items() if _is_code(key)), None)
+            spellings.setdefault(comparable(text), []).append(text)
+        with_several_spellings = {key: texts for key, texts in spellings.items() if len(texts) > 1}
+
+        codes = next((texts for key, texts in with_several_spellings.items() if _is_code(key)), None)
         if codes:
             self._note(f"has {', '.join(map(shown, codes))} as different values: keep only one if they mean the same")
             return self.counts
-        if varied:
-            example = next(iter(varied.values()))
+        if with_several_spellings:
+            example = next(iter(with_several_spellings.values()))
             self._note(f"has {', '.join(map(shown, example))}, which are read as one value")
+
         merged: Counter[str] = Counter()
-        for texts in groups.values():
+        for texts in spellings.values():
             merged[texts[0]] = sum(self.counts[text] for text in texts)
         return merged
 

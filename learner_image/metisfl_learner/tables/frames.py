@@ -35,10 +35,11 @@ def read_frame(frame: Any, request: Request) -> Sheet:
 
 
 def _cells(series: Any) -> Cells:
+    """Convert a pandas Series to cells. Numbers and booleans are kept as numbers, and never turned into text."""
     is_boolean = series.dtype.kind == "b"
     if is_boolean or series.dtype.kind in "iuf":
-        is_short = series.dtype.kind == "f" and series.dtype.itemsize <= 4
-        numbers = series.to_numpy(np.float32 if is_short else np.float64, na_value=np.nan, copy=True)
+        fits_float32 = series.dtype.kind == "f" and series.dtype.itemsize <= 4
+        numbers = series.to_numpy(np.float32 if fits_float32 else np.float64, na_value=np.nan, copy=True)
         return Cells(pa.repeat("", len(series)), numbers, BOOLEANS if is_boolean else {})
     if isinstance(series.dtype, pd.StringDtype):
         return Cells(pa.array(series, pa.large_string()).fill_null(""))
@@ -66,7 +67,8 @@ def read_parts(folder: Path, request: Request) -> Sheet:
     parts = []
     for path in sorted(folder.rglob("*")):
         steps = path.relative_to(folder).parts
-        if path.is_file() and not any(step.startswith((".", "_")) and "=" not in step for step in steps):
+        is_hidden = any(step.startswith((".", "_")) and "=" not in step for step in steps)
+        if path.is_file() and not is_hidden:
             with path.open("rb") as file:
                 if file.read(len(_PARQUET)) != _PARQUET:
                     raise TableError(f"it is a folder, and {shown('/'.join(steps))} is no Parquet file; name the table")
@@ -84,22 +86,27 @@ def _joined(parts: Sequence[tuple[Any, Mapping[str, str]]], request: Request) ->
     that its path gives to further columns."""
     import pyarrow.parquet as pq
 
+    # Check the size and the headings of all parts before any rows are read.
     size = 0.0
-    names: set[str] = set()
+    expected_names: set[str] = set()
     for source, partition in parts:
         file = pq.ParquetFile(source)
         size += _unpacked_size(file, request)
         request.options.check_size(size)
-        own = {*_headings(file.schema_arrow), *partition}
-        names = names or own
-        if differing := own ^ names:
+        part_names = {*_headings(file.schema_arrow), *partition}
+        expected_names = expected_names or part_names
+        if differing := part_names ^ expected_names:
             raise TableError(f"only some of its parts have the column {shown(min(differing))}; export them again")
     request.check(list(dict.fromkeys([*_headings(file.schema_arrow), *partition])))
+
     tables = [_with_floats(pq.ParquetFile(source).read()) for source, _ in parts]
     whole = tables[0] if len(tables) == 1 else pa.concat_tables(tables, promote_options="permissive")
     whole, unreadable = _legible(whole)
     frame = whole.to_pandas()
-    for name in parts[0][1]:
+
+    # Add the columns whose values are in the paths.
+    _, first_partition = parts[0]
+    for name in first_partition:
         if name not in frame.columns:
             values = np.array([_partition_value(partition[name]) for _, partition in parts], object)
             frame[name] = np.repeat(values, list(map(len, tables)))
@@ -109,15 +116,19 @@ def _joined(parts: Sequence[tuple[Any, Mapping[str, str]]], request: Request) ->
 def _unpacked_size(file: Any, request: Request) -> float:
     """Estimate a Parquet file's size in memory. A repeated text is stored once, so the stored sizes are compared with
     those of the first rows."""
-    stored = file.metadata
-    groups = map(stored.row_group, range(stored.num_row_groups))
-    size = max(stored.num_rows * stored.num_columns * CELL_BYTES, sum(each.total_byte_size for each in groups))
+    metadata = file.metadata
+    groups = map(metadata.row_group, range(metadata.num_row_groups))
+    size = max(metadata.num_rows * metadata.num_columns * CELL_BYTES, sum(each.total_byte_size for each in groups))
     request.options.check_size(size)
-    first = next(file.iter_batches(_SAMPLE_ROWS), None) if stored.num_rows else None
-    if first is None:
+
+    sample = next(file.iter_batches(_SAMPLE_ROWS), None) if metadata.num_rows else None
+    if sample is None:
         return float(size)
-    plain = (each.dictionary_decode() if pa.types.is_dictionary(each.type) else each for each in first.columns)
-    return float(max(size, sum(each.nbytes for each in plain) / len(first) * stored.num_rows))
+    decoded_columns = (
+        each.dictionary_decode() if pa.types.is_dictionary(each.type) else each for each in sample.columns
+    )
+    row_bytes = sum(each.nbytes for each in decoded_columns) / len(sample)
+    return float(max(size, row_bytes * metadata.num_rows))
 
 
 def _headings(schema: Any) -> list[str]:
@@ -135,6 +146,7 @@ def _partition_value(text: str) -> float | str | None:
 
 
 def _with_floats(table: Any) -> Any:
+    """Return an Arrow table with its decimal columns converted to float64."""
     for index, column in enumerate(table.schema):
         if pa.types.is_decimal(column.type):
             # Arrow's direct cast does not always give the nearest float.

@@ -45,13 +45,16 @@ def find_headings(head: Head, expected: Sequence[str], names: Sequence[str]) -> 
 def best_match(head: Head, expected: Sequence[str]) -> tuple[int, int]:
     """Return the index of the first row with the most `expected` headings, and their number."""
     wanted = set(map(comparable, expected))
-    best = (0, 0)
+    best_row = 0
+    most_matches = 0
     for at, row in enumerate(head):
-        if best[1] == len(wanted):
+        if most_matches == len(wanted):
             break
-        if (matches := len(wanted.intersection(map(comparable, row)))) > best[1]:
-            best = (at, matches)
-    return best
+        matches = len(wanted.intersection(map(comparable, row)))
+        if matches > most_matches:
+            best_row = at
+            most_matches = matches
+    return best_row, most_matches
 
 
 def width(row: Sequence[str]) -> int:
@@ -66,24 +69,27 @@ def is_number(text: str) -> bool:
 def positions_of(columns: Sequence[ColumnOptions], headings: Sequence[str]) -> list[int]:
     """Return the index of each column among the headings. Raises TableError unless each column has exactly one, which
     no other has."""
-    places: dict[str, list[int]] = {}
+    positions_by_heading: dict[str, list[int]] = {}
     for index, heading in enumerate(headings):
-        places.setdefault(comparable(heading), []).append(index)
+        positions_by_heading.setdefault(comparable(heading), []).append(index)
+
     wanted = [comparable(column.heading or column.name) for column in columns]
-    taken: dict[str, str] = {}
+    name_by_heading: dict[str, str] = {}
     for column, key in zip(columns, wanted, strict=True):
         name = column.name
-        found = places.get(key, [])
-        if len(found) > 1:
+        positions = positions_by_heading.get(key, [])
+        if len(positions) > 1:
             raise TableError(
-                f"columns {found[0] + 1} and {found[1] + 1} are both named '{column.heading or name}'", name
+                f"columns {positions[0] + 1} and {positions[1] + 1} are both named '{column.heading or name}'", name
             )
-        if not found:
-            free = {each: headings[at[0]] for each, at in places.items() if each and each not in wanted}
+        if not positions:
+            free = {each: headings[at[0]] for each, at in positions_by_heading.items() if each and each not in wanted}
             raise TableError(f"there is no column '{column.heading or name}'; {_hint(column, free, headings)}", name)
-        if taken.setdefault(key, name) != name:
-            raise TableError(f"'{taken[key]}' and '{name}' would both be read from column {found[0] + 1}", name)
-    return [places[key][0] for key in wanted]
+        if name_by_heading.setdefault(key, name) != name:
+            raise TableError(
+                f"'{name_by_heading[key]}' and '{name}' would both be read from column {positions[0] + 1}", name
+            )
+    return [positions_by_heading[key][0] for key in wanted]
 
 
 def _hint(column: ColumnOptions, free: dict[str, str], headings: Sequence[str]) -> str:
@@ -106,16 +112,18 @@ def _likely_headings(head: Head) -> int:
     It is the row with the most different texts above the first row of numbers, or else the first row of the usual
     width.
     """
-    usual = _usual_width(head)
-    full = [at for at, row in enumerate(head) if width(row) + _has_row_names(row) >= usual]
-    words = {at: len(set(filter(None, row))) for at, row in enumerate(head) if not any(map(is_number, row))}
-    for first in (at for at in full[:10] if at not in words):
-        above = [at for at in words if at < first and 2 * words[at] > usual]
+    usual_width = _usual_width(head)
+    full_rows = [at for at, row in enumerate(head) if width(row) + _has_row_names(row) >= usual_width]
+    # The number of different texts in each row that has no numbers.
+    text_counts = {at: len(set(filter(None, row))) for at, row in enumerate(head) if not any(map(is_number, row))}
+
+    for numeric_row in (at for at in full_rows[:10] if at not in text_counts):
+        above = [at for at in text_counts if at < numeric_row and 2 * text_counts[at] > usual_width]
         if above:
-            return max(above, key=lambda at: words[at] + _has_row_names(head[at]))
-        if width(head[first]) > 2:  # Two cells can be a detail of the export, such as the number of rows.
+            return max(above, key=lambda at: text_counts[at] + _has_row_names(head[at]))
+        if width(head[numeric_row]) > 2:  # Two cells can be a detail of the export, such as the number of rows.
             break
-    return full[0]
+    return full_rows[0]
 
 
 def _has_row_names(row: Sequence[str]) -> bool:

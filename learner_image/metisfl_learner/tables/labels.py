@@ -40,12 +40,14 @@ def contradict_codes(labels: Mapping[str, str]) -> bool:
     offsets = []
     for code, label in labels.items():
         label = label.strip()
-        found = _NUMBER.findall(label)
-        if len(found) == 1 and _NUMBER.fullmatch(code):
-            offsets.append(_number(found[0]) - _number(code))
-            if found[0] == label and offsets[-1] != 0:
+        numbers_in_label = _NUMBER.findall(label)
+        if len(numbers_in_label) == 1 and _NUMBER.fullmatch(code):
+            offsets.append(_number(numbers_in_label[0]) - _number(code))
+            if numbers_in_label[0] == label and offsets[-1] != 0:
                 return True
-    return len(offsets) > 1 and len(set(offsets)) == 1 and offsets[0] != 0
+
+    have_same_offset = len(offsets) > 1 and len(set(offsets)) == 1
+    return have_same_offset and offsets[0] != 0
 
 
 def by_labels(cells: Cells, own: ColumnOptions, missing: Iterable[str]) -> Cells:
@@ -54,14 +56,17 @@ def by_labels(cells: Cells, own: ColumnOptions, missing: Iterable[str]) -> Cells
     codes, positions = distinct_codes(cells)
     # A marker of missing values names a code, unless it is also a label.
     markers = set(missing).difference(map(str.strip, labels.values()))
-    is_bare = np.array([bool(code.strip()) and code not in labels and code not in markers for code in codes])[positions]
-    if is_bare.any() and own.labels is None and contradict_codes(labels):
-        at = int(is_bare.argmax())
+
+    code_lacks_label = [bool(code.strip()) and code not in labels and code not in markers for code in codes]
+    lacks_label = np.array(code_lacks_label)[positions]
+    if lacks_label.any() and own.labels is None and contradict_codes(labels):
+        at = int(lacks_label.argmax())
         problem = (
             f"{shown(codes[positions[at]])} has no value label, and the labels of other codes look like other numbers. "
             f"To read the labels, set {own.parameter('labels', 'use')}"
         )
-        raise CellError(at, problem, int(is_bare.sum()))
+        raise CellError(at, problem, int(lacks_label.sum()))
+
     texts = pa.array([code if code in markers else labels.get(code, code) for code in codes], pa.string())
     return Cells(texts.take(positions))
 

@@ -36,6 +36,7 @@ def watch_split(
             uid = str(stored["uid"])
             earlier_train = stored["train"]
             earlier_test = stored["test"]
+
         if uid == uids[0] and np.array_equal(train, earlier_train) and np.array_equal(test, earlier_test):
             return
         if uid in uids and (count := _suspects(train, test, earlier_train, earlier_test)):
@@ -55,6 +56,8 @@ def watch_split(
         pass
     except (OSError, ValueError, KeyError, EOFError, BadZipFile) as error:
         log.warning("%s cannot be read, so the split is not compared with the earlier one: %s", file, error)
+
+    # Store the split for the next start.
     try:
         unfinished = file.with_suffix(".new")
         with renaming(unfinished, file), open(unfinished, "wb", opener=partial(os.open, mode=PRIVATE)) as output:

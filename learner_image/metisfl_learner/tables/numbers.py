@@ -61,9 +61,9 @@ def decimal_mark(columns: Sequence[Cells]) -> str | None:
         for cells in columns:
             texts = pc.utf8_trim_whitespace(cells.texts.slice(start, _SAMPLE_ROWS))
             texts = texts.filter(pc.or_(pc.match_substring(texts, "."), pc.match_substring(texts, ",")))
-            point, comma = (_matches(texts, _pattern(mark)) for mark in ".,")
-            votes["."] += int((point & ~comma).sum())
-            votes[","] += int((comma & ~point).sum())
+            fits_point, fits_comma = (_matches(texts, _pattern(mark)) for mark in ".,")
+            votes["."] += int((fits_point & ~fits_comma).sum())
+            votes[","] += int((fits_comma & ~fits_point).sum())
         if any(votes.values()):
             return max(votes, key=votes.__getitem__)
     return None
@@ -79,6 +79,7 @@ def to_numbers(cells: Cells, column: ColumnSpec, notation: Notation) -> NDArray[
             return float(number if cells.numbers is None else cells.numbers.dtype.type(number))
 
     def beyond(bound: str) -> Callable[[str], str]:
+        """Return a function that words the problem of a number that is beyond this bound."""
         return lambda text: (
             f"is {bound}; check the value and the unit{notation.own.missing_advice(as_text(float(text)))}"
         )
@@ -86,12 +87,16 @@ def to_numbers(cells: Cells, column: ColumnSpec, notation: Notation) -> NDArray[
     for marker in notation.missing:
         with suppress(ValueError):
             numbers = np.where(numbers == stored(marker), np.nan, numbers)
+
+    # Messages show a number in the precision in which the file stores it.
     written = numbers if cells.numbers is None else numbers.astype(cells.numbers.dtype, copy=False)
     _refuse((numbers > LARGEST) | (numbers < -LARGEST), written, beyond(f"infinite or beyond ±{LARGEST:g}"))
     if column.min is not None:
         _refuse(numbers < stored(column.min), written, beyond(f"below the declared min of {column.min}"))
     if column.max is not None:
         _refuse(numbers > stored(column.max), written, beyond(f"above the declared max of {column.max}"))
+
+    # A float32 that passed the checks can still lie just outside the bounds as a float64.
     if written.dtype == np.float32:
         numbers = numbers.clip(float(column.min or "-inf"), float(column.max or "inf"))
     return numbers
@@ -105,9 +110,9 @@ def legible_numbers(cells: Cells, decimal: str | None) -> NDArray[np.float64]:
         if mark == ".":
             return _with_stored(plain_numbers(cells.texts, [""]), cells)
     texts = pc.utf8_trim_whitespace(cells.texts)
-    first = _numbers_with_mark(texts, mark)
-    second = _numbers_with_mark(texts, _other_mark(mark))
-    return _with_stored(np.where(np.isnan(first), second, first), cells)
+    with_mark = _numbers_with_mark(texts, mark)
+    with_other_mark = _numbers_with_mark(texts, _other_mark(mark))
+    return _with_stored(np.where(np.isnan(with_mark), with_other_mark, with_mark), cells)
 
 
 def _numbers_with_mark(texts: Any, mark: str) -> NDArray[np.float64]:
@@ -121,17 +126,22 @@ def _other_mark(mark: str) -> str:
 
 
 def _with_stored(parsed: NDArray[np.float64], cells: Cells) -> NDArray[np.float64]:
+    """Return the numbers that the file stores as such, and the `parsed` ones for the other cells."""
     return parsed if cells.numbers is None else np.where(np.isnan(cells.numbers), parsed, cells.numbers)
 
 
 def _parsed(texts: Any, notation: Notation) -> NDArray[np.float64]:
+    """Parse texts as numbers, with NaN for missing values, in the fastest way that fits. Raises CellError."""
     if notation.decimal == "." or pc.max(pc.binary_length(texts)).as_py() == 0:
         # A cast that fails takes as long as one that succeeds, so the most common markers are removed first.
         with suppress(pa.ArrowInvalid):
             return plain_numbers(texts, ("", "NA", *notation.missing))
+
     texts = pc.utf8_trim_whitespace(texts)
     markers = pa.array([*MISSING_NUMBERS, *(marker.lower() for marker in notation.missing)])
     texts = _without(texts, pc.is_in(pc.utf8_lower(texts), markers))
+
+    # A cast is enough if no text can have digits in groups.
     mark = notation.decimal or "."
     if not _contain(texts, _other_mark(mark)) and (notation.decimal or not _contain(texts, ".")):
         with suppress(pa.ArrowInvalid):
@@ -143,21 +153,30 @@ def _parsed_strictly(texts: Any, notation: Notation) -> NDArray[np.float64]:
     """Parse numbers the slow way, which accepts digits in groups and explains errors."""
     mark = notation.decimal or "."
     grouping = _other_mark(mark)
+
+    # Refuse texts that are not numbers with this mark.
     invalid = ~_matches(texts, _pattern(mark)) & np.asarray(pc.is_valid(texts))
-    fit_other = _matches(texts, _pattern(grouping))
-    only_other = (fit_other | np.asarray(pc.is_null(texts))).all()
-    advice = f"set {notation.own.parameter('decimal', grouping)}" if only_other else "write all numbers with one mark"
+    fits_other_mark = _matches(texts, _pattern(grouping))
+    all_fit_other_mark = (fits_other_mark | np.asarray(pc.is_null(texts))).all()
+    if all_fit_other_mark:
+        advice = f"set {notation.own.parameter('decimal', grouping)}"
+    else:
+        advice = "write all numbers with one mark"
     problem = f"is not a number with the decimal mark '{mark}', which this file is read with; {advice}"
-    _refuse(invalid & fit_other, texts, lambda _: problem)
+    _refuse(invalid & fits_other_mark, texts, lambda _: problem)
     _refuse(invalid, texts, lambda text: _why_no_number(text, notation.own))
+
+    # Refuse numbers such as 1,234, unless it is clear what their mark means.
     ambiguous = _matches(texts, _AMBIGUOUS)
     if notation.decimal is not None:
         grouped = np.asarray(pc.fill_null(pc.match_substring(texts, grouping), False))
         # A number such as 1,234.5 shows that this column groups digits.
-        ambiguous = ambiguous & grouped & (not notation.is_declared and not (grouped & ~ambiguous).any())
-    point, comma = (notation.own.parameter("decimal", each) for each in ".,")
+        is_grouping_known = notation.is_declared or bool((grouped & ~ambiguous).any())
+        ambiguous = ambiguous & grouped & (not is_grouping_known)
+    point_parameter, comma_parameter = (notation.own.parameter("decimal", each) for each in ".,")
     problem = (
-        f"may have decimals or thousands. If the decimal mark is a point, set {point}. If it is a comma, set {comma}"
+        f"may have decimals or thousands. If the decimal mark is a point, set {point_parameter}. "
+        f"If it is a comma, set {comma_parameter}"
     )
     _refuse(ambiguous, texts, lambda _: problem)
     return _digits(texts, mark)
@@ -177,6 +196,7 @@ def _digits(texts: Any, mark: str) -> NDArray[np.float64]:
 
 
 def _pattern(mark: str) -> str:
+    """Return the regular expression of a number with this decimal mark, whose digits may be in groups."""
     grouping = _other_mark(mark)
     whole = rf"(\d+|[1-9]\d{{0,2}}([{grouping}{_SPACES}]\d{{3}})+)"
     return rf"^[-+]?({whole}([{mark}]\d*)?|[{mark}]\d+)([eE][-+]?\d+)?$"
@@ -199,6 +219,7 @@ def _cast(texts: Any) -> NDArray[np.float64]:
 
 
 def _refuse(wrong: NDArray[np.bool_], values: Any, problem: Callable[[str], str]) -> None:
+    """Raise CellError for the first `wrong` value, if there is one. `problem` words what is wrong with its text."""
     if wrong.any():
         index = int(wrong.argmax())
         text = str(values[index])

@@ -112,6 +112,8 @@ class FileOptions:
             raise TableError(f"{PREFIX}summaries is '{self.summaries}'; it must be refuse or none")
         if not re.fullmatch(r"\d{1,9}(\.\d+)?", str(self.limit)):
             raise TableError(f"{PREFIX}limit is '{self.limit}'; it must be a number of GiB, such as 8")
+
+        # Convert the texts of parameters to the types of the fields.
         has_commas = isinstance(self.names, str) and "|" not in self.names
         object.__setattr__(self, "limit", float(self.limit))
         object.__setattr__(self, "missing", _items(self.missing))
@@ -130,20 +132,22 @@ class FileOptions:
     def overridden_by(self, parameters: Mapping[str, str]) -> Self:
         """Return these options with a learner's parameters applied, such as `table.decimal` and
         `table.missing.chol`."""
-        known = [each.name for each in fields(self) if each.name != "columns"]
-        chosen = self
+        file_options = [each.name for each in fields(self) if each.name != "columns"]
+        overridden = self
         for key, text in parameters.items():
             if not key.startswith(PREFIX):
                 continue
             option, _, column = key.removeprefix(PREFIX).partition(".")
             change: dict[str, Any] = {option: text}
-            if option not in (_COLUMN_OPTIONS if column else known):
-                listed = ", ".join([*known, *(f"{each}.COLUMN" for each in _COLUMN_OPTIONS)])
+            if option not in (_COLUMN_OPTIONS if column else file_options):
+                listed = ", ".join([*file_options, *(f"{each}.COLUMN" for each in _COLUMN_OPTIONS)])
                 raise TableError(f"there is no parameter {key}; those of tables are {listed}")
+
             if column:
-                change = {"columns": {**chosen.columns, column_key(column): replace(chosen.of(column), **change)}}
-            chosen = replace(chosen, **change)
-        return chosen
+                column_options = replace(overridden.of(column), **change)
+                change = {"columns": {**overridden.columns, column_key(column): column_options}}
+            overridden = replace(overridden, **change)
+        return overridden
 
     def check_size(self, size: float) -> None:
         """Raise TableError if `size`, the bytes of the unpacked table, is beyond the limit."""
@@ -161,7 +165,10 @@ def column_key(name: str) -> str:
     plain = comparable(name).replace(" ", "_")
     if re.fullmatch(rf"[a-z0-9._-]{{1,{_MAX_KEY}}}", plain):
         return plain
-    return "_".join([*re.findall("[a-z0-9]+", plain[: _MAX_KEY - 9]), f"{zlib.crc32(plain.encode()):08x}"])
+
+    # Keep the allowed words, and add a checksum that tells such names apart. With its underscore, it has 9 characters.
+    words = re.findall("[a-z0-9]+", plain[: _MAX_KEY - 9])
+    return "_".join([*words, f"{zlib.crc32(plain.encode()):08x}"])
 
 
 def could_filter(parameters: Iterable[str], own: Collection[str]) -> list[str]:
@@ -192,6 +199,7 @@ def date_pattern(form: str) -> re.Pattern[str]:
         raise TableError(f"{PREFIX}dates is '{form}'; it must have DD, MM or MMM, and YYYY, such as DD.MM.YYYY")
     if re.fullmatch("YYYY-D+-MM?", "".join(parts)):
         raise TableError(f"{PREFIX}dates is '{form}', which cannot be told from YYYY-MM-DD; convert the dates")
+
     # Without separators, 2020111 would have two readings.
     digits = r"\d\d?" if len(parts) > 4 or "MMM" in parts else r"\d\d"
     widths = {"YYYY": r"\d{4}", "MMM": "[a-z]{3}"}

@@ -26,7 +26,8 @@ def without_notes(sheet: Sheet, values: Sequence[str], log: Callable[[str], None
 
     A note is the only cell of its row, has several words, and is none of the declared `values`.
     """
-    end = kept = len(sheet.rows)
+    # Go up from the last row. The rows from `end` on look like notes, and those from `notes_start` on count as notes.
+    end = notes_start = len(sheet.rows)
     declared = set(map(comparable, values))
     while end > max(1, len(sheet.rows) - HEAD_ROWS) and len(sheet.columns) > 2:
         row = sheet.row(end - 1)
@@ -35,13 +36,18 @@ def without_notes(sheet: Sheet, values: Sequence[str], log: Callable[[str], None
         is_name = len(words) < 2 or (not is_sentence and is_number(words[-1]))  # such as 'Patient 51'
         if width(row) > 1 or is_name or comparable(" ".join(words)) in declared:
             break
+
         end -= 1
-        if sheet.rows[end] > sheet.rows[end - 1] + 1 or (kept == end + 1 and is_sentence):
-            kept = end
-    if kept == len(sheet.rows):
+        follows_empty_row = sheet.rows[end] > sheet.rows[end - 1] + 1
+        has_only_notes_below = notes_start == end + 1
+        if follows_empty_row or (has_only_notes_below and is_sentence):
+            notes_start = end
+
+    if notes_start == len(sheet.rows):
         return sheet
-    log(f"the notes below the table, from row {sheet.rows[kept]}, are not read")
-    return replace(sheet, columns=[cells.slice(0, kept) for cells in sheet.columns], rows=sheet.rows[:kept])
+    log(f"the notes below the table, from row {sheet.rows[notes_start]}, are not read")
+    columns = [cells.slice(0, notes_start) for cells in sheet.columns]
+    return replace(sheet, columns=columns, rows=sheet.rows[:notes_start])
 
 
 def refuse_dashes(sheet: Sheet, values: Sequence[str]) -> None:
@@ -61,15 +67,19 @@ def refuse_words(sheet: Sheet, index: int, numbers: Sequence[int], options: File
     positions are `numbers`.
     """
     row = sheet.row(index)
-    same = sum(bool(a) and comparable(a) == comparable(b) for a, b in zip(row, sheet.headings, strict=True))
-    if 2 * same > width(sheet.headings):
+    repeated_headings = sum(
+        bool(text) and comparable(text) == comparable(heading)
+        for text, heading in zip(row, sheet.headings, strict=True)
+    )
+    if 2 * repeated_headings > width(sheet.headings):
         raise TableError(f"row {sheet.rows[index]} repeats the headings; remove it")
     if index == 0 and all(row):
         refuse_dashes(sheet, ())
-    cells = [row[at] for at in numbers]
+
+    numeric_cells = [row[at] for at in numbers]
     markers = {*MISSING_NUMBERS, *map(str.lower, options.missing)}
-    words = [cell for cell in cells if cell.lower() not in markers and not cell[0].isdigit()]
-    if index == 0 and len(words) > 1 and not any(map(is_number, cells)):
+    words = [cell for cell in numeric_cells if cell.lower() not in markers and not cell[0].isdigit()]
+    if index == 0 and len(words) > 1 and not any(map(is_number, numeric_cells)):
         advice = f"remove parameter {PREFIX}names" if options.names else "remove the row"
         raise TableError(
             f"row {sheet.rows[0]} has words such as {shown(words[0])} in place of numbers. If they are units or "
@@ -87,25 +97,31 @@ def refuse_summaries(
     """
     if options.summaries == "none":
         return
-    found: dict[int, str] = {}
+
+    # For each suspect row, keep the first reason to suspect it.
+    evidence: dict[int, str] = {}
     for position, values in searched.items():
         labels = _labels(sheet.columns[position], values, is_first=position == 0)
         row = _plainly_labelled(sheet, position, labels)
         if row is not None:
-            found.setdefault(row, f"begins with {shown(labels[row])}")
+            evidence.setdefault(row, f"begins with {shown(labels[row])}")
         row = summaries.labelled_summary(labels, numbers)
         if row is not None:
-            found.setdefault(row, f"has {shown(labels[row])}")
-    unnamed = np.flatnonzero(sheet.columns[0].are_empty()).tolist() if 0 in searched else []
-    subtotals = dict.fromkeys(unnamed, "total") if 2 * len(unnamed) < len(sheet.rows) else {}
+            evidence.setdefault(row, f"has {shown(labels[row])}")
+
+    # A summary without a label is recognised by its numbers. Its first cell is often empty.
+    unnamed_rows = np.flatnonzero(sheet.columns[0].are_empty()).tolist() if 0 in searched else []
+    subtotals = dict.fromkeys(unnamed_rows, "total") if 2 * len(unnamed_rows) < len(sheet.rows) else {}
     for row in (summaries.unlabelled_total(numbers), summaries.labelled_summary(subtotals, numbers, exact=True)):
         if row is not None:
-            found.setdefault(row, "has the sums of other rows")
-    if unnamed == [len(sheet.rows) - 1] and summaries.is_mean_of_others(unnamed[0], numbers):
-        found.setdefault(unnamed[0], "has the means of the other rows")
-    if found:
+            evidence.setdefault(row, "has the sums of other rows")
+    if unnamed_rows == [len(sheet.rows) - 1] and summaries.is_mean_of_others(unnamed_rows[0], numbers):
+        evidence.setdefault(unnamed_rows[0], "has the means of the other rows")
+
+    if evidence:
+        first_row = min(evidence)
         raise TableError(
-            f"row {sheet.rows[min(found)]} {found[min(found)]}, and seems to be a summary; remove it and all other "
+            f"row {sheet.rows[first_row]} {evidence[first_row]}, and seems to be a summary; remove it and all other "
             f"summaries. If the file has none, set parameter {PREFIX}summaries=none"
         )
 

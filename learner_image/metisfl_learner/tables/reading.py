@@ -61,9 +61,9 @@ class Rows:
         assert self.digests is not None
         # Multiplicative hashing makes the part independent of the other choices that use a row's digest.
         mixed = np.atleast_2d(self.digests)[-1] * np.uint64(0x9E3779B97F4A7C15) >> np.uint64(32)
-        own = mixed % np.uint64(count) == index
-        columns = {name: values[own] for name, values in self.columns.items()}
-        return replace(self, columns=columns, numbers=self.numbers[own], digests=self.digests[..., own])
+        in_part = mixed % np.uint64(count) == index
+        columns = {name: values[in_part] for name, values in self.columns.items()}
+        return replace(self, columns=columns, numbers=self.numbers[in_part], digests=self.digests[..., in_part])
 
     def inputs(self, preparation: Preparation, rows: NDArray[np.intp]) -> NDArray[np.float32]:
         """Return the model's inputs for these rows. Raises TableError if a number is missing and cannot be filled."""
@@ -95,7 +95,7 @@ def read_rows(
     `lenient`: categories in which a value that is not declared becomes UNKNOWN.
     """
     name = name_of(source)
-    named = [options.of(column.name) for column in columns]
+    column_options = [options.of(column.name) for column in columns]
 
     def note(text: str) -> None:
         log(f"{name}: {text}")
@@ -107,25 +107,29 @@ def read_rows(
         logged(note)(reason, message, private=private)
 
     def check(headings: Sequence[str]) -> None:
-        positions_of([options.of(column.name) for column in _present(columns, named, headings)], headings)
+        positions_of([options.of(column.name) for column in _present(columns, column_options, headings)], headings)
         check_options(options, [*(column.name for column in columns), *filter(None, others), *headings])
 
-    request = Request([each.heading or each.name for each in named], options, check, note, warn)
+    request = Request([each.heading or each.name for each in column_options], options, check, note, warn)
+
     with naming(name):
         sheet = examples_of(source, request, [value for column in columns for value in column.values or ()])
-        found = _present(columns, named, sheet.headings)
-        converted = _declared_columns(sheet, found, request, lenient)
+        present = _present(columns, column_options, sheet.headings)
+        converted = _declared_columns(sheet, present, request, lenient)
+
         position = partial(_position, sheet.headings, options)
         # A digest does not depend on whether a column is declared as a date.
-        undated = {each.name: converted[each.name] for each in found if each.type is not ColumnType.DATE}
+        undated = {each.name: converted[each.name] for each in present if each.type is not ColumnType.DATE}
         digests = identify(sheet, undated, position) if identify else None
-        float32 = [each.name for each in found if each.is_number and _is_float32(sheet.columns[position(each.name)])]
+
+        float32 = [each.name for each in present if each.is_number and _is_float32(sheet.columns[position(each.name)])]
         absent = {each.name: _missing(each, len(sheet.rows)) for each in columns if each.name not in converted}
         if absent:
             note(f"it lacks these optional columns: {', '.join(map(repr, absent))}")
         rows = Rows(name, {**converted, **absent}, sheet.rows, digests, warnings, float32)
         if keep_unused:
-            rows = replace(rows, unused=_unused(sheet, [position(each.name) for each in found]))
+            rows = replace(rows, unused=_unused(sheet, [position(each.name) for each in present]))
+
     # The cells take more memory than the file, and Arrow would keep it.
     del sheet
     pa.default_memory_pool().release_unused()
@@ -133,13 +137,19 @@ def read_rows(
 
 
 def _present(
-    columns: Sequence[ColumnSpec], named: Sequence[ColumnOptions], headings: Sequence[str]
+    columns: Sequence[ColumnSpec], column_options: Sequence[ColumnOptions], headings: Sequence[str]
 ) -> list[ColumnSpec]:
-    """Return the columns that a file with these headings must have. `named` has the options of each column. A site that
-    names the heading of an optional column says that it has the column."""
-    known = set(map(comparable, headings)) - {comparable(each.heading) for each in named if each.heading}
-    pairs = zip(columns, named, strict=True)
-    return [each for each, own in pairs if not each.optional or own.heading or comparable(each.name) in known]
+    """Return the columns that a file with these headings must have. `column_options` has the options of each column.
+
+    A site that names the heading of an optional column says that it has the column.
+    """
+    claimed_headings = {comparable(each.heading) for each in column_options if each.heading}
+    free_headings = set(map(comparable, headings)) - claimed_headings
+    return [
+        column
+        for column, options in zip(columns, column_options, strict=True)
+        if not column.optional or options.heading or comparable(column.name) in free_headings
+    ]
 
 
 def _is_float32(cells: Cells) -> bool:
@@ -204,18 +214,26 @@ def check_options(options: FileOptions, names: Sequence[str]) -> None:
 def notations_of(
     sheet: Sheet, named: Sequence[ColumnOptions], numbers: Sequence[Cells | None], options: FileOptions
 ) -> list[Notation]:
-    """Return the notation of each column in `named`. `numbers` has the cells of each, or None if it is a category."""
-    voting = [cells for cells, own in zip(numbers, named, strict=True) if cells is not None and not own.decimal]
-    decimal = options.decimal or decimal_mark(voting) or sheet.usual_decimal
+    """Return the notation of each column in `named`. `numbers` has the cells of each, or None if it is a category.
+
+    The decimal mark is the first that is known of these: the column's option, the file's option, the mark that the
+    numbers show, and the usual mark of the file's format.
+    """
+    # Only numeric columns without a declared mark of their own show which mark the file uses.
+    undeclared = [
+        cells for cells, column in zip(numbers, named, strict=True) if cells is not None and not column.decimal
+    ]
+    file_decimal = options.decimal or decimal_mark(undeclared) or sheet.usual_decimal
+
     return [
         Notation(
-            own=own,
-            decimal=own.decimal or decimal,
-            is_declared=bool(own.decimal or options.decimal),
+            own=column,
+            decimal=column.decimal or file_decimal,
+            is_declared=bool(column.decimal or options.decimal),
             shared=options.missing,
-            dates=own.dates or options.dates,
+            dates=column.dates or options.dates,
         )
-        for own in named
+        for column in named
     ]
 
 
@@ -231,11 +249,11 @@ def _declared_columns(
     Raises TableError for bad cells and summary rows.
     """
     options = request.options
-    named = [options.of(column.name) for column in columns]
-    declared = dict(zip(positions_of(named, sheet.headings), columns, strict=True))
+    column_options = [options.of(column.name) for column in columns]
+    declared = dict(zip(positions_of(column_options, sheet.headings), columns, strict=True))
     numeric = {at: sheet.columns[at] for at, column in declared.items() if column.is_number}
-    numbers = [numeric.get(at) for at in declared]
-    notations = dict(zip(declared, notations_of(sheet, named, numbers, options), strict=True))
+    numeric_cells = [numeric.get(at) for at in declared]
+    notations = dict(zip(declared, notations_of(sheet, column_options, numeric_cells, options), strict=True))
 
     def convert(at: int) -> NDArray[Any]:
         column = declared[at]
@@ -252,32 +270,37 @@ def _declared_columns(
             # First check whether the whole row is headings, units or a summary. Advice about one cell would lead the
             # user to turn such a row into an example.
             refuse_words(sheet, error.index, list(numeric), options)
-            values = {each: [*(declared[each].values or ()), *notations[each].own.values] for each in declared}
+            declared_values = {each: [*(declared[each].values or ()), *notations[each].own.values] for each in declared}
             legible = [legible_numbers(cells, notations[each].decimal) for each, cells in numeric.items()]
-            searched = {at: values.get(at, ()) for at in range(len(sheet.columns))}
+            searched = {at: declared_values.get(at, ()) for at in range(len(sheet.columns))}
             refuse_summaries(sheet, searched, legible, options)
             raise TableError(error.at(sheet.rows[error.index], column.name), column.name) from None
     results.close()
-    others = {at: () for at in range(len(sheet.columns)) if at not in declared}
-    refuse_summaries(sheet, others, [converted[declared[at].name] for at in numeric], options)
-    blanked = [
+
+    # A column that is not declared may hold the label of a summary row.
+    undeclared = {at: () for at in range(len(sheet.columns)) if at not in declared}
+    refuse_summaries(sheet, undeclared, [converted[declared[at].name] for at in numeric], options)
+
+    losing_values = [
         at for at in numeric if _loses_values(numeric[at], declared[at], notations[at], converted[declared[at].name])
     ]
-    if blanked:
+    if losing_values:
         request.warn(
             "ValuesTakenAsMissing",
             f"{PREFIX}missing applies to all columns, and removes possible values of "
-            f"{', '.join(repr(declared[at].name) for at in blanked)}; set {PREFIX}missing.COLUMN for one column",
+            f"{', '.join(repr(declared[at].name) for at in losing_values)}; set {PREFIX}missing.COLUMN for one column",
         )
     return converted
 
 
 def _converted(cells: Cells, column: ColumnSpec, notation: Notation, strict: bool) -> NDArray[Any]:
+    """Convert one column's cells, from their value labels or else from the cells themselves. Raises CellError."""
     own = notation.own
     if column.type is ColumnType.DATE:
         return to_days(cells, notation)
     if not _is_read_by_labels(cells, column, notation):
         return _parsed(cells, column, notation, strict)
+
     # A declared value of a category wins over the markers for all columns.
     missing = notation.missing if column.is_number else own.missing
     try:
@@ -293,6 +316,7 @@ def _converted(cells: Cells, column: ColumnSpec, notation: Notation, strict: boo
 
 
 def _is_read_by_labels(cells: Cells, column: ColumnSpec, notation: Notation) -> bool:
+    """Return whether the column's values are its value labels, and not the codes that the file stores."""
     if not (labels := labels_of(cells, notation.own)):
         return False
     if notation.own.labels == "use":
@@ -315,8 +339,13 @@ def _loses_values(cells: Cells, column: ColumnSpec, notation: Notation, numbers:
     """
     for marker in notation.shared:
         with suppress(ValueError, CellError):  # The marker is a word, or is beyond the bounds.
-            if float(marker) == 0 or np.fmin.reduce(numbers) <= float(marker) <= np.fmax.reduce(numbers):
-                without = replace(notation, shared=[each for each in notation.shared if each != marker])
-                if np.isnan(_converted(cells, column, without, True)).sum() < np.isnan(numbers).sum():
-                    return True
+            value = float(marker)
+            may_be_real = value == 0 or np.fmin.reduce(numbers) <= value <= np.fmax.reduce(numbers)
+            if not may_be_real:
+                continue
+
+            without_marker = replace(notation, shared=[each for each in notation.shared if each != marker])
+            missing_without_marker = np.isnan(_converted(cells, column, without_marker, strict=True)).sum()
+            if missing_without_marker < np.isnan(numbers).sum():
+                return True
     return False

@@ -17,6 +17,9 @@ _RECORD = 80
 _NAME = 2 * _RECORD + 8
 """Where the name of a data set is, from the start of its first header."""
 
+_ROW_COUNT = slice(48, 63)
+"""Where version 8 has the number of rows, in the header before them."""
+
 _SHOWN_NAMES = 5
 
 
@@ -42,14 +45,15 @@ def check_end(content: bytes, row_bytes: int) -> None:
     starts = _headers(content, b"OBS     |OBSV8   ")
     if starts and row_bytes and not len(content) % _RECORD:
         header = content[starts[0] : starts[0] + _RECORD]
-        rows, rest = divmod(len(content) - starts[0] - _RECORD, row_bytes)
-        count = re.match(rb" *\d+", header[48:63]) if b"OBSV8" in header else None
-        is_padding = rest < _RECORD and not content[len(content) - rest :].strip(b" \0")
-        if is_padding and (count is None or rows >= int(count[0])):
+        rows, rest_bytes = divmod(len(content) - starts[0] - _RECORD, row_bytes)
+        count_match = re.match(rb" *\d+", header[_ROW_COUNT]) if b"OBSV8" in header else None
+        is_padding = rest_bytes < _RECORD and not content[len(content) - rest_bytes :].strip(b" \0")
+        if is_padding and (count_match is None or rows >= int(count_match[0])):
             return
     raise TableError("it is a SAS transport file that is cut off, or was changed in a transfer as text; copy it again")
 
 
 def _headers(content: bytes, kinds: bytes) -> list[int]:
+    """Return the offsets of the header records whose kind matches the regular expression `kinds`."""
     found = re.finditer(rb"HEADER RECORD\*{7}(?:%s)HEADER RECORD!{7}" % kinds, content)
     return [each.start() for each in found]

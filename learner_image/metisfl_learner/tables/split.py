@@ -49,8 +49,12 @@ class Split:
             # A table with few columns has many identical rows. Give each copy its own place, or all of them would land
             # on the same side.
             names += _copy_numbers(names) * _GOLDEN
+
+        # The top 53 bits, which a float64 holds exactly, give a place from 0 to 1.
         places = (names >> np.uint64(11)) / (1 << 53)
         held_out = (share.start <= places) & (places < share.end)
+
+        # Only rows that have all outcomes are trained on or tested.
         usable = np.arange(len(names))
         for name in table.outcomes:
             usable = usable[~is_missing(rows.columns[name][usable])]

@@ -76,6 +76,7 @@ class Splitting:
         ValueError."""
         if choice not in (None, _ALL, _HELD_OUT):
             raise ValueError(f"parameter {EVALUATE_ON} is '{choice}'; it must be {_ALL} or {_HELD_OUT}")
+
         if self.held_out_only:
             if share.divides and choice != _HELD_OUT:
                 warn(
@@ -85,12 +86,15 @@ class Splitting:
                     f"-p {EVALUATE_ON}={_ALL}",
                 )
             return share
+
         everything = Share(0, 1)
         if choice is not None:
             return everything if choice == _ALL else share
         if share.is_fold or not share.divides or self.by_position:
             return share
+
         path = os.path.normpath(source) if isinstance(source, str | os.PathLike) else ""
+        # Without a choice, use all rows if the site named the file itself, or if no learner trains on it.
         if path in map(os.path.normpath, self.site_parameters):
             warn(
                 "EvaluatorRows",

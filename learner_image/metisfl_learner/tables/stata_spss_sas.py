@@ -61,40 +61,43 @@ def read_package(content: bytes, package: Package, request: Request) -> Sheet:
     import pyreadstat
 
     def read(**options: Any) -> tuple[Any, Any]:
-        found: tuple[Any, Any] = getattr(pyreadstat, package.reader)(io.BytesIO(content), **options)
-        return found
+        frame_and_metadata: tuple[Any, Any] = getattr(pyreadstat, package.reader)(io.BytesIO(content), **options)
+        return frame_and_metadata
 
     with decoding(f"a {package.name} file, so it may be cut off or damaged"):
         is_transport = package.reader == "read_xport"
         if is_transport:
             sas_transport.check_members(content)
-        _, stored = read(metadataonly=True, encoding=_BYTES)
-        request.options.check_size((stored.number_rows or 0) * stored.number_columns * CELL_BYTES)
+        _, metadata = read(metadataonly=True, encoding=_BYTES)
+        request.options.check_size((metadata.number_rows or 0) * metadata.number_columns * CELL_BYTES)
         if is_transport:
-            sas_transport.check_end(content, sum(stored.variable_storage_width.values()))
-        if all(map(str.isascii, stored.column_names)):
-            request.check(stored.column_names)
+            sas_transport.check_end(content, sum(metadata.variable_storage_width.values()))
+        if all(map(str.isascii, metadata.column_names)):
+            request.check(metadata.column_names)
+
         try:
             sheet = _sheet(*read(encoding=request.options.encoding), request, str)
         except TableError:
             raise
         except Exception:  # noqa: BLE001 - one text or date fails the whole file, with errors of many types
             sheet = _read_leniently(read, request)
-    if len(sheet.rows) < (stored.number_rows or 0):
-        raise TableError(f"it is cut off after {len(sheet.rows)} of {stored.number_rows} rows; copy it again")
+    if len(sheet.rows) < (metadata.number_rows or 0):
+        raise TableError(f"it is cut off after {len(sheet.rows)} of {metadata.number_rows} rows; copy it again")
     return sheet
 
 
-def _sheet(frame: Any, stored: Any, request: Request, text_of: Callable[[str], str]) -> Sheet:
+def _sheet(frame: Any, metadata: Any, request: Request, text_of: Callable[[str], str]) -> Sheet:
     """Convert what pyreadstat has read to a sheet. `text_of` converts the headings and the labels."""
-    short = [name for name, kind in stored.readstat_variable_types.items() if kind == "float"]
-    frame = frame.astype({name: np.float32 for name in short if frame[name].dtype.kind == "f"})
+    float32_names = [name for name, kind in metadata.readstat_variable_types.items() if kind == "float"]
+    frame = frame.astype({name: np.float32 for name in float32_names if frame[name].dtype.kind == "f"})
     sheet = read_frame(frame.rename(columns=text_of), request)
+
+    # Add the value labels to each column.
     columns = []
     for name, cells in zip(frame.columns, sheet.columns, strict=True):
-        is_text = stored.readstat_variable_types[name] == "string"
+        is_text = metadata.readstat_variable_types[name] == "string"
         labels = {}
-        for code, label in stored.variable_value_labels.get(name, {}).items():
+        for code, label in metadata.variable_value_labels.get(name, {}).items():
             # The labels of Stata's missing values, such as .a, have letters as their codes.
             if isinstance(code, str) == is_text:
                 key = text_of(code) if is_text else code
@@ -109,31 +112,36 @@ def _read_leniently(read: _Read, request: Request) -> Sheet:
     Each text is decoded on its own, and columns with impossible dates stay numbers. Every column is kept, because a row
     of totals can have its label in any of them.
     """
-    frame, stored = read(encoding=_BYTES, disable_datetime_conversion=True)
+    frame, metadata = read(encoding=_BYTES, disable_datetime_conversion=True)
     encoding = request.options.encoding or _own_encoding(read)
-    others: list[str] = []
+    in_other_encoding: list[str] = []
 
     def text_of(text: str) -> str:
+        """Decode a text that was read as bytes. Adds the first that is not in `encoding` to `in_other_encoding`."""
         stored_bytes = text.encode(_BYTES)
-        found = decoded(stored_bytes, encoding)
-        if not others and found.encode(encoding, "replace") != stored_bytes and not text.isascii():
-            others.append(found)
-        return found
+        decoded_text = decoded(stored_bytes, encoding)
+        if not in_other_encoding and decoded_text.encode(encoding, "replace") != stored_bytes and not text.isascii():
+            in_other_encoding.append(decoded_text)
+        return decoded_text
 
-    texts = [name for name, kind in stored.readstat_variable_types.items() if kind == "string"]
-    for name in texts:
+    text_names = [name for name, kind in metadata.readstat_variable_types.items() if kind == "string"]
+    for name in text_names:
         frame[name] = frame[name].map(text_of, na_action="ignore")
-    numbers = [name for name in frame.columns if name not in texts]
-    converted = _with_dates(read, numbers)
+
+    numeric_names = [name for name in frame.columns if name not in text_names]
+    converted = _with_dates(read, numeric_names)
     for name, values in converted.items():
         frame[name] = values
-    sheet = _sheet(frame, stored, request, text_of)
-    if others:
+
+    sheet = _sheet(frame, metadata, request, text_of)
+    if in_other_encoding:
         request.log(f"texts that are not {encoding} are read as Windows-1252; {PREFIX}encoding names another encoding")
-    return replace(sheet, unreadable={text_of(name): IMPOSSIBLE_DATE for name in numbers if name not in converted})
+    unreadable = {text_of(name): IMPOSSIBLE_DATE for name in numeric_names if name not in converted}
+    return replace(sheet, unreadable=unreadable)
 
 
 def _own_encoding(read: _Read) -> str:
+    """Return the encoding that the file declares, or else UTF-8."""
     # This fails if a heading or a label is not in that encoding, or if Python does not know it.
     with suppress(Exception):
         return codecs.lookup(read(metadataonly=True)[1].file_encoding).name

@@ -56,6 +56,7 @@ def labelled_summary(labels: Mapping[int, str], numbers: Numbers, *, exact: bool
     """
     if not numbers or not labels:
         return None
+
     rows = list(labels)
     examples = np.ones(len(numbers[0]), np.bool_)
     examples[rows] = False
@@ -63,16 +64,18 @@ def labelled_summary(labels: Mapping[int, str], numbers: Numbers, *, exact: bool
     for place, row in enumerate(rows[:_CHECKED_ROWS]):
         if exact and sum(abs(values[row]) > 1 for values in numbers) < 2:
             continue
+
+        # A summary covers the rows since the previous label, those up to the next one, or all examples.
         above = slice(rows[place - 1] + 1 if place else 0, row)
         below = slice(row + 1, rows[place + 1] if place + 1 < len(rows) else None)
-        named = _statistics_named(labels[row])
-        fits = any(
-            _summarises(row, block, statistic, numbers) for statistic in named for block in (above, below, examples)
-        )
+        statistics = _statistics_named(labels[row])
+        blocks = (above, below, examples)
+        fits = any(_summarises(row, block, statistic, numbers) for statistic in statistics for block in blocks)
         # A total can also be a count, or be older than some of its rows.
-        is_total = np.sum in named and not exact
+        is_total = np.sum in statistics and not exact
         if fits or (is_total and (_summarises(row, examples, len, numbers) or _exceeds(row, examples, numbers))):
             confirmed.append(row)
+
     # Among many rows with such a word, a few agree by chance.
     return confirmed[0] if 2 * len(confirmed) >= min(len(rows), _CHECKED_ROWS) else None
 
@@ -84,7 +87,8 @@ def _statistics_named(label: str) -> list[Callable[[Any], Any]]:
 def unlabelled_total(numbers: Numbers) -> int | None:
     """Return a row that is the sum of all others in two columns or more. With one column, only the last row is
     considered."""
-    votes: dict[int, int] = {}
+    # For each row, count the columns in which it is the total. A total is half of its column's sum.
+    columns_by_row: dict[int, int] = {}
     for values in numbers:
         if len(values) <= _LEAST_SUMMED:
             return None
@@ -94,10 +98,11 @@ def unlabelled_total(numbers: Numbers) -> int | None:
             continue
         if np.count_nonzero(values > 0) > _LEAST_SUMMED and np.isclose(np.nansum(values), 2 * largest, rtol=1e-6):
             row = int(np.nanargmax(values))
-            votes[row] = votes.get(row, 0) + 1
-    for row, count in votes.items():
+            columns_by_row[row] = columns_by_row.get(row, 0) + 1
+
+    for row, column_count in columns_by_row.items():
         filled = sum(not np.isnan(values[row]) for values in numbers)
-        if count > 1 or (filled == 1 and row == len(numbers[0]) - 1):
+        if column_count > 1 or (filled == 1 and row == len(numbers[0]) - 1):
             return row
     return None
 
@@ -115,7 +120,8 @@ def _exceeds(row: int, examples: NDArray[np.bool_], numbers: Numbers) -> bool:
 
 def _summarises(row: int, block: Any, statistic: Callable[[Any], Any], numbers: Numbers) -> bool:
     """Return whether most numbers of the row are the statistic of the block, up to the digits that the row shows."""
-    agree = filled = 0
+    agreeing = 0
+    compared = 0
     for values in numbers:
         value = values[row]
         if not np.isfinite(value):
@@ -124,9 +130,11 @@ def _summarises(row: int, block: Any, statistic: Callable[[Any], Any], numbers: 
         others = others[np.isfinite(others)]
         if len(others) > 1 and others.min() == others.max() == value:
             continue  # A constant says nothing.
-        filled += 1
+
+        compared += 1
         if len(others) > 1:
             decimals = len(np.format_float_positional(value).partition(".")[2])
+            # Allow half a unit of the last digit. A whole number below 10 must be exact.
             rounding = 0.501 * 10.0**-decimals if decimals or abs(value) >= 10 else 0
-            agree += bool(abs(statistic(others) - value) <= rounding + 1e-9 * abs(value))
-    return 2 * agree > filled
+            agreeing += bool(abs(statistic(others) - value) <= rounding + 1e-9 * abs(value))
+    return 2 * agreeing > compared

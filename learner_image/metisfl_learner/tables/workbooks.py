@@ -61,32 +61,37 @@ def _chosen(heads: Mapping[str, Head], request: Request) -> str:
     scores = {title: best_match(head, request.headings)[1] for title, head in heads.items()}
     if not any(scores.values()):
         scores = {title: max(map(width, head), default=0) for title, head in heads.items()}
-    best = max(scores.values(), default=0)
-    if not best:
+    best_score = max(scores.values(), default=0)
+    if not best_score:
         raise TableError("it is empty")
+
     title, *others = sorted(scores, key=lambda each: -scores[each])
     advice = f"If both have rows of the table, put them in one sheet. Otherwise, name the right one in {PREFIX}sheet"
-    if others and scores[others[0]] == best:
+    if others and scores[others[0]] == best_score:
         raise TableError(f"sheets {shown(title)} and {shown(others[0])} fit equally. {advice}")
+
     # Sheets without headings cannot be told apart by them.
-    near = [each for each in others if 2 * scores[each] >= best or (request.options.names and scores[each])]
-    if near:
-        private = f"sheet {shown(title)} is read, and {', '.join(map(shown, near))} is not"
+    nearly_fitting = [
+        each for each in others if 2 * scores[each] >= best_score or (request.options.names and scores[each])
+    ]
+    if nearly_fitting:
+        private = f"sheet {shown(title)} is read, and {', '.join(map(shown, nearly_fitting))} is not"
         request.warn("SheetIgnored", f"another sheet nearly fits the table, and is not read. {advice}", private=private)
     return title
 
 
 def _body(worksheet: Any, skipped: int, headings: list[str]) -> Sheet:
+    """Read the rows below the first `skipped` ones, without those that are empty."""
     rows = []
-    numbers = []
+    row_numbers = []
     cells = worksheet.iter_rows(min_row=skipped + 1, max_col=len(headings), values_only=True)
     for number, row in enumerate(cells, skipped + 1):
         if number > _MAX_ROWS:
             raise TableError(f"it has more than the {_MAX_ROWS} rows that a sheet can have; save it as CSV")
         if row.count(None) < len(row):
             rows.append(row)
-            numbers.append(number)
+            row_numbers.append(number)
     columns = []
     for index in range(len(headings)):
         columns.append(Cells.of([row[index] for row in rows]))
-    return Sheet(headings, columns, np.array(numbers, np.intp), title=worksheet.title)
+    return Sheet(headings, columns, np.array(row_numbers, np.intp), title=worksheet.title)

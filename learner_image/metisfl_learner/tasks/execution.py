@@ -226,14 +226,17 @@ def prepare(
             threadpoolctl.threadpool_limits(limits=context.threads)
         weights = _call("initial_weights()", learner.initial_weights, learner)
         # An aggregator has no rows. Its learners report their persons.
-        ids = None if learner.framework == AGGREGATOR else context.person_ids
-        description = checks.describe(learner, weights, context.evaluator, ids)
-        protected = (transport.scheme.facts.masked or context.private_training) and not context.evaluator
+        person_ids = None if learner.framework == AGGREGATOR else context.person_ids
+        description = checks.describe(learner, weights, context.evaluator, person_ids)
+
+        # See `PreparedLearner.untrained`.
+        keeps_untrained = (transport.scheme.facts.masked or context.private_training) and not context.evaluator
         # An evaluator loads the decrypted versions, and the controller could make it a learner that trains.
-        protected |= transport.scheme.facts.encrypted
-        untrained = checks.copy_of("initial_weights()", weights) if protected else None
+        keeps_untrained |= transport.scheme.facts.encrypted
+        untrained = checks.copy_of("initial_weights()", weights) if keeps_untrained else None
         if first:
             _call("a first try with a few examples", documented(learner).check_one_batch, learner)
+
         prepared = PreparedLearner(
             learner=learner,
             context=context,
@@ -244,6 +247,7 @@ def prepare(
             examples=_describe_examples(learner, context) if first else LearnerExamples(),
         )
         compare_train_and_test(prepared.examples, context.warn)
+
         # Reading these properties raises now if a setting is invalid.
         _ = prepared.encoder, context.threads, context.cancel_seconds
         if first and context.private_metrics and description.test_examples and learner.framework != AGGREGATOR:
@@ -372,6 +376,7 @@ def histogram(prepared: PreparedLearner, task: pb.Task, model: Buffer, progress:
 
 
 def _evaluated(prepared: PreparedLearner, task: pb.Task, model: Buffer, progress: Progress | None) -> Evaluation:
+    """Call the learner's method for evaluating the model, and return its result after checking the type."""
     prepared.context.timeline.enter(task)
     _seed(prepared, task)
     members = documented(prepared.learner)
@@ -410,6 +415,7 @@ def fit(
     training = replace(_training(prepared, task, progress), privacy=privacy, usage=usage)
     if control is not None:
         training = replace(training, correction=control.correction(received.variate))
+
     _seed(prepared, task)
     members = documented(prepared.learner)
     started = clock()
@@ -417,18 +423,22 @@ def fit(
         outcome = _call(
             "train()", lambda: members.train_without_copy(prepared.weights(model), observed), prepared.learner
         )
+
     checks.require_type("train()", outcome, TrainingResult)
     report = checks.training_report(outcome, training, clock() - started)
     if prepared.learner.framework != AGGREGATOR:  # Its parameters are for the learners behind it.
         prepared.parameter_check.after_training()
     if prepared.trained_examples is not None:
         prepared.trained_examples.save()
+
     trained = prepared.pack("train()", outcome.weights, allocate(prepared.layout.nbytes))
     if prepared.context.private_training:
         private_results.check(prepared.layout, privacy, outcome, prepared.weights(model), prepared.weights(trained))
         private_results.restrict(report, training, outcome)
     if privacy is None or privacy.shared is None:
         return Trained(trained, report)
+
+    # With shared noise, the update is this learner's share of one step.
     share = Share.of(privacy, prepared.layout, prepared.description.unsent.ties)
     report.step_size = privacy.shared.step_size(privacy.clip_norm)
     # The mean of such models, weighted by the examples, is the step of all learners.
@@ -505,6 +515,7 @@ def _training(prepared: PreparedLearner, task: pb.Task, progress: Progress) -> T
 
 
 def _call(source: str, call: Callable[[], T], learner: Learner | None = None) -> T:
+    """Call the learner's code, and raise its errors as LearnerError. `source` names the call in messages."""
     try:
         return call()
     except (TaskCancelled, LearnerError):

@@ -44,6 +44,7 @@ class Share:
                 f"task.privacy.submit() needs a sum for exactly the trainable tensors that are sent, without the "
                 f"second names of tied tensors; check '{min(differing)}'"
             )
+
         integers = {}
         norm = 0.0
         largest_penalty = 0.0
@@ -55,15 +56,17 @@ class Share:
                 values = values + penalty
                 largest_penalty = max(largest_penalty, np.abs(penalty).max(initial=0))
             integers[name] = privacy.shared.share(values, privacy.noise_multiplier)
+
         if not privacy.could_be_clipped(norm):
             raise LearnerError(
                 "task.privacy.submit() got a larger sum than clipped gradients can have, so ε would be too low and it "
                 "is not sent; pass the result of task.privacy.clipped_sum(), which is in multiples of clip_norm, and "
                 "pass regularisers such as weight decay as `penalty`"
             )
+
         # With new noise under its second name, a tied tensor would be released twice.
-        named = {each.name: integers[ties.get(each.name, each.name)] for each in trained}
-        return cls(privacy.shared, named, largest_penalty)
+        with_ties = {each.name: integers[ties.get(each.name, each.name)] for each in trained}
+        return cls(privacy.shared, with_ties, largest_penalty)
 
     def apply(self, layout: Layout, model: Buffer, factor: float) -> None:
         """Add `factor` times the integers to a model."""
@@ -94,9 +97,11 @@ class Share:
         """Return a pair of positions in the layout for each tied tensor: its own, and that of the first tensor with the
         same integers.
         """
-        own = {at: id(self.integers[each.name]) for at, each in enumerate(layout.tensors) if each.name in self.integers}
-        first = {key: at for at, key in reversed(own.items())}
-        return [(at, first[key]) for at, key in own.items() if first[key] != at]
+        id_by_position = {
+            at: id(self.integers[each.name]) for at, each in enumerate(layout.tensors) if each.name in self.integers
+        }
+        first_by_id = {array_id: at for at, array_id in reversed(id_by_position.items())}
+        return [(at, first_by_id[array_id]) for at, array_id in id_by_position.items() if first_by_id[array_id] != at]
 
     def write(self, layout: Layout, segment: Segment, into: NDArray[np.uint32]) -> None:
         """Write the integers of a segment of trained tensors to `into`."""

@@ -84,19 +84,20 @@ def shared_examples(part: ExampleSet, whole: ExampleSet) -> int:
     that have a duplicate within it estimates how often that happens (the Good-Turing estimate). The observed share must
     exceed it by three standard errors and the tolerance.
     """
-    own = part.fingerprints
-    theirs = whole.fingerprints
-    count = int(np.isin(own, theirs).sum())
+    in_part = part.fingerprints
+    in_whole = whole.fingerprints
+    count = int(np.isin(in_part, in_whole).sum())
     if not count:
         return 0
-    if np.array_equal(own, theirs) and len(np.unique(own)) >= _MIN_DISTINCT:
+    if np.array_equal(in_part, in_whole) and len(np.unique(in_part)) >= _MIN_DISTINCT:
         return count
-    observed = count / len(own)
-    by_chance = max(_duplicated_share(own), _duplicated_share(theirs))
-    middle = (observed + by_chance) / 2
+
+    observed = count / len(in_part)
+    by_chance = max(_duplicated_share(in_part), _duplicated_share(in_whole))
+    mean_share = (observed + by_chance) / 2
     # Duplicates come in pairs, which doubles the variance of their share.
-    error = math.sqrt(middle * (1 - middle) * (1 / len(own) + 2 / len(theirs)))
-    return count if observed > by_chance + 3 * error + _TOLERATED_SHARE else 0
+    standard_error = math.sqrt(mean_share * (1 - mean_share) * (1 / len(in_part) + 2 / len(in_whole)))
+    return count if observed > by_chance + 3 * standard_error + _TOLERATED_SHARE else 0
 
 
 def _duplicated_share(fingerprints: Fingerprints) -> float:
@@ -128,11 +129,15 @@ def _is_another_split(examples: LearnerExamples, earlier: LearnerExamples) -> bo
         return True
     if _common_share(examples.test.fingerprints, earlier.test.fingerprints) > _RECOGNISED_SHARE:
         return False
+
+    # The fingerprints do not decide, so compare the numbers of examples.
     growth = examples.test.count - earlier.test.count
     has_same_total = growth == earlier.train.count - examples.train.count
     is_train_recognised = _common_share(examples.train.fingerprints, earlier.train.fingerprints) > _RECOGNISED_SHARE
     if has_same_total and growth > 0 and not is_train_recognised:
         return True
+
+    # The numbers do not decide either, so compare the trends.
     if not (examples.test.trends.size and earlier.test.trends.size):
         return False
     if _common_share(examples.test.trends, earlier.test.trends) > _TOLERATED_SHARE:

@@ -88,6 +88,8 @@ def _trends(read: Callable[[int], Any], positions: Sequence[int], at_each_end: i
         positions = [*positions[:at_each_end], *positions[-at_each_end:]]
     examples = [_numbers(read(position)) for position in positions]
     directions = [_directions(*pair) for pair in pairwise(examples)]
+
+    # The fewer values an example has, the more steps a window needs to have enough directions.
     width = max(1, min(map(len, examples)))
     steps = min(max(math.ceil(_DIRECTIONS / width), _MIN_STEPS), _MAX_STEPS)
     windows = (directions[start : start + steps] for start in range(len(directions) - steps + 1))
