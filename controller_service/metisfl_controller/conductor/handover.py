@@ -25,6 +25,7 @@ SLOWEST_BYTES_PER_SECOND = 125_000
 """The controller waits for BASE_SECONDS, and for the time that the files take at this rate."""
 
 _POLL_SECONDS = 0.05
+_READ_BYTES = 1 << 20
 
 
 @dataclass(eq=False)
@@ -81,12 +82,14 @@ class Handover:
             return
         for name in self.awaited:
             send(name, self.stop())
+
         size = sum(version.published.bytes for version in self.offered)
         deadline = time.monotonic() + BASE_SECONDS + size / SLOWEST_BYTES_PER_SECOND
         while self.awaited and not self._closed and time.monotonic() < deadline:  # noqa: ASYNC110 - leases also expire
             await asyncio.sleep(_POLL_SECONDS)
+
         departed = self.committed.members.departed
-        learners = [each for each in self.registry.learners.values() if each.id not in departed]
+        learners = [learner for learner in self.registry.learners.values() if learner.id not in departed]
         missing = sorted(learner.id for learner in learners if learner.wants_model and not learner.has_model)
         if missing:
             message = f"the final model has not reached {', '.join(missing)}: send them the file"
@@ -102,6 +105,8 @@ class Handover:
         version = next((each for each in self.offered if each.published.sha256 == sha256), None)
         if version is None:
             return None
+
+        # All sites share one download of a file. It is only opened again if that has failed.
         opening = self._downloads.get(sha256)
         if opening is None or (opening.done() and opening.exception()):
             opening = self._downloads[sha256] = asyncio.ensure_future(asyncio.to_thread(self._open, version))
@@ -117,7 +122,7 @@ class Handover:
             with source:
                 content = self.committed.allocate_mapped(nbytes)
                 offset = 0
-                while piece := source.read(1 << 20):
+                while piece := source.read(_READ_BYTES):
                     content.data[offset : offset + len(piece)] = piece
                     offset += len(piece)
         header = pb.DownloadHeader(sections=FrozenSection(nbytes).announce())

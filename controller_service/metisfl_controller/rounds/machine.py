@@ -162,6 +162,7 @@ class Machine:
         if self.started_at is not None and not idle:
             self.active_seconds += now - self._now
         self._now = now
+
         self._learners.selector.observe(event)
         self._learners.sites.observe(event)
         if self.phase is not Phase.ENDED:
@@ -273,6 +274,11 @@ class Machine:
             self._final.failed(task)
 
     def _out_of_budget(self, message: str) -> None:
+        """Handle a learner whose privacy budget is spent.
+
+        A round that a parent has requested fails, and so does a run without a trained version. Any other run ends with
+        its newest version.
+        """
         reason = RunReason.PRIVACY_BUDGET_SPENT
         if self.plan.on_request:
             if self.phase is Phase.TRAINING:
@@ -293,9 +299,9 @@ class Machine:
 
     def _advance(self) -> None:
         """Make all transitions that are possible now."""
-        before = None
-        while self.phase is not before:
-            before = self.phase
+        previous_phase = None
+        while self.phase is not previous_phase:
+            previous_phase = self.phase
             if self._next_plan is not None and self.phase in (Phase.GATHERING, Phase.BETWEEN):
                 self._adopt(self._next_plan)
             self._apply_evaluations()
@@ -323,6 +329,7 @@ class Machine:
         has_enough = bool(self._members) if self.plan.validating else self._gathering.done(self._now)
         if not has_enough or self._awaited_by_work:
             return
+
         if self.plan.initial_model_is_given:
             self.phase = Phase.INITIALISING
             self._out.append(m.AdoptGivenModel(by_number(self._members)[0]))
@@ -334,6 +341,7 @@ class Machine:
             )
 
     def _watch_initialisation(self) -> None:
+        """Go back to gathering if the run was stopped, or the initial model is no longer under way."""
         if self.plan.initial_model_is_given:
             return
         if self._stopped or not self._initial.under_way(self._now):
@@ -377,6 +385,7 @@ class Machine:
         has_learners = self._gathering.done(self._now) if self._returning else self._gathering.enough
         if not has_learners:
             return
+
         self._returning = False
         if self.started_at is None:
             self.started_at = self._now
@@ -385,6 +394,7 @@ class Machine:
         self._training.begin(version, self._early, self._now)
 
     def _by_budget(self, version: int) -> Conclusion | None:
+        """Return why the run ends if the privacy budget allows no round from this version, or else None."""
         if self._affords(self.plan, version):
             return None
         message = f"round {version + 1} would exceed the privacy budget"
@@ -394,6 +404,7 @@ class Machine:
         """Take the next step of the open round, unless the metrics of its base version or a limit end the run."""
         if self._judge(self._training.settled_evaluation(self._now, closing=False)):
             return
+
         ending = self._ending
         step = self._training.next_step(self._now, last=ending is not None)
         if isinstance(step, Close):
@@ -442,12 +453,17 @@ class Machine:
         return self.validation.present if self.plan.validating else self.ready
 
     def _watch_ready_learners(self) -> None:
+        """End the run if it needs learners now, and the termination policy finds that too few are present."""
         awaited = self._awaited_by_work
         present = self._members
         if self.phase is Phase.GATHERING and self._summing.present:
+            # Learners that take part in sums over their tables are present, although they are not ready yet.
             present = self._summing.present
-        watched = self.phase in _NEEDS_LEARNERS or awaited
-        if watched and (conclusion := self.termination.by_ready_learners(present, self._now, awaited)):
+
+        needs_learners = self.phase in _NEEDS_LEARNERS or bool(awaited)
+        if not needs_learners:
+            return
+        if conclusion := self.termination.by_ready_learners(present, self._now, awaited):
             self._end(conclusion)
 
     # ---- the end
@@ -467,16 +483,19 @@ class Machine:
         assert self.version is not None
         self._training.abandon(conclusion.message if conclusion else "the model is only evaluated")
         self.phase = Phase.EVALUATING
-        missing = None
+
+        # This stays None if the learners' metrics of the version are already known.
+        learners_evaluation = None
         if self.plan.trains_on_rounded:
-            missing = Evaluation(self.version)
+            learners_evaluation = Evaluation(self.version)
         elif not self._judging.knows(self.version):
-            missing = Evaluation(self.version, dict(self._early))
+            learners_evaluation = Evaluation(self.version, dict(self._early))
+
         plan = self._source.plan(self.plan, self._now)
         self._final = FinalEvaluation.begin(
             conclusion=conclusion,
             plan=plan,
-            evaluation=missing,
+            evaluation=learners_evaluation,
             learners=self._learners,
             evaluators=self.evaluators,
             version=self.version,
@@ -485,12 +504,15 @@ class Machine:
         )
 
     def _watch_final_evaluation(self) -> None:
+        """Once the evaluation is done, record its metrics. Then end the run, or wait for a parent's next request."""
         assert self._final is not None
         if not self._final.done(self._now):
             return
+
         part = self._final.learners_part
         if part is not None and (conclusion := self._judging.record(part.evaluation, conclusive=True)):
             self._final.conclusion = conclusion
+
         if self._source.ended():
             self._final = None
             self.phase = Phase.BETWEEN

@@ -65,6 +65,7 @@ class CodeCheck:
         warnings = self.committed.warnings
         latest = self.committed.latest
         version = 0 if latest is None else latest.version
+
         is_earlier_site = self._is_external(request.group) and not request.reads_source_partitions
         if is_earlier_site and partitions > 1 and self._may_divide_tables:
             if warnings.get(WarningReason.PARTITIONS_CHANGED, learner) is not None:
@@ -103,6 +104,7 @@ class CodeCheck:
                 "learner.sameCode is set, and this learner sends no digest of its code: that needs release 0.3.0 or "
                 "later, and an entrypoint in a Python file"
             )
+
         required = self._required(f"{request.group}-{request.ordinal}")
         if required in ("", request.code_sha256):
             return None
@@ -116,8 +118,11 @@ class CodeCheck:
         code may still change."""
         record = self.committed.code
         if self.committed.latest is not None:
-            return next((record.latest(entry.learner) for entry in record), self.expected)
-        return self.expected or next((entry.sha256 for entry in record if entry.learner != learner), "")
+            # The first learner in the record sets the standard, with its latest code.
+            latest_digests = (record.latest(entry.learner) for entry in record)
+            return next(latest_digests, self.expected)
+        digests_of_others = (entry.sha256 for entry in record if entry.learner != learner)
+        return self.expected or next(digests_of_others, "")
 
     def joined(self, learner: str, request: pb.JoinRequest) -> None:
         """Record the learner's code, and warn if it differs from the coordinator's, from that of other learners, or
@@ -137,6 +142,7 @@ class CodeCheck:
         latest = self.committed.latest
         first_round = 1 if latest is None else latest.version + 1
         record.add(LearnerCode(learner, first_round, request.code_sha256), replace=latest is None)
+
         # An edit of learner.sourceRef has one warning for all pods.
         replaced = warnings.get(WarningReason.CODE_CHANGED, "") is not None and not self._is_external(request.group)
         entries = record.of(learner)
@@ -151,20 +157,22 @@ class CodeCheck:
         previous code, or empty if it has had none."""
         record = self.committed.code
         warnings = self.committed.warnings
-        own = self._coordinators(sha256)
-        digests = {*record.digests, own or sha256}
+        coordinator_digest = self._coordinators(sha256)
+        digests = {*record.digests, coordinator_digest or sha256}
         if len(digests) == 1:
             warnings.withdraw(WarningReason.CODE_DIFFERS, "")
             return
+
         # An absent site may be about to approve the new code, and is compared when it returns. Without the
         # coordinator's code, absent sites are all that a new learner can be compared with.
-        counts_absent = not own and not before
+        counts_absent = not coordinator_digest and not before
         users: defaultdict[str, set[str]] = defaultdict(set)
         for name, digest in record.latest_of_all().items():
             if counts_absent or self.registry.is_present(name):
                 users[digest].add(name)
-        if own:
-            users[own].add(_COORDINATOR)
+        if coordinator_digest:
+            users[coordinator_digest].add(_COORDINATOR)
+
         if len(users) > 1:
             advice = "unless that is intended, let all sites join with the same files"
             warnings.add(WarningReason.CODE_DIFFERS, f"the code differs: {_described(users)}; {advice}")

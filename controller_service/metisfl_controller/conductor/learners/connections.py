@@ -33,6 +33,7 @@ from metisfl_controller.rounds import messages as m
 from metisfl_controller.state.committed import CommittedState
 from metisfl_controller.state.registry import Learner, Registry
 
+_MAX_FRAMEWORK_CHARACTERS = 63
 _ACTIVITIES = {
     pb.ACTIVITY_IDLE: "Idle",
     pb.ACTIVITY_DOWNLOADING: "Downloading",
@@ -123,6 +124,16 @@ class Connections:
         """Check that a learner supports what the federation needs, and give it a lease. Raises JoinRefusedError."""
         if request.only_to_leave:
             return self._lease_for(request)
+
+        self._refuse_if_unsuitable(request)
+        learner = self._lease_for(request)
+        adopt_key(request, self.committed)
+        _note_capabilities(learner, request)
+        self.log.info("joined", extra={"learner": learner.id, "framework": learner.framework})
+        return learner
+
+    def _refuse_if_unsuitable(self, request: pb.JoinRequest) -> None:
+        """Raise JoinRefusedError if a learner lacks a capability or the key, or is an aggregator and must not be."""
         missing = self.committed.transport.unsupported_by(request)
         if missing is not None:
             self.registry.refuse(
@@ -131,8 +142,10 @@ class Connections:
                 f"this federation sends models with {missing}, which this learner's release does not support: use a "
                 "learner image of the controller's release, or change spec.transport",
             )
+
         if request.framework == AGGREGATOR and self.no_aggregators is not None:
             self.registry.refuse(request.group, request.ordinal, self.no_aggregators)
+
         evaluates_only = request.group in self.registry.evaluators
         needs = [
             need
@@ -142,21 +155,11 @@ class Connections:
         message = refusal(needs, request.capabilities, "learner") or key_refusal(request, self.committed, self.registry)
         if message:
             self.registry.refuse(request.group, request.ordinal, message)
-        learner = self._lease_for(request)
-        adopt_key(request, self.committed)
-        learner.partial_models = PARTIAL_MODELS.number in request.capabilities
-        learner.attachments = ATTACHMENTS.number in request.capabilities
-        learner.column_sums = COLUMN_SUMS.number in request.capabilities
-        learner.rows_of_persons = ROWS_OF_PERSONS.number in request.capabilities
-        # An aggregator does not announce the releases of its learners.
-        learner.pooled_curves = POOLED_CURVES.number in request.capabilities and request.framework != AGGREGATOR
-        learner.stable_split = STABLE_SPLIT.number in request.capabilities
-        self.log.info("joined", extra={"learner": learner.id, "framework": learner.framework})
-        return learner
 
     def _lease_for(self, request: pb.JoinRequest) -> Learner:
         """Register a joining learner. If another process is connected as the same learner, end its stream."""
-        learner = self.registry.join(request.group, request.ordinal, request.framework[:63], self.clock())
+        framework = request.framework[:_MAX_FRAMEWORK_CHARACTERS]
+        learner = self.registry.join(request.group, request.ordinal, framework, self.clock())
         learner.wants_model = request.wants_model
         if self.is_connected(learner):
             self._end_stream(learner, StreamRefusedError(f"another process has joined as {learner.id}"))
@@ -182,21 +185,17 @@ class Connections:
             learner.departure = LearnerState.REFUSED
             self._mark_lost(learner, message)
             raise StreamRefusedError(message)
+
         if self.committed.layout is None and not self._is_model_chosen:
             self._agree_on_layout(learner)
-        if self.committed.layout is not None:
-            self._note_declared(learner)
-            if self._add_input_names(learner):
-                self._refuse_mismatched(other for other in self.registry.present() if other.evaluator)
-            # Share one object, because thousands of equal layouts would use more memory than the connections.
-            if not learner.own_names:
-                learner.layout = self.committed.layout
-                learner.unsent = self.committed.unsent
+        self._accept_model(learner)
+
         learner.train_examples = ready.train_examples
         learner.test_examples = ready.test_examples
         learner.ready = learner.has_been_ready = True
         learner.message = ""
         learner.unresponsive = False
+
         self._end_stream(learner, LeaseEndedError("another task stream was opened with this lease"))
         stream = self._streams[learner.id] = TaskStream(learner, outbox or asyncio.Queue())
         if learner.evaluator:
@@ -205,11 +204,26 @@ class Connections:
             "ready",
             extra={"learner": learner.id, "train": ready.train_examples, "test": ready.test_examples},
         )
+
         if self.committed.outcome is not None:
             stream.outbox.put_nowait(self.stop() if self.stop else stop_message(self.committed.outcome))
         else:
-            self.handle(_is_ready(learner, ready.running_task, ready.held_tasks))
+            self.handle(_ready_event(learner, ready.running_task, ready.held_tasks))
         return stream
+
+    def _accept_model(self, learner: Learner) -> None:
+        """Take note of a learner's model that matches the federation's. Does nothing until there is a layout."""
+        if self.committed.layout is None:
+            return
+        self._note_declared(learner)
+        has_added_names = self._add_input_names(learner)
+        if has_added_names:
+            self._refuse_mismatched(other for other in self.registry.present() if other.evaluator)
+
+        # Share one object, because thousands of equal layouts would use more memory than the connections.
+        if not learner.own_names:
+            learner.layout = self.committed.layout
+            learner.unsent = self.committed.unsent
 
     def _agree_on_layout(self, arriving: Learner) -> None:
         """Make learners agree on the layout of release 0.3, if some of them can only use that one.
@@ -220,14 +234,18 @@ class Connections:
         self._is_layout_offered |= arriving.offers_earlier_layout
         if not self._is_layout_offered:  # Comparing thousands of learners with each other would take long.
             return
-        others = [each for each in self.registry.present() if each.ready and each is not arriving]
+
+        others = [learner for learner in self.registry.present() if learner.ready and learner is not arriving]
         for other in others:
-            later, earlier = (arriving, other) if arriving.offers_earlier_layout else (other, arriving)
-            if later.offers_earlier_layout and not earlier.offers_earlier_layout and _is_same_model(later, earlier):
+            if arriving.offers_earlier_layout == other.offers_earlier_layout:
+                continue
+            newer = arriving if arriving.offers_earlier_layout else other
+            older = other if arriving.offers_earlier_layout else arriving
+            if _is_same_model(newer, older):
                 refused = StreamRefusedError(f"{_OTHER_LAYOUT}another learner declares that of release 0.3")
-                self._end_stream(later, refused)
-                self._end_lease(later, "", "Lost")
-                if later is arriving:
+                self._end_stream(newer, refused)
+                self._end_lease(newer, "", "Lost")
+                if newer is arriving:
                     raise refused
 
     # ---- connected learners
@@ -241,21 +259,23 @@ class Connections:
             return
         learner.activity = _ACTIVITIES.get(beat.activity, "Idle")
         learner.progress = min(1.0, max(0.0, beat.progress))
+
         was_unresponsive = learner.unresponsive
         learner.unresponsive = self._is_unresponsive(learner, beat)
         if learner.unresponsive:
             learner.activity = "Unresponsive"
             learner.progress = 0.0
+
         if learner.unresponsive and not was_unresponsive:
             learner.message = (
                 "its code is still running a cancelled task, see its log; it gets no tasks until that ends"
             )
             self.log.warning("unresponsive: %s", learner.message, extra={"learner": learner.id})
-            self.handle(_is_lost(learner))
+            self.handle(_lost_event(learner))
         elif was_unresponsive and not learner.unresponsive:
             learner.message = ""
             self.log.info("responds again", extra={"learner": learner.id})
-            self.handle(_is_ready(learner, beat.task_id if beat.activity in _WORK else ""))
+            self.handle(_ready_event(learner, beat.task_id if beat.activity in _WORK else ""))
         self._note_activity(learner, age)
 
     def _note_activity(self, learner: Learner, age: float = 0.0) -> None:
@@ -419,19 +439,24 @@ class Connections:
         learner.own_names = {}
         if layout.digest == expected.digest and not (unsent or own_unsent):
             return None
-        names = counterparts(own_unsent.names(layout), unsent.names(expected))
-        # The file of frozen tensors and the encryption of a swarm depend on the names.
-        if names and (unsent.frozen or self.committed.transport.scheme.facts.learners_merge):
-            own, wanted = min(names.items())
-            return f"this learner has tensor '{own}' for the federation's '{wanted}'; {_WRAPPERS_REMEDY}"
-        if names:
-            learner.own_names = {wanted: own for own, wanted in names.items()}
-            ties = {names.get(name, name): names.get(first, first) for name, first in own_unsent.ties.items()}
-            layout = renamed(layout, names)
+
+        # Wrappers such as torch.compile rename tensors. This maps the learner's names to the federation's.
+        renames = counterparts(own_unsent.names(layout), unsent.names(expected))
+        if renames:
+            # The file of frozen tensors and the encryption of a swarm depend on the names.
+            if unsent.frozen or self.committed.transport.scheme.facts.learners_merge:
+                own_name, wanted_name = min(renames.items())
+                return f"this learner has tensor '{own_name}' for the federation's '{wanted_name}'; {_WRAPPERS_REMEDY}"
+            learner.own_names = {wanted_name: own_name for own_name, wanted_name in renames.items()}
+            ties = {renames.get(name, name): renames.get(tied_to, tied_to) for name, tied_to in own_unsent.ties.items()}
+            layout = renamed(layout, renames)
             own_unsent = replace(own_unsent, ties=ties)
+
         differences = unsent.difference(own_unsent) or expected.difference(layout)
         if not differences:
             return None
+
+        # Add a remedy if the differences look like those that an earlier release causes.
         if learner.framework == "flower" and _only_flags_differ(expected, layout):
             differences = [differences[0], _BUFFERS_REMEDY]
         elif learner.framework in _USE_TORCH and _sizes(layout, own_unsent) == _sizes(expected, unsent):
@@ -453,7 +478,7 @@ class Connections:
         self.registry.end(learner, message, activity)
         self._note_activity(learner)
         self._end_stream(learner, LeaseEndedError(message))
-        self.handle(_is_lost(learner))
+        self.handle(_lost_event(learner))
 
     def _end_stream(self, learner: Learner, why: Exception) -> None:
         if (stream := self._remove_stream(learner)) is not None:
@@ -462,6 +487,17 @@ class Connections:
     def _remove_stream(self, learner: Learner) -> TaskStream | None:
         self._evaluators.discard(learner.id)
         return self._streams.pop(learner.id, None)
+
+
+def _note_capabilities(learner: Learner, request: pb.JoinRequest) -> None:
+    """Record in `learner` which optional features its release supports."""
+    learner.partial_models = PARTIAL_MODELS.number in request.capabilities
+    learner.attachments = ATTACHMENTS.number in request.capabilities
+    learner.column_sums = COLUMN_SUMS.number in request.capabilities
+    learner.rows_of_persons = ROWS_OF_PERSONS.number in request.capabilities
+    # An aggregator does not announce the releases of its learners.
+    learner.pooled_curves = POOLED_CURVES.number in request.capabilities and request.framework != AGGREGATOR
+    learner.stable_split = STABLE_SPLIT.number in request.capabilities
 
 
 def _only_flags_differ(one: Layout, other: Layout) -> bool:
@@ -486,16 +522,18 @@ def _sizes(layout: Layout, unsent: UnsentTensors) -> dict[str, tuple[str, tuple[
     tensors = list(layout.tensors)
     if unsent.frozen:
         tensors += unsent.frozen.layout.tensors
-    return {each.name: (each.dtype, each.shape) for each in tensors if each.name not in unsent.ties}
+    return {tensor.name: (tensor.dtype, tensor.shape) for tensor in tensors if tensor.name not in unsent.ties}
 
 
-def _is_ready(learner: Learner, running: str, held: Iterable[str] = ()) -> m.Event:
+def _ready_event(learner: Learner, running: str, held: Iterable[str] = ()) -> m.Event:
+    """Return the event that says that a learner or an evaluator is ready, with the tasks that it has."""
     if learner.evaluator:
         return m.EvaluatorReady(learner.id, running)
     return m.LearnerReady(learner.id, tuple(held), running, learner.train_examples)
 
 
-def _is_lost(learner: Learner) -> m.Event:
+def _lost_event(learner: Learner) -> m.Event:
+    """Return the event that says that a learner or an evaluator is lost."""
     return m.EvaluatorLost(learner.id) if learner.evaluator else m.LearnerLost(learner.id)
 
 

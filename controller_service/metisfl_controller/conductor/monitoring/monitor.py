@@ -99,11 +99,14 @@ class Monitor:
         for warning in warnings[:MAX_WARNINGS_PER_LEARNER]:
             if not (re.fullmatch(WARNING_REASON, warning.reason) and re.fullmatch(_MEMBER, warning.member)):
                 continue
+
+            # A warning about a round must not reveal who has taken part in it, if that is secret.
             subject = f"{learner}/{warning.member}" if warning.member else learner
             number = warning.round
             if self._hides_participants and number:
                 subject = ""
                 number = 0
+
             message = warning.message or _DEFAULT_MESSAGES.get(warning.reason, _NOT_SHARED)
             if warning.withdrawn:
                 self._withdraw(learner, warning, subject)
@@ -112,9 +115,10 @@ class Monitor:
             elif warning.reason == WarningReason.PARAMETER_NOT_READ:
                 held = m.Warn(WarningReason.PARAMETER_NOT_READ, message, subject, number)
                 self._unread_parameters.report(learner, warning.settings, held)
-            elif warning.reason != WarningReason.APP_SETTINGS_USED or replaces_written_value(
-                training, warning.settings
-            ):
+            elif warning.reason == WarningReason.APP_SETTINGS_USED:
+                if replaces_written_value(training, warning.settings):
+                    self._warnings.add(warning.reason, message, learner=subject, round=number)
+            else:
                 self._warnings.add(warning.reason, message, learner=subject, round=number)
 
     def _withdraw(self, learner: str, warning: pb.LearnerWarning, subject: str) -> None:
@@ -162,6 +166,7 @@ class Monitor:
         return latest.version + 1 if latest else 0
 
     def _left_out(self, learner: str, version: int, report: EvaluationReport, names: list[str], why: str) -> None:
+        """Warn that the federation's metrics `names` do not cover a learner's examples, if there are any."""
         if not names or not report.examples:
             return
         examples = f"its {report.examples} held-out examples"
@@ -177,9 +182,11 @@ class Monitor:
 
         It cannot if there is only one evaluator, and neither the best version nor termination depends on its metrics.
         """
-        users = (spec.evaluation.best, spec.termination.target_metric, spec.termination.plateau)
-        decide = any(each is not None and each.source is MetricSource.EVALUATORS for each in users)
-        if decide or self._registry.desired_evaluators > 1:
+        criteria = (spec.evaluation.best, spec.termination.target_metric, spec.termination.plateau)
+        evaluators_decide = any(
+            criterion is not None and criterion.source is MetricSource.EVALUATORS for criterion in criteria
+        )
+        if evaluators_decide or self._registry.desired_evaluators > 1:
             message = f"it was busy or not connected, and skipped versions up to {missed.last}; metrics, the best "
             message += "version and termination do not use its examples for those"
             self._warnings.add(WarningReason.VERSIONS_SKIPPED, message, learner=missed.evaluator, round=missed.last)
@@ -220,18 +227,26 @@ class Monitor:
             away = learner is not None and (learner.unresponsive or not learner.ready)
             if not away:
                 del self._lost[name]
-            missed = (away or name in commit.lost) and name not in commit.contributors
-            if away and self._hides_participants:
-                self.warn(m.Warn(WarningReason.LEARNER_LOST, "training went on without a lost learner"))
-            elif missed and not self._hides_participants and name in self._committed.contributions:
+
+            if self._hides_participants:
+                if away:
+                    self.warn(m.Warn(WarningReason.LEARNER_LOST, "training went on without a lost learner"))
+                continue
+
+            missed_round = (away or name in commit.lost) and name not in commit.contributors
+            if missed_round and name in self._committed.contributions:
                 message = f"training went on without it: {why or 'its connection was lost'}"
                 self.warn(m.Warn(WarningReason.LEARNER_LOST, message, name, commit.number))
 
     def evaluated(self, known: m.RecordMetrics, target: Target | None) -> None:
+        """Warn of gaps in a version's metrics, and of a target that the untrained model has already reached."""
         self._check_coverage(known)
         self._check_sums(known)
         self._check_noise(known)
-        if known.version > 0 or not known.conclusive or target is None or target.source is not known.source:
+
+        if known.version > 0 or not known.conclusive:
+            return
+        if target is None or target.source is not known.source:
             return
         if target.metric in known.means and target.met_by(known.means[target.metric].value):
             self._warnings.add(
@@ -245,12 +260,15 @@ class Monitor:
         which ones are undefined."""
         names = {name for report in known.reports.values() for name in report.metrics} - {AT_MOST}
         for learner, report in known.reports.items():
+            has_all_metrics = names <= report.metrics.keys()
             # An aggregator whose group has no held-out examples reports one example and no metrics.
-            if not names <= report.metrics.keys() and (report.metrics or report.examples > 1):
+            has_evaluated = bool(report.metrics) or report.examples > 1
+            if has_evaluated and not has_all_metrics:
                 missing = sorted(names.difference(report.metrics, report.sums, report.undefined))
                 self._left_out(learner, known.version, report, missing, "undefined, withheld or not reported")
 
     def _check_sums(self, known: m.RecordMetrics) -> None:
+        """Warn of pooled metrics for which a learner sent no sums, or whose sums cannot be added up."""
         reason = WarningReason.POOLED_METRICS_INCOMPLETE
         reports = {learner: report for learner, report in known.reports.items() if report.examples > 0}
         pooled = {name for report in reports.values() for name in report.sums}
@@ -258,6 +276,7 @@ class Monitor:
             if missing := sorted(pooled - report.sums.keys()):
                 message = f"its examples are not in {', '.join(missing)}: it sent no sums for them"
                 self._warnings.add(reason, message, learner=learner, round=known.version)
+
         if unequal := sorted(pooled - totals(reports.values()).keys()):
             message = f"{', '.join(unequal)} cannot be computed: learners have different numbers of classes or outputs"
             self._warnings.add(reason, message, round=known.version)
@@ -294,9 +313,12 @@ class Monitor:
         """
         registry = self._registry
         joined = {
-            name for name, each in registry.learners.items() if self._asynchronous or each.message or each.failure
+            name
+            for name, learner in registry.learners.items()
+            if self._asynchronous or learner.message or learner.failure
         }
-        names = {*self._committed.learners, *joined, *(registry.refusals.keys() - registry.learners.keys())}
+        never_admitted = registry.refusals.keys() - registry.learners.keys()
+        names = {*self._committed.learners, *joined, *never_admitted}
         return {name for name in names if group_of(name) not in registry.evaluators}
 
     def _check_contribution(self, learner: str) -> None:
@@ -311,6 +333,7 @@ class Monitor:
             )
 
     def _cause(self, name: str) -> str:
+        """Return the most specific known reason why no update of a learner is in the model."""
         for reason in (WarningReason.UPDATE_REFUSED, WarningReason.TASK_FAILED):
             if warning := self._warnings.get(reason, name):
                 return warning.message

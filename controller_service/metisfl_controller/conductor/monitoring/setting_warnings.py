@@ -56,18 +56,24 @@ class UnreadParameters:
         """Update the federation's list. `trained`: the learners that have contributed, and so could have reported."""
         if not self._reports:
             return
+
+        # A learner's warning is shown unless others read all of its unread parameters, with the same values.
         read = self._read_parameters(trained)
         shown = {}
         for name, report in self._reports.items():
             learner = self._registry.learners.get(name)
             if learner is None or learner.evaluator:
                 continue  # An evaluator also gets the parameters for training.
-            by_others = {each for each in report.unread if (each, learner.parameters.get(each)) in read}
-            if by_others == report.unread:
+            read_by_others = {
+                parameter for parameter in report.unread if (parameter, learner.parameters.get(parameter)) in read
+            }
+            if read_by_others == report.unread:
                 continue
-            remark = f"; other learners may need {', '.join(sorted(by_others))}" if by_others else ""
+            remark = f"; other learners may need {', '.join(sorted(read_by_others))}" if read_by_others else ""
             shown[report.warning.learner] = replace(report.warning, message=report.warning.message + remark)
-        for subject in {report.warning.learner for report in self._reports.values()} - shown.keys():
+
+        subjects = {report.warning.learner for report in self._reports.values()}
+        for subject in subjects - shown.keys():
             self._warnings.withdraw(WarningReason.PARAMETER_NOT_READ, subject)
         for warning in shown.values():
             self._warnings.add(warning.reason, warning.message, learner=warning.learner, round=warning.round)
@@ -84,8 +90,10 @@ class UnreadParameters:
                 read.update((name, learner.parameters[name]) for name in learner.parameters.keys() - report.unread)
             elif learner.evaluator or learner.id in trained:
                 read.update(learner.parameters.items())
+
         # Rounds do not wait for evaluators to join.
-        for group in self._registry.evaluators - {learner.group for learner in self._registry.learners.values()}:
+        joined_groups = {learner.group for learner in self._registry.learners.values()}
+        for group in self._registry.evaluators - joined_groups:
             if self._registry.sizes[group]:
                 read.update(self._registry.parameters[group].items())
         return read

@@ -53,7 +53,13 @@ class SharedSteps:
         if key not in self._steps:
             self.planned_examples = examples()
             step = shared_step(spec, self.planned_examples, task.base_version + 1, spent.divergences, spent.order)
-            self._steps = {each: known for each, known in self._steps.items() if each[0] == task.base_version}
+
+            # Forget the steps of earlier rounds.
+            self._steps = {
+                (base_version, attempt): planned_step
+                for (base_version, attempt), planned_step in self._steps.items()
+                if base_version == task.base_version
+            }
             self._steps[key] = step
             self._count(step, 1)
         return self._steps[key]
@@ -67,6 +73,8 @@ class SharedSteps:
         if not self._steps:
             return
         *_, step = self._steps.values()
+
+        # Divergences add up over steps, so those of the first order suffice to count the steps.
         known_cost = self._cost.with_masks[0]
         step_cost = divergences(step.sampling_rate, step.noise_multiplier, 1)[0]
         if step_cost > 0:
@@ -75,6 +83,7 @@ class SharedSteps:
                 self._count(step, unknown_steps)
 
     def _count(self, step: SharedStep, times: float) -> None:
+        """Add the cost of taking a step so many `times`, with and without masks, and begin to store the total."""
         self._cost = cost = SharedCost(
             self._cost.with_masks + times * divergences(step.sampling_rate, step.noise_multiplier, 1),
             self._cost.without_masks + times * step.cost_without_masks,

@@ -58,11 +58,14 @@ class Spenders:
             self._interrupted.add(learner)
         if learner in self._known:
             return False
+
         # The learners of these groups keep their names, so their rows cannot return under another one.
-        named = {group.name for group in spec.learner_groups if not group.external}
-        is_late = self.has_begun and not self._groups <= named
+        internal_groups = {group.name for group in spec.learner_groups if not group.external}
+        knows_other_groups = not self._groups <= internal_groups
+        is_late = self.has_begun and knows_other_groups
         if is_late:
-            self._earlier_names[learner] = {name for name in self._known if group_of(name) not in named}
+            self._earlier_names[learner] = {name for name in self._known if group_of(name) not in internal_groups}
+
         if is_late or any(group.external for group in spec.training_groups):
             self._set(learner, Spender(is_late=is_late))
         return is_late
@@ -76,6 +79,7 @@ class Spenders:
         return learner in self._interrupted
 
     def reported(self, learner: str, epsilon: float) -> None:
+        """Record the ε that a learner has reported with an update, and that this training is now accounted for."""
         self._unreported[learner] = max(self._unreported[learner] - 1, 0)
         self._interrupted.discard(learner)
         for names in self._earlier_names.values():

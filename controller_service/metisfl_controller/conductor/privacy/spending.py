@@ -122,6 +122,7 @@ class PrivacyAccount:
             # A budget must also hold for code that takes its rows by context.partition from data that it finds itself.
             if have_moved or plan.moves(committed.learners, sources.plan):
                 self.cannot_know("rows have moved to learners whose budgets do not include what these rows have cost")
+
         await committed.save_warnings()
         if has_changed:
             await committed.in_store(lambda: committed.store.partitions.record(sources.plan, sources.division))
@@ -151,14 +152,19 @@ class PrivacyAccount:
 
     def evaluates(self, version: int, learner: str) -> None:
         """Count the cost of asking a learner for the metrics of this version."""
-        if self._spec is None or not (most := self._spec.private_evaluations):
+        if self._spec is None:
+            return
+        allowed_versions = self._spec.private_evaluations
+        if not allowed_versions:
             return
         if version not in self._evaluated:
             self._evaluated.add(version)
             self._show()
+
         # Each version counts once, and only a learner's own record keeps it from evaluating too many.
         is_repeated = version <= self._evaluated_before.get(learner, -1)
-        if self._spenders[learner].is_late and (is_repeated or self._holds_models or len(self._evaluated) > most):
+        may_exceed_budget = is_repeated or self._holds_models or len(self._evaluated) > allowed_versions
+        if self._spenders[learner].is_late and may_exceed_budget:
             self.cannot_know("if a learner that joined late had another name before, its held-out rows have paid twice")
 
     def warned(self, reasons: Collection[str]) -> None:
@@ -181,6 +187,7 @@ class PrivacyAccount:
             self.cannot_know(
                 "a learner that joined late may replace one that is gone, and has not reported its last training"
             )
+
         task.privacy.rounds = rounds
         task.privacy.reported_epsilon = self._spenders[learner].epsilon
         task.privacy.has_unreported = self._spenders.has_unreported(learner)
@@ -218,16 +225,23 @@ class PrivacyAccount:
                 self._background.start(self._committed.in_store(self._save))
 
     def plan_round(self, plan: Plan, version: int) -> bool:
-        """Whether the budget allows a round from this version. With unit Learner, this decides on its noise."""
+        """Return whether the budget allows a round from this version.
+
+        With unit Learner, this also chooses the round's noise, and keeps it for `charge_round`.
+        """
         if self._spec is None or plan.sampling_rate is None:
             return True
         rate = plan.sampling_rate
         population = sum((plan.group_sizes or {}).values())
         budget = Budget(float(self._spec.epsilon), float(self._spec.delta), self.spent.divergences, self.spent.order)
         try:
-            fixed = float(self._spec.noise_multiplier or 0)
-            noise = fixed or budget.noise_for(rate, 1, plan.max_rounds - version, plan.max_rounds)
-            self._planned = PlannedRound(noise, rate * population, budget.charged(rate, noise, 1))
+            noise = float(self._spec.noise_multiplier or 0)
+            if not noise:
+                remaining_rounds = plan.max_rounds - version
+                noise = budget.noise_for(rate, 1, remaining_rounds, plan.max_rounds)
+            self._planned = PlannedRound(
+                noise_multiplier=noise, expected_participants=rate * population, after=budget.charged(rate, noise, 1)
+            )
         except BudgetSpentError:
             return False
         return True

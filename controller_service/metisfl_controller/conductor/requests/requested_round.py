@@ -71,8 +71,10 @@ class RequestedRound:
         task.training.CopyFrom(TrainingSettings.of(self.asked).message())
         if self.asked.planned_rounds is not None:
             task.privacy.rounds = self.asked.planned_rounds
-            parents = np.frombuffer(bytes.fromhex(self.asked.divergences or ""), "<f8")
-            task.privacy.divergences[:] = map(max, zip_longest(task.privacy.divergences, parents, fillvalue=0.0))
+            # The parent sends its divergences as hexadecimal float64 values. For each order, the larger one counts.
+            parent_divergences = np.frombuffer(bytes.fromhex(self.asked.divergences or ""), "<f8")
+            pairs = zip_longest(task.privacy.divergences, parent_divergences, fillvalue=0.0)
+            task.privacy.divergences[:] = map(max, pairs)
 
     async def take_model(self, base_version: int, committed: CommittedState) -> Buffer:
         """Store the request with the version number that its model will get, and hand over the model.
@@ -122,7 +124,9 @@ class RequestedRound:
 def _evaluation(metrics: Mapping[str, Mean], totals: Mapping[str, Total]) -> EvaluationSummary:
     """Summarise a version's metrics. Pooled metrics are given as sums, and the others as means."""
     means = {name: mean for name, mean in metrics.items() if not mean.pooled}
-    examples = max(each.examples for some in (metrics, totals) for each in some.values())
+    example_counts = [mean.examples for mean in metrics.values()]
+    example_counts += [total.examples for total in totals.values()]
+    examples = max(example_counts)
     return EvaluationSummary(
         examples=examples,
         metrics=_values(means),
@@ -155,4 +159,5 @@ def _values(means: Mapping[str, Mean]) -> dict[str, float]:
 
 
 def _partial(means: Mapping[str, Mean | Total], examples: int) -> dict[str, int]:
+    """Return the number of examples of each metric that covers fewer than all `examples`."""
     return {name: mean.examples for name, mean in means.items() if mean.examples < examples}

@@ -83,14 +83,23 @@ class MaskedSummation(ClearSummation):
         return self._rule
 
     async def resume(self, progress: m.SummationEvent) -> None:
+        """Load the masked sum that an earlier controller has stored, so that its masks can still be removed.
+
+        A sum that was discarded needs nothing, because its round is repeated.
+        """
         if not isinstance(progress, masks.SumStored):
             return
+        masked = progress.masked
         committed = self._committed
-        content = await committed.in_store(lambda: committed.store.read_masked_sum(committed.allocate))
+        stored_sum = await committed.in_store(lambda: committed.store.read_masked_sum(committed.allocate))
+
+        # Begin the round again in the format of the sum's session, and put the stored sum in place of the empty one.
         await self._engine.begin(self._rule, self._versions.serving.base)
-        await self._expect(progress.masked.roster, progress.masked.shifts)
-        await self._engine.run(lambda: self._rule.take_sum(content))
-        self._versions.accepted.update(progress.masked.reports)
+        await self._expect(masked.roster, masked.shifts)
+        await self._engine.run(lambda: self._rule.take_sum(stored_sum))
+
+        # The commit needs the reports of the updates that are in the sum.
+        self._versions.accepted.update(masked.reports)
 
     async def begin(self) -> None:
         # Updates that an abandoned attempt had accepted are not in any version.
@@ -98,6 +107,7 @@ class MaskedSummation(ClearSummation):
         await self._committed.in_store(self._committed.store.discard_masked_sum)
 
     def execute(self, command: m.SummationCommand) -> None:
+        """Send a step of the protocol to a learner, or begin to store the sum. A new roster begins a new session."""
         if isinstance(command, masks.SendRoster) and command.roster is not self._roster:
             self._expect(command.roster, command.shifts)
         if isinstance(command, masks.LearnerStep):
@@ -108,12 +118,16 @@ class MaskedSummation(ClearSummation):
             raise TypeError(f"{type(command).__name__} is not a command for masked updates")
 
     def _expect(self, roster: Roster, shifts: Shifts) -> asyncio.Task[None]:
-        """Take uploads in the format of this session from now on. Those of earlier sessions no longer count."""
+        """Take uploads in the format of this session from now on. Those of earlier sessions no longer count.
+
+        Returns the background task that tells the rule about the format.
+        """
         committed = self._committed
         self._roster = roster
         assert committed.layout is not None
         packing = packing_of(committed.layout, shifts, roster.session)
-        if (sections := masked_sections(committed.layout, packing)) != committed.uploads:
+        sections = masked_sections(committed.layout, packing)
+        if sections != committed.uploads:
             committed.uploads = sections
         return self._background.start(self._versions.in_turn(lambda: self._rule.expect(packing)))
 
@@ -138,6 +152,7 @@ class MaskedSummation(ClearSummation):
         return None
 
     async def _store(self, masked: masks.MaskedSum) -> None:
+        """Write the round's masked sum to disk once all updates are in it, and report SumStored."""
         if self._shared is not None:
             masked = replace(masked, planned_examples=self._shared.planned_examples)
         content = await self._versions.after_all_folds(self._rule.masked_sum)
@@ -147,31 +162,38 @@ class MaskedSummation(ClearSummation):
     async def _remove_masks(self, command: masks.RemoveMasks) -> None:
         """Remove the masks from the round's sum. Raises SecureAggregationError."""
         masked = command.masked
-        remaining = await asyncio.to_thread(command.unmasking.masks)
+        remaining_masks = await asyncio.to_thread(command.unmasking.masks)
         for position in sorted(command.unmasking.wrong):
             learner = masked.tasks[position].learner
             message = "a wrong share was left out; check this learner"
             self._committed.warnings.add(
                 WarningReason.WRONG_SHARE, message, learner=learner, round=masked.commit.number
             )
+
         contributions = [
             Contribution(relative_weight(report.examples, masked.largest_examples), report.batches)
             for report in masked.reports.values()
         ]
         shared = shared_sum(masked.reports.values(), masked.planned_examples) if self._shared else None
-        await self._engine.run(lambda: self._rule.open(remaining, len(masked.roster.members), contributions, shared))
+        member_count = len(masked.roster.members)
+        await self._engine.run(lambda: self._rule.open(remaining_masks, member_count, contributions, shared))
         if shared is None:  # Otherwise, the noise of the sum suffices for each update, whatever its weight.
             self._warn_of_dominant_weight(masked, contributions)
+
+        # The size of this sum decides how the updates of the next round are packed.
         if self._packs:
             magnitudes = await self._engine.run(self._rule.magnitudes)
             shifts = shifts_after(magnitudes, len(contributions), self._room, exact=shared is not None)
             self._connections.handle(masks.SumMeasured(shifts))
 
     def _warn_of_dominant_weight(self, masked: masks.MaskedSum, contributions: Sequence[Contribution]) -> None:
+        """Warn if one learner has so much of the weight that the sum reveals most of its update."""
         # FedNova also divides updates by their steps, but that only makes their sizes comparable.
-        weights = [each.weight for each in contributions]
-        largest, learner = max(zip(weights, (task.learner for task in masked.reports), strict=True))
-        if (fraction := largest / sum(weights)) >= DOMINANT_FRACTION:
+        weights = [contribution.weight for contribution in contributions]
+        learners = [task.learner for task in masked.reports]
+        largest_weight, learner = max(zip(weights, learners, strict=True))
+        fraction = largest_weight / sum(weights)
+        if fraction >= DOMINANT_FRACTION:
             self._committed.warnings.add(
                 WarningReason.DOMINANT_WEIGHT,
                 f"this learner has {100 * fraction:.5g} % of the weight of the masked sum, so the sum reveals most of "

@@ -117,6 +117,7 @@ class Analyses(SumsHost[Asked]):
                 self._log.error("%s", failures[-1])
                 if not self.has_begun or self._missing:
                     break
+
         self._warn_of_problems()
         await self._committed.save_warnings()
         if failures:
@@ -133,16 +134,19 @@ class Analyses(SumsHost[Asked]):
 
     async def _analyse(self, position: int, entry: AnalysisSpec) -> None:
         """Compute the result of one analysis, and store it."""
-        knows_rules = CensusOf.knows_rules(await self._take_census(), len(self.rounds.sums[_CENSUS].contributors))
+        census = await self._take_census()
+        knows_rules = CensusOf.knows_rules(census, len(self.rounds.sums[_CENSUS].contributors))
         began = monotonic()
         min_sites = (self._plan().min_contributors or 1) if knows_rules else None
         study = list(self._entries.values())
         course = await asyncio.to_thread(
             Course, entry, self._table, masked=self._masked, min_sites=min_sites, study=study
         )
+
         result, steps = await self._take_steps(position, entry, course)
         result = self._with_sites(entry, result, await self._take_census())
         result = self._with_shared_problems(result)
+
         text = self._stored_result(entry, result)
         await self._committed.in_store(partial(self._stored.write, position, entry.name, result=text))
         self.document = AnalysesDocument({**self.document.root, entry.name: result})
@@ -161,12 +165,14 @@ class Analyses(SumsHost[Asked]):
                 # it is asked. After a crash, a built-in one may repeat a step, and arrives at the same question.
                 if entry.entrypoint is not None:
                     await storing
-                found = await asyncio.to_thread(course.after, step, await self._total(step))
+                total = await self._total(step)
+                step_or_result = await asyncio.to_thread(course.after, step, total)
             finally:
                 await storing
-            if not isinstance(found, Step):
-                return found, step.step
-            step = found
+
+            if not isinstance(step_or_result, Step):
+                return step_or_result, step.step
+            step = step_or_result
 
     def _with_shared_problems(self, result: AnalysisResult) -> AnalysisResult:
         """Return the result with the federation's warnings that concern all results."""
@@ -184,22 +190,27 @@ class Analyses(SumsHost[Asked]):
         """Return a result as JSON, with what it hides and later analyses need after a restart: coefficients for
         weights, or a curve."""
         text = result.model_dump_json(by_alias=True)
-        gives_weights = any(each.weights and each.weights.from_ == entry.name for each in self._entries.values())
+        study = list(self._entries.values())
+
+        gives_weights = any(other.weights and other.weights.from_ == entry.name for other in study)
         if gives_weights and isinstance(result, RegressionResult) and result.predictor:
             return json.dumps(json.loads(text) | {"predictor": result.predictor})
-        study = list(self._entries.values())
-        if isinstance(result, SurvivalResult) and entry in (
-            covering_curves(each, self._table, study) for each in study
-        ):
-            return json.dumps(json.loads(text) | {"pooledSurvival": result.pooled_survival})
+
+        if isinstance(result, SurvivalResult):
+            needed_curves = (covering_curves(other, self._table, study) for other in study)
+            if entry in needed_curves:
+                return json.dumps(json.loads(text) | {"pooledSurvival": result.pooled_survival})
         return text
 
     def _with_sites(self, entry: AnalysisSpec, result: AnalysisResult, census: Summands) -> AnalysisResult:
+        """Return the result with what the census says about excluded rows, and about the sites that it covers."""
         contributors = self.rounds.sums[_CENSUS].contributors
-        known = by_number(contributors & self._own_census.keys())
-        left_out = [name for name in known if not self._census.has_rows(self._own_census[name], entry)]
+        with_own_census = by_number(contributors & self._own_census.keys())
+        without_rows = [name for name in with_own_census if not self._census.has_rows(self._own_census[name], entry)]
+
         result = result.model_copy(update={"excluded": self._census.excluded(census, entry)})
-        return self._census.coverage(census, entry, len(contributors)).added_to(result, left_out)
+        coverage = self._census.coverage(census, entry, len(contributors))
+        return coverage.added_to(result, without_rows)
 
     async def _take_census(self) -> Summands:
         """Return the total of the census. Only the first call asks the learners. Raises SumError."""
@@ -216,12 +227,14 @@ class Analyses(SumsHost[Asked]):
         census = await self._take_census()
         self._step = step
         contributors = self.rounds.sums[_CENSUS].contributors
+
         if (minimum := self._plan().min_contributors) is not None:
             entry = self._entries[step.analysis]
             # An aggregator's parent counts the whole group as one site.
             judged = entry.entrypoint is None and MIN_SITES in step.arrays and not self._plan().on_request
             least = self._census.contributors(census, entry, minimum, judged=judged)
             step = step.model_copy(update={"contributors": least or len(contributors)})
+
         text = step.to_json()
         try:
             total = await self.rounds.total(text, step.shape, Quorum(contributors, len(contributors)))
@@ -236,6 +249,7 @@ class Analyses(SumsHost[Asked]):
         return self.rounds.sums[_CENSUS].contributors - self.rounds.present
 
     async def _save(self, question: str, stored: StoredSum) -> None:
+        """Store the census, with the warnings that follow from it. The totals of other questions are not stored."""
         if question == _CENSUS:
             self._warn_of_absent(WarningReason.ANALYSES_INCOMPLETE, "analyses", stored.contributors)
             self._warn_of_repeated_rows()
@@ -259,11 +273,14 @@ class Analyses(SumsHost[Asked]):
             )
 
     def _warn_of_problems(self) -> None:
-        named = []
+        """Add one warning that lists each result's own problems, if there are any."""
+        summaries = []
         for name, result in self.document.root.items():
             reasons = [problem.reason for problem in result.problems if problem.reason not in _OF_ALL_RESULTS]
             if reasons:
-                named.append(f"{name}: {', '.join(dict.fromkeys(reasons))}")
-        if named:
-            message = f"results must be read with care, and `metisfl results` says why: {'; '.join(named)}"
+                distinct_reasons = dict.fromkeys(reasons)
+                summaries.append(f"{name}: {', '.join(distinct_reasons)}")
+
+        if summaries:
+            message = f"results must be read with care, and `metisfl results` says why: {'; '.join(summaries)}"
             self._committed.warnings.add(WarningReason.ANALYSIS_PROBLEM, message)

@@ -34,21 +34,29 @@ class GivenPreparation:
         return self._committed.store.preparation
 
     async def settled(self) -> None:
+        """Wait until `read` has ended, with or without a preparation."""
         await self._settled.wait()
 
     async def read(self, given: Awaitable[BinaryIO | None] | None) -> None:
-        """Read the table's preparation from the newest stored version, or else from the `given` file."""
+        """Store the table's preparation, read from the newest stored version or else from the `given` model file.
+
+        Without either, nothing is stored. If the model is unusable, the state machine gets InitialModelUnusable.
+        In every case, the calls that wait in `settled` continue afterwards.
+        """
         committed = self._committed
         latest = committed.latest
         try:
             if latest is not None:
-                stored = await committed.in_store(lambda: read_preparation(committed.store.path(latest)))
-            elif given is not None and (file := await given) is not None:
-                header = await asyncio.to_thread(read_header, file)
-                stored = preparation_in(header.metadata or {})
+                # After a restart, the model is already in the state directory.
+                model_preparation = await committed.in_store(lambda: read_preparation(committed.store.path(latest)))
             else:
-                return
-            committed.store.preparation = Preparation.for_model(self._table, stored).to_json()
+                model_file = None if given is None else await given
+                if model_file is None:
+                    return
+                header = await asyncio.to_thread(read_header, model_file)
+                model_preparation = preparation_in(header.metadata or {})
+
+            committed.store.preparation = Preparation.for_model(self._table, model_preparation).to_json()
         except (ValueError, TypeError) as error:
             self._handle(m.InitialModelUnusable(f"the initial model cannot be evaluated: {error}"))
         finally:

@@ -85,7 +85,9 @@ class Statistics(SumsHost[Question]):
     def last_task(self) -> pb.SumTask | None:
         if (outcome := self._committed.outcome) is not None:
             return pb.SumTask(end=pb.SumsEnd(statistics=self._json, stop=stop_message(outcome).reason))
-        return pb.SumTask(end=pb.SumsEnd()) if self.for_join or not self.table.has_statistics else None
+        if self.for_join or not self.table.has_statistics:
+            return pb.SumTask(end=pb.SumsEnd())
+        return None
 
     async def start(self) -> None:
         """Load the statistics of an earlier controller, or begin to collect them. Raises StateError."""
@@ -114,23 +116,28 @@ class Statistics(SumsHost[Question]):
             if self._private is not None:
                 await self.commit(await self._private.collect(self._total))
                 return
+
+            # Each question depends on the answers to the earlier ones: moments, histograms, and then quantiles.
             totals = Moments().totals(table, await self._total(Moments()))
             # Learners of release 0.2 add their values to every column.
             totals = totals.with_at_least(self._plan().min_contributors or 0)
-            few = await self._values_of_few_sites()
+            rare_values = await self._values_of_few_sites()
             table = table.model_copy(update={"min_count": await self._least_rows(totals.rows)})
+
             histograms = Histograms.after(totals)
             cells = histograms.totals(await self._total(histograms)) if histograms.grids else {}
+
             search = QuantileSearch.after(histograms, cells, table.min_count)
             while (ranges := search.question) is not None:
                 search.add(ranges, await self._total(ranges))
+
             narrower = search.narrower(histograms)
-            narrow = cells_of(narrower, await self._total(narrower)) if narrower.grids else {}
+            narrow_cells = cells_of(narrower, await self._total(narrower)) if narrower.grids else {}
             excluded = Excluded().totals(self.table, await self._total(Excluded())) if recipe_of(table).where else []
         except SumError as error:
             self._fail(error)
         else:
-            document = statistics_of(table, totals, histograms, cells, search.shared, few, narrow)
+            document = statistics_of(table, totals, histograms, cells, search.shared, rare_values, narrow_cells)
             await self.commit(document.model_copy(update={"excluded": excluded}))
 
     async def _least_rows(self, rows: int) -> int:
@@ -191,25 +198,37 @@ class Statistics(SumsHost[Question]):
         """Return the sum of the learners' answers. With masks, columns that too few learners have are left out. Raises
         SumError."""
         async with self._summing:
-            quorum = NO_QUORUM
-            # With noise, every learner adds to every column, and whether it has values would be an exact answer.
-            minimum = self._plan().min_contributors
-            if not isinstance(question, PrivateQuestion) and minimum and (presence := await self._presence(minimum)):
-                found, counted = presence
-                enough = {name: count for name, count in found.items() if count >= minimum}
-                question = question.among(enough)
-                # Each learner that is lost may be one of the few that have a column.
-                may_be_lost = min(enough.values(), default=MAX_COUNT) - minimum
-                quorum = Quorum(counted, len(counted) - may_be_lost)
+            question, quorum = await self._without_rare_columns(question)
             try:
                 total = await self._sum(question, quorum)
             except UnknownQuestionError:
                 return Summands.zeros(question.shape(self.table))  # The quantiles remain estimates.
+
         reason = WarningReason.STATISTICS_INCOMPLETE
         if (what := _CONTENTS.get(question.kind)) and self._committed.warnings.get(reason, "") is None:
             self._warn_of_absent(reason, what, self.rounds.sums[question.to_json()].contributors)
         await self._committed.save_warnings()
         return total
+
+    async def _without_rare_columns(self, question: Question) -> tuple[Question, Quorum]:
+        """Restrict a question to the columns that enough learners have, and return it with the quorum for its sum.
+
+        The question stays as it is without masks, with noise, or if it is unknown who has which columns.
+        """
+        minimum = self._plan().min_contributors
+        # With noise, every learner adds to every column, and whether it has values would be an exact answer.
+        if isinstance(question, PrivateQuestion) or not minimum:
+            return question, NO_QUORUM
+        presence = await self._presence(minimum)
+        if presence is None:
+            return question, NO_QUORUM
+
+        learners_per_column, counted_learners = presence
+        common_columns = {name: count for name, count in learners_per_column.items() if count >= minimum}
+        restricted = question.among(common_columns)
+        # Each learner that is lost may be one of the few that have a column.
+        may_be_lost = min(common_columns.values(), default=MAX_COUNT) - minimum
+        return restricted, Quorum(counted_learners, len(counted_learners) - may_be_lost)
 
     async def _presence(self, minimum: int) -> tuple[dict[str, int], Set[str]] | None:
         """Return how many learners have each column, and which learners were counted, or None if that is unknown."""
@@ -217,19 +236,24 @@ class Statistics(SumsHost[Question]):
         text = question.to_json()
         with suppress(UnknownQuestionError):
             if not self.rounds.sums or text in self.rounds.sums:
-                return question.totals(self.table, await self._sum(question)), self.rounds.sums[text].contributors
+                total = await self._sum(question)
+                return question.totals(self.table, total), self.rounds.sums[text].contributors
+
         # Learners of release 0.2 cannot tell, but there may be enough others. The count must not change between sums.
         if not self.rounds.sums and len(self._upgraded.present) >= minimum:
             with suppress(SumError, TimeoutError):
                 async with asyncio.timeout(self._plan().round_deadline):
                     await self._upgraded.total(text, question.shape(self.table))
-        if (stored := self._upgraded.sums.get(text)) is None or stored.total is None:
+        stored = self._upgraded.sums.get(text)
+        if stored is None or stored.total is None:
             return None
-        found = question.totals(self.table, Summands.from_bytes(stored.total, question.shape(self.table)))
+
+        total_of_upgraded = Summands.from_bytes(stored.total, question.shape(self.table))
+        learners_per_column = question.totals(self.table, total_of_upgraded)
         # If only the upgraded learners left a column out, the sum would reveal the values of the others.
-        if any(0 < count < minimum for count in found.values()):
+        if any(0 < count < minimum for count in learners_per_column.values()):
             return None
-        return found, stored.contributors
+        return learners_per_column, stored.contributors
 
     def _plan_of_upgraded(self) -> Plan:
         plan = self._plan()
@@ -270,9 +294,11 @@ class Statistics(SumsHost[Question]):
         while self._requested:
             _, requested = self._requested.popitem()
             requested.cancel()
+
         self._warn_of_left_out(document)
         await self._committed.save_warnings()
         await self._committed.in_store(lambda: self._stored.commit(self._declaration, document.to_json()))
+
         replaces = self.document is not None
         self._use(document)
         self.rounds.sums = {}

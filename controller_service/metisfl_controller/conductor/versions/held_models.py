@@ -74,6 +74,8 @@ class HeldModels:
                 step = pb.HeldStep(before=previous.whole.step.after, after=checksum)
                 difference = HeldDownload(version, step, differences, (content, *control), self._packer)
                 return Held(held, self._whole(version, checksum, sections, held, *control), difference)
+
+        # There is no usable difference, so learners hold the version as it is.
         checksum = await asyncio.to_thread(_checksum, sections.model.layout, model)
         return Held(model, self._whole(version, checksum, sections, model, *control), None)
 
@@ -104,13 +106,23 @@ class HeldModels:
         Returns None if that model is no longer available, so that the learner has to train on the version itself.
         """
         whole = self._wholes.get(version)
-        differences = [each for each in self._differences if each.version <= version]
-        if whole is None and not (differences and differences[-1].version == version):
+        differences = [difference for difference in self._differences if difference.version <= version]
+        if whole is not None:
+            target = whole
+        elif differences and differences[-1].version == version:
+            target = differences[-1]
+        else:
             return None
-        target = differences[-1] if whole is None else whole
+
+        # A learner that is up to date gets an empty download.
         if checksum == target.step.after and not target.has_control:
             return HeldDownload(version, pb.HeldStep(before=checksum, after=checksum), None, (), None)
-        return next((each for each in reversed(differences) if each.step.before == checksum), whole)
+
+        # Prefer the newest difference that starts from the learner's model to the whole model.
+        for difference in reversed(differences):
+            if difference.step.before == checksum:
+                return difference
+        return whole
 
     def _whole(self, version: int, checksum: bytes, sections: Sections, *contents: Buffer) -> HeldDownload:
         return HeldDownload(version, pb.HeldStep(after=checksum), sections, contents, self._packer)
@@ -132,7 +144,9 @@ def _advance(
     after = allocate(encoding.layout.nbytes)
     checksum = Checksum()
     for encoded in encoding.segments:
-        new, old, out = (encoded.segment.of(each) for each in (model, before, after))
+        new = encoded.segment.of(model)
+        old = encoded.segment.of(before)
+        out = encoded.segment.of(after)
         section = content[encoded.offset : encoded.offset + encoded.nbytes]
         for start, stop in tiles(out.size, read=[new, old], written=[out, section]):
             if encoded.form is Form.INT4:
@@ -140,6 +154,8 @@ def _advance(
                 narrowing.to_int4(change, *planes_of(encoded, content, start, stop))
             else:
                 encoded.raw(content)[start:stop] = new[start:stop]
+
+            # Apply what was encoded, so that the result is exactly the model that learners will hold.
             add_range(encoded, content, before, after, start, stop)
             if encoded.differs and narrowing.first_not_finite(out[start:stop]) is not None:
                 return None

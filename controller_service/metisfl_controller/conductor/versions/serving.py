@@ -70,6 +70,7 @@ class Serving:
         sections = self.committed.download_of(version)
         transport = self.committed.transport
         encoding = sections.model
+
         # The previous base is no longer needed, because its round has closed.
         self.base = None
         content = model
@@ -81,11 +82,13 @@ class Serving:
         # form.
         if transport.updates and (flaw := await self.engine.flaw(encoding, content)):
             raise CodecError(_encoding_error(encoding, flaw))
+
         contents = (content,) if control is None else (content, control)
         travelling = GlobalModel(version, sections, contents, transport.packer, on_demand=transport.holds)
         if self.served.held is None or (self.on_request and not given):
             return Encoded(model, travelling)
-        return Encoded(model, travelling, await self.served.held.following(version, sections, *contents))
+        held = await self.served.held.following(version, sections, *contents)
+        return Encoded(model, travelling, held)
 
     def begin(self, stored: StoredVersion, version: Encoded, *, keep_base: bool) -> None:
         """Serve the version from now on. `keep_base`: keep the base even if learners upload whole models."""
@@ -107,6 +110,7 @@ class Serving:
             model = await self.committed.read_mapped(version)
             if model is None:
                 return None
+
             sections = self.committed.download_of(version)
             transport = self.committed.transport
             encoding = sections.model
@@ -115,6 +119,7 @@ class Serving:
                 content = await self.engine.run(
                     lambda: conversions.encode(encoding, model, self.committed.allocate_mapped(encoding.nbytes))
                 )
+
             contents = [content]
             if sections.control is not None:
                 # Learners do not train from older versions, but only evaluate them, which needs no control variate.

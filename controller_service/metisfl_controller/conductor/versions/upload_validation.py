@@ -76,6 +76,7 @@ class UploadValidator:
             # Its round has closed without it, and the round in which it counts has not begun yet.
             upload.slot.set_use(Use.PARKED)
             await self._phase_changed.wait()
+
         if not self.expects(task):
             self.uploads.drop(upload)
             return pb.OUTCOME_LATE, self.why_late(task)
@@ -83,14 +84,15 @@ class UploadValidator:
             self.reject(task, flaw)
             self.uploads.drop(upload)
             return pb.OUTCOME_REJECTED, flaw
+
         self.registry.learners[task.learner].delivers()
-        found = upload.report
-        self.metrics.undefined.inc(len(found.undefined_metrics))
-        report = self.accepted[task] = _training_report(found)
+        sent_report = upload.report
+        self.metrics.undefined.inc(len(sent_report.undefined_metrics))
+        report = self.accepted[task] = _training_report(sent_report)
         if task.kind is Kind.INITIALISE:
             self.handle(m.InitialModelVerified(task))
         else:
-            self.handle(m.UpdateVerified(task, report, tuple(found.undefined_metrics)))
+            self.handle(m.UpdateVerified(task, report, tuple(sent_report.undefined_metrics)))
         return pb.OUTCOME_ACCEPTED, ""
 
     async def _flaw(self, upload: Upload) -> str | None:

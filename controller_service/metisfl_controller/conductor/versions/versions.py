@@ -90,14 +90,20 @@ class Versions:
             model, unsent, skipped, names = await committed.in_store(
                 lambda: read_given_model(file, layout, unsent, ties, committed.allocate, committed.store.frozen)
             )
+
             if differences := names.difference(committed.input_names):
                 raise ValueError(f"the learners have other input names than the file: {'; '.join(differences)}")
             committed.input_names = names.extended_by(committed.input_names)
-            stored = preparation_in(read_header(file).metadata or {})
-            if stored and committed.store.preparation and (change := change_of(stored, committed.store.preparation)):
-                committed.warnings.add(WarningReason.SCALING_CHANGED, f"spec.initialModel {change}")
+
+            file_preparation = preparation_in(read_header(file).metadata or {})
+            if file_preparation and committed.store.preparation:
+                change = change_of(file_preparation, committed.store.preparation)
+                if change:
+                    committed.warnings.add(WarningReason.SCALING_CHANGED, f"spec.initialModel {change}")
             if skipped:
                 committed.warnings.add(WarningReason.TENSORS_SKIPPED, f"skipped in spec.initialModel: {skipped}")
+
+            # Reading the file may have changed what is known about the unsent tensors.
             committed.take_layout(layout, unsent)
             await self._commit_initial(layout, model, unsent, "")
         except ValueError as error:  # also CodecError and LayoutError
@@ -125,12 +131,14 @@ class Versions:
         assert rule is not None
         layout = committed.layout
         store = committed.store
+
         # Updates that an abandoned round had accepted are not in any version.
         self.accepted.clear()
         try:
             version = await self.serving.encode(number, model, rule.control(), given=True)
         except CodecError as error:
             return m.AggregationFailed(f"the given model: {error}")
+
         stored = await committed.in_store(lambda: store.write_model(number, layout, model, committed.input_names))
         record = RoundRecord(
             number=number,
@@ -195,6 +203,7 @@ class Versions:
         self._order.arrived(fold)
         if self.committed.weights.weighing.is_asynchronous:
             self._task_weights[str(fold.task)] = TaskWeight(fold.weight, fold.scale)
+
         folds = []
         async with self._turn:
             while following := self._order.next():

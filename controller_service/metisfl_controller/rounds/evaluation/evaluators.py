@@ -118,10 +118,13 @@ class Evaluators:
             task = TaskId.parse(running)
         except ValueError:
             return None
-        known = self._newest is not None and task.base_version <= self._newest
-        mine = self._learners.task(Kind.EVALUATE, task.base_version, name, 1)
-        same = (task.federation, task.kind, task.learner) == (mine.federation, mine.kind, mine.learner)
-        return task if known and same else None
+
+        is_known_version = self._newest is not None and task.base_version <= self._newest
+        expected = self._learners.task(Kind.EVALUATE, task.base_version, name, 1)
+        is_own_evaluation = (
+            task.federation == expected.federation and task.kind == expected.kind and task.learner == expected.learner
+        )
+        return task if is_known_version and is_own_evaluation else None
 
     def _committed(self, version: int) -> None:
         if self._first is None:
@@ -138,6 +141,7 @@ class Evaluators:
         was_requested = evaluator.task is not None and evaluator.task.base_version == version
         if version != self._newest and not was_requested:
             return
+
         if evaluator.reported is None or version > evaluator.reported:
             self._count(name, evaluator, version)
         self._reports.setdefault(version, {})[name] = report
@@ -180,9 +184,11 @@ class Evaluators:
         return True
 
     def _may_report(self, evaluator: Evaluator, version: int) -> bool:
+        """Return whether an evaluator is still working, or has neither reported this version nor been asked for it."""
         return evaluator.task is not None or version not in (evaluator.reported, evaluator.asked)
 
     def _publish_metrics(self, version: int) -> None:
+        """Emit a version's metrics so far. If no evaluator is working on it any more, keep them for `conclusive`."""
         reports = self._reports[version]
         conclusive = version not in self.versions
         means = combined_metrics(reports.values())

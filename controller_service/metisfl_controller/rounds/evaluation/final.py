@@ -35,9 +35,12 @@ class LearnersPart:
     def ask(self, learner: str) -> None:
         """Ask a learner to evaluate the version. After it has reconnected, it is asked again with the same task."""
         version = self.evaluation.version
-        asked = self._asked.get(learner)
-        self.learners.discard_others(str(asked) if asked else None, self.learners.take_reported(learner))
-        task = self._asked[learner] = asked or self.learners.task(Kind.EVALUATE, version, learner, 1)
+        earlier_task = self._asked.get(learner)
+        kept_id = str(earlier_task) if earlier_task else None
+        self.learners.discard_others(kept_id, self.learners.take_reported(learner))
+
+        task = earlier_task or self.learners.task(Kind.EVALUATE, version, learner, 1)
+        self._asked[learner] = task
         if learner not in self.evaluation.reports:
             self._outstanding.add(learner)
         self.learners.emit(Dispatch(task, version, evaluate=True, deadline=self.deadline_at, may_be_final=True))
@@ -77,8 +80,11 @@ class EvaluatorsPart:
     deadline_at: float
 
     def done(self, now: float) -> bool:
-        absent = now < self.complete_at and self.missing
-        return now >= self.deadline_at or not (absent or self.evaluators.still_expected(self.version))
+        """Whether no evaluator is left to wait for, or the time is over."""
+        if now >= self.deadline_at:
+            return True
+        waits_for_absent = now < self.complete_at and bool(self.missing)
+        return not waits_for_absent and not self.evaluators.still_expected(self.version)
 
     @property
     def missing(self) -> list[str]:

@@ -70,12 +70,13 @@ def totals(reports: Iterable[EvaluationReport]) -> dict[str, Total]:
             continue
         for name, sums in report.sums.items():
             parts_by_name.setdefault(name, []).append(Total(sums, _weight(report, name)))
-    found = {}
+
+    totals_by_name = {}
     for name, parts in parts_by_name.items():
         total = total_of(name, [part.sums for part in parts])
         if total is not None:
-            found[name] = Total(total, sum(part.examples for part in parts))
-    return found
+            totals_by_name[name] = Total(total, sum(part.examples for part in parts))
+    return totals_by_name
 
 
 def combined_metrics(reports: Collection[EvaluationReport]) -> dict[str, Mean]:
@@ -83,15 +84,18 @@ def combined_metrics(reports: Collection[EvaluationReport]) -> dict[str, Mean]:
 
     A metric for which any learner has sent sums is computed from their total. The others are weighted means.
     """
-    pooled = {name for report in reports for name in report.sums}
-    found = totals(reports)
-    values = values_of({name: total.sums for name, total in found.items()})
-    means = {name: mean for name, mean in weighted_means(reports).items() if name not in pooled}
-    means |= {name: Mean(value, found[name].examples, pooled=True) for name, value in values.items()}
-    if CALIBRATION in values and AT_MOST in means:
+    pooled_names = {name for report in reports for name in report.sums}
+    totals_by_name = totals(reports)
+    pooled_values = values_of({name: total.sums for name, total in totals_by_name.items()})
+
+    means = {name: mean for name, mean in weighted_means(reports).items() if name not in pooled_names}
+    means |= {name: Mean(value, totals_by_name[name].examples, pooled=True) for name, value in pooled_values.items()}
+
+    # If learners report bounds of their calibration errors, the federation's error is a bound, too.
+    if CALIBRATION in pooled_values and AT_MOST in means:
         means[AT_MOST] = _calibration_bound(reports)
         means[CALIBRATION] = replace(means[AT_MOST], pooled=True)  # An aggregator sends its sums instead.
-    return means | private_means(found)
+    return means | private_means(totals_by_name)
 
 
 def _calibration_bound(reports: Iterable[EvaluationReport]) -> Mean:
@@ -146,6 +150,7 @@ def weighted_means(reports: Iterable[EvaluationReport | TrainingReport]) -> dict
 
 
 def _weight(report: EvaluationReport | TrainingReport, name: str) -> int:
+    """Return the number of examples that a metric of the report covers."""
     return min(report.metric_examples.get(name, report.examples), report.examples)
 
 

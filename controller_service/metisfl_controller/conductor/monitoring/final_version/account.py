@@ -84,16 +84,19 @@ class Account:
         names = by_number(name for name, entry in self.entries.items() if entry.missing_examples)
         if not names or not self.examples:
             return ""
+
         names.sort(key=lambda name: self.entries[name].missing_examples, reverse=True)
         missing = sum(entry.missing_examples for entry in self.entries.values())
         whole = "training examples" if len(self.entries) == self.members else "known training examples"
         part = f"{100 * missing / self.examples:.3g} % of the {whole} ({missing:,} of {self.examples:,})"
+
         if self.departed.issuperset(names):
             advice = "further rounds cannot include a site that has left, unless it joins again"
         elif self.keeps_earlier_updates:
             advice = "check whether these learners are away or slow"
         else:
             advice = "to include them, continue the run for another round"
+
         if self.keeps_earlier_updates:
             return (
                 f"the final version {self.version} was made with little or no recent training on {part}, which are at "
@@ -127,6 +130,7 @@ def account_of(
     # A learner that was removed from the federation is listed as long as it is part of the model.
     names = [name for name in {*members.known, *weights.contributors} if plan.is_member(name) or shares.get(name)]
     turns = _Turns(plan, weights, shares, len(names), population)
+
     entries = {}
     for name in names:
         member = members.get(name)
@@ -137,6 +141,7 @@ def account_of(
         if member.is_aggregator:
             # An aggregator reports the examples of those of its learners that have delivered.
             examples = max(member.examples, most_examples.get(name, 0))
+
         missing = 0
         if is_left_out:
             missing = examples
@@ -148,6 +153,7 @@ def account_of(
             weight_share=shares.get(name, 0.0) if weights.weighing.is_known else None,
             last_version=contributor.last_version if contributor else None,
         )
+
     all_examples = sum(entry.examples for entry in entries.values())
     return Account(
         version=weights.newest.version,
@@ -190,16 +196,24 @@ class _Turns:
         self._underweight = _underweight(weights, shares) if plan.buffering is not None else set()
 
     def is_left_out(self, name: str, member: Member, contributor: Contributor | None) -> bool:
+        """Return whether a learner has missed its turn. `contributor` is None if it has never contributed.
+
+        A learner that was available, and that the selection has merely passed over, is not left out.
+        """
         was_available = name not in self._missed and not (member.is_away and self._stays)
         if self._selects and was_available:
             return False
         if contributor is None:
             return True
-        silence = self._version - contributor.last_version
+
+        silent_versions = self._version - contributor.last_version
         if self._blend is Blend.ROUND:
-            return name in self._missed or silence >= self._turn
-        usual_turn = max(self._turn, contributor.last_version / contributor.versions)
-        return silence > MISSED_TURNS * usual_turn or name in self._underweight
+            return name in self._missed or silent_versions >= self._turn
+
+        # Versions keep earlier updates, so a learner's silence is compared with its own pace.
+        versions_per_update = contributor.last_version / contributor.versions
+        usual_turn = max(self._turn, versions_per_update)
+        return silent_versions > MISSED_TURNS * usual_turn or name in self._underweight
 
 
 def _underweight(weights: ModelWeights, shares: Mapping[str, float]) -> set[str]:

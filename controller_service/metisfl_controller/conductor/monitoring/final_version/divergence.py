@@ -27,6 +27,9 @@ NEAR_START = 0.9
 COLLAPSE_WITHOUT_OVERFITTING = 1.5
 """The multiple of the lowest loss if the training loss has risen too."""
 
+_EXAMPLES_TOLERANCE = 0.1
+"""Two losses are comparable if their numbers of examples differ by at most this fraction."""
+
 _LOSS_ENDINGS = ("loss", "loss_epoch")
 """Lightning appends `_epoch` to the name of a metric that a module also logs at each step."""
 
@@ -64,30 +67,41 @@ def divergence(
     losses = {version: means[name] for version, means in metrics.items() if name in means and version <= final}
     if not losses:
         return ""
-    last = max(losses)
+    first_version = min(losses)
+    last_version = max(losses)
+    first_loss = losses[first_version].value
+    last_loss = losses[last_version].value
+
+    # A loss is comparable with the last one if it was measured on about the same examples.
+    last_examples = losses[last_version].examples
     comparable = {}
     for version, loss in losses.items():
-        if same_learners and math.isclose(loss.examples, losses[last].examples, rel_tol=0.1):
+        if same_learners and math.isclose(loss.examples, last_examples, rel_tol=_EXAMPLES_TOLERANCE):
             comparable[version] = loss.value
 
-    first = reference = min(losses)
-    start = losses[first].value
+    # A rising training loss rules out overfitting.
     collapse: float = COLLAPSE
     if training is not None and training.last > training.first:
-        if training.has_exploded(start) and losses[last].value > NEAR_START * start:
+        if training.has_exploded(first_loss) and last_loss > NEAR_START * first_loss:
             return f"the training loss has risen from {training.first:.3g} to {training.last:.3g}"
         collapse = COLLAPSE_WITHOUT_OVERFITTING
 
-    growth = GROWTH if first in comparable else GROWTH_ON_OTHER_EXAMPLES
-    limit = start + (growth - 1) * abs(start)  # A negative log-likelihood can be negative.
-    if first in comparable and min(comparable.values()) >= 0:
-        reference = min(comparable, key=comparable.__getitem__)
-        limit = min(limit, max(collapse * comparable[reference], NEAR_START * start))
-    if start == 0 or losses[last].value <= limit:
+    # The last loss may exceed the first one by the factor `growth`.
+    growth = GROWTH if first_version in comparable else GROWTH_ON_OTHER_EXAMPLES
+    limit = first_loss + (growth - 1) * abs(first_loss)  # A negative log-likelihood can be negative.
+    reference_version = first_version
+
+    # It must also not have collapsed from the lowest loss back to about the first one.
+    if first_version in comparable and min(comparable.values()) >= 0:
+        reference_version = min(comparable, key=comparable.__getitem__)
+        collapse_limit = max(collapse * comparable[reference_version], NEAR_START * first_loss)
+        limit = min(limit, collapse_limit)
+
+    if first_loss == 0 or last_loss <= limit:
         return ""
     return (
-        f"{name} has risen from {losses[reference].value:.3g} at version {reference} to {losses[last].value:.3g} at "
-        f"version {last}"
+        f"{name} has risen from {losses[reference_version].value:.3g} at version {reference_version} to "
+        f"{last_loss:.3g} at version {last_version}"
     )
 
 

@@ -68,6 +68,7 @@ class ClearAttempt:
     async def _ask(
         self, tasks: Mapping[str, pb.SumTask], seconds: float, accept: Callable[[str, pb.SumMessage], None]
     ) -> Set[str]:
+        """Send the tasks, pass the replies to `accept`, and return whose were accepted. Updates `problems`."""
         by_stream = {self._members[learner]: task for learner, task in tasks.items()}
         accepted, problems = await self._streams.ask(by_stream, seconds, accept)
         self.problems.update(problems)
@@ -110,6 +111,7 @@ class MaskedAttempt(ClearAttempt):
         exchange = self._exchange
         following = self.following
         if exchange.shares:
+            # The previous sum has exchanged the keys, so the question is sent together with the shares.
             tasks = {
                 learner: pb.SumTask(task_id=self._task_id, question=self._question, shares=exchange.shares_for(learner))
                 for learner in exchange.shares
@@ -142,10 +144,10 @@ class MaskedAttempt(ClearAttempt):
         following = self.following
         confirmations = dict[int, bytes]()
 
-        def with_contributors() -> dict[str, pb.SumTask]:
+        def contributor_tasks() -> dict[str, pb.SumTask]:
             signed = shares_message(confirmations).shares
-            named = pb.Contributors(positions=sorted(unmasking.contributors), confirmations=signed)
-            return {learner: self._task(contributors=named) for learner in self._contributors}
+            contributors = pb.Contributors(positions=sorted(unmasking.contributors), confirmations=signed)
+            return {learner: self._task(contributors=contributors) for learner in self._contributors}
 
         def confirm(learner: str, message: pb.SumMessage) -> None:
             confirmations[positions[learner]] = message.masking.confirmed
@@ -155,20 +157,27 @@ class MaskedAttempt(ClearAttempt):
             if following is not None and message.following.HasField("shares"):
                 following.add_shares(learner, message.following)
 
+        # Learners with identity keys first sign the list of contributors. Attestations replace missing signatures.
         if unmasking.roster.has_identities:
-            await self._ask(with_contributors(), STEP_SECONDS, confirm)
+            await self._ask(contributor_tasks(), STEP_SECONDS, confirm)
             confirmations = self._attestations | confirmations
-        tasks = with_contributors()
+
+        # Ask for the shares. If all members have announced keys for the following sum, its roster is sent along.
+        tasks = contributor_tasks()
         if following is not None and following.keys.keys() == self._members.keys():
             with suppress(ValueError):  # The following sum then has its own exchange, which says what is wrong.
                 for learner, roster in following.rosters().items():
                     tasks[learner].following.CopyFrom(pb.FollowingSum(task_id=following.task_id, roster=roster))
         await self._ask(tasks, STEP_SECONDS, answer)
+
+        # Masks are removed modulo 2**32, and the result is read as signed numbers.
         words = self._total.astype(np.uint32)
         await asyncio.to_thread(lambda: apply_masks(words, unmasking.masks()))
-        return Summands.of(words.view(np.int32).astype(np.int64), self._shape, len(self._contributors))
+        signed_total = words.view(np.int32).astype(np.int64)
+        return Summands.of(signed_total, self._shape, len(self._contributors))
 
     async def _exchange_keys(self) -> None:
+        """Send the question and collect the learners' keys. Then send the roster and collect their shares."""
         exchange = self._exchange
         await self._ask_question(lambda learner, message: exchange.add_keys(learner, message.masking))
         tasks = {learner: self._task(roster=roster) for learner, roster in exchange.rosters().items()}

@@ -52,6 +52,16 @@ def _patience(plan: Plan, missing: Set[str]) -> float:
     return MAX_ATTEMPTS * plan.round_deadline
 
 
+def _grace_seconds(plan: Plan, eligible: Set[str] | None, joined: Set[str], present: Set[str]) -> float:
+    """Return how long to wait for further learners once enough are present. If `eligible` is None, all may answer."""
+    expected = plan.expected_learners if eligible is None else len(eligible)
+    seconds = plan.gather_grace if len(present) < expected else 0.0
+    still_reading = joined - present
+    if still_reading:
+        return max(seconds, plan.round_deadline)
+    return seconds
+
+
 @dataclass(eq=False)
 class SumRounds:
     """Computes a federation's sums one at a time. Only the contributors of one sum take part in the next."""
@@ -108,6 +118,7 @@ class SumRounds:
         """
         if (stored := self.sums.get(question)) is not None and stored.total is not None:
             return Summands.from_bytes(stored.total, shape)
+
         for number in range(1, MAX_ATTEMPTS + 1):
             learners = await self._gather(question, quorum.least)
             if not all(map(knows, learners)):
@@ -159,6 +170,7 @@ class SumRounds:
             raise SumError(f"fewer than {quorum.least} of the learners whose columns were counted have contributed")
         if patient and attempt.lost_a_connection:
             raise SumError("a learner was lost")
+
         if isinstance(attempt, MaskedAttempt):
             await self._keep(question, StoredSum(contributors))
         total = await attempt.open()
@@ -175,11 +187,17 @@ class SumRounds:
         return None if earlier is None else earlier.contributors
 
     def _needed(self, question: str, least: int) -> int:
+        """Return how many learners must contribute to a sum. A repeated sum needs all of its earlier contributors.
+
+        `least` is the quorum's minimum, which applies from the second question on.
+        """
         if question in self.sums:
             return len(self.sums[question].contributors)
         eligible = self._eligible(question)
         needed = self.plan().min_learners
-        return needed if eligible is None else max(least, min(needed, len(eligible)))
+        if eligible is None:
+            return needed
+        return max(least, min(needed, len(eligible)))
 
     async def _gather(self, question: str, least: int) -> Set[str]:
         """Wait until enough learners are connected for a sum, and return them.
@@ -199,15 +217,12 @@ class SumRounds:
                 joined = joined & eligible
                 present = present & eligible
             self._missing = frozenset()
-            if len(present) >= self._needed(question, least) and not self._unjoined:
+
+            has_enough = len(present) >= self._needed(question, least) and not self._unjoined
+            if has_enough:
                 if enough_at is None:
                     enough_at = now
-                expected = plan.expected_learners if eligible is None else len(eligible)
-                patience = plan.gather_grace if len(present) < expected else 0.0
-                still_reading = joined - present
-                if still_reading:
-                    patience = max(patience, plan.round_deadline)
-                if now - enough_at >= patience:
+                if now - enough_at >= _grace_seconds(plan, eligible, joined, present):
                     return present
             elif eligible is not None and now - began > _patience(plan, eligible - present):
                 missing = ", ".join(by_number(eligible - present))
@@ -216,6 +231,7 @@ class SumRounds:
                 enough_at = None
                 if eligible is not None:
                     self._missing = eligible - present
+
             with suppress(TimeoutError):
                 async with asyncio.timeout(_POLL_SECONDS):
                     await self.streams.changed()

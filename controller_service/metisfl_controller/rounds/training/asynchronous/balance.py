@@ -80,15 +80,17 @@ class Balance:
         if member is not None and member.has_delivered:
             self._advance_clock()
             rounds = max(MIN_ROUNDS, self._clock - member.clock)
+
         self.release(learner)
         self._add(learner, _Member(weight, self._clock, now, has_delivered=True))
         # Members with an unknown weight are assumed to have the mean of the others.
-        total = self._weights * len(self._members) / self._known
+        total_weight = self._weights * len(self._members) / self._known
         if member is None:
-            self.release(learner)
-        return min(1.0, rounds * weight / total)
+            self.release(learner)  # Its update was not expected, so it is a member only for this step.
+        return min(1.0, rounds * weight / total_weight)
 
     def _advance_clock(self) -> None:
+        """Solve the second equation in the module's docstring for the clock."""
         mean_clock = self._weighted_clocks / self._weights
         squared_shares = self._squared_weights / self._weights**2
         self._clock = mean_clock + (1 + squared_shares) / 2
@@ -98,6 +100,7 @@ class Balance:
         self._count(member, 1)
 
     def _count(self, member: _Member, sign: int) -> None:
+        """Add a member to the running sums (`sign` 1), or take it out (-1). An unknown weight is not counted."""
         if member.weight:
             self._known += sign
             self._weights += sign * member.weight

@@ -155,12 +155,17 @@ class BufferTraining:
         self._begun = self._open = True
         self._restart_deadline(now)
         self._emit(m.BeginRound(version + 1))
+
+        # Learners that have connected before training began may hold tasks of an earlier controller.
         if not self._tracks_learners:
             self._tracks_learners = True
             for learner in by_number(self._learners.ready):
                 self._take_over_tasks(learner, now)
+
         self._drop_old()
-        self._stop_waiting(since=now - self._plan.max_attempts * self._plan.round_deadline)
+        longest_silence = self._plan.max_attempts * self._plan.round_deadline
+        self._stop_waiting(since=now - longest_silence)
+
         if self._plan.evaluates(version):
             self._evaluations.open(Evaluation(version, dict(reports)), now + self._plan.round_deadline)
         self._fold_waiting()
@@ -174,24 +179,31 @@ class BufferTraining:
             return Close()
         if last:
             return None
+
         ready = self._learners.ready.keys()
         all_failed = bool(ready) and ready <= self._failed.keys() and not any(map(self._is_busy, ready))
         if all_failed and self._newest == 0 and not self._arrivals.buffer:
             why = failures_in_words(self._failed)
             return GiveUp(RunReason.LEARNERS_FAILED, f"every learner failed before any update had arrived: {why}")
+
         if self.awaited:
             self._restart_deadline(now)
         elif now >= self._deadline_at or all_failed:
             if self._attempt >= self._plan.max_attempts:
                 return GiveUp(RunReason.NO_UPDATES, self._no_updates_message)
-            attempt = self._attempt + 1
-            self._restart_deadline(now)
-            self._attempt = attempt
+            next_attempt = self._attempt + 1
+            self._restart_deadline(now)  # This resets the attempt to 1.
+            self._attempt = next_attempt
+
+        self._give_work_to_idle(now)
+        return None
+
+    def _give_work_to_idle(self, now: float) -> None:
+        """Give a task to each ready learner that has none, unless its last task has failed."""
         for learner in by_number(self._maybe_idle):
-            if learner in ready and learner not in self._failed and not self._is_busy(learner):
+            if learner in self._learners.ready and learner not in self._failed and not self._is_busy(learner):
                 self._give_work(learner, now)
         self._maybe_idle.clear()
-        return None
 
     def commit(self) -> None:
         self._open = False
@@ -224,6 +236,7 @@ class BufferTraining:
         self._begun = self._open = False
 
     def _restart_deadline(self, now: float) -> None:
+        """Begin the deadline again with attempt 1, and let learners that have failed get tasks again."""
         self._waiting_since = now
         self._attempt = 1
         self._maybe_idle.update(self._failed)
@@ -246,14 +259,21 @@ class BufferTraining:
     # ---- what learners do
 
     def appeared(self, learner: str, now: float) -> bool:
-        """Take over the tasks of a learner that has become ready. A running task continues. A result that the learner
-        holds is requested if it can count."""
+        """Take over the tasks of a learner that has become ready, and return whether it has or will get a task.
+
+        A running task continues. A result that the learner holds is requested if it can count.
+        """
+        # Forget what was known about the learner, because the tasks that it has just reported replace that.
         for task in self._running.of(learner):
             self._running.discard(task)
         self._failed.pop(learner, None)
         self._lost_at.pop(learner, None)
-        self._evaluations.returned(learner, self._learners.ready[learner].running)
+
+        running_task_id = self._learners.ready[learner].running
+        self._evaluations.returned(learner, running_task_id)
         self._take_over_tasks(learner, now)
+
+        # While the buffer is open, `next_step` gives work to every idle learner.
         return self._open or self._is_busy(learner)
 
     def lost(self, learner: str) -> None:
@@ -268,12 +288,15 @@ class BufferTraining:
         """Do nothing, because no round waits for learners with this protocol."""
 
     def delivered(self, task: TaskId, report: TrainingReport, now: float) -> None:
+        """Queue an update with its step size, and add it to the buffer if that is open."""
         self._done(task)
         if task.base_version == self._evaluations.version:
             self._evaluations.stop_waiting_for(task.learner)  # A learner evaluates before it trains.
+
         weight = self._plan.weigh(report)
         step = self._balance.step(task.learner, weight, now)
         self._arrivals.add(Arrival(task, weight, report.batches, step))
+
         self._waiting_since = now
         self._attempt = 1
         if self._open:
@@ -300,6 +323,7 @@ class BufferTraining:
             self._emit(fold)
 
     def _expect_update(self, learner: str, now: float) -> None:
+        """Reserve a share of the step sizes for a learner, by the number of examples that it has announced."""
         announced = TrainingReport(examples=self._learners.selector.examples(learner))
         self._balance.expect(learner, self._plan.weigh(announced), now)
 
@@ -307,6 +331,7 @@ class BufferTraining:
         """Expect the results of the tasks that a learner has reported, and let it discard those that cannot count."""
         self._maybe_idle.add(learner)
         self._expect_update(learner, now)
+
         reported = self._learners.take_reported(learner)
         for task_id in reported.tasks:
             task = _parsed(task_id)
@@ -316,6 +341,7 @@ class BufferTraining:
                 reason = "its task is no longer needed" if task is None else self.why_late(task)
                 self._emit(m.Discard(learner, task_id, reason))
                 continue
+
             self._running.add(task)
             if task.base_version == self._newest:
                 self._attempts[learner] = max(self._attempts[learner], task.attempt)
@@ -323,10 +349,13 @@ class BufferTraining:
                 self._dispatch(task, resend=True)
 
     def _may_count(self, task: TaskId, learner: str) -> bool:
-        ours = task.learner == learner and self._learners.trains_from(task, task.base_version)
-        fits = task.base_version <= self._newest and 0 < task.attempt < _ATTEMPTS
-        awaited = map(update_key, self._running.of(learner))
-        return ours and fits and not self._arrivals.too_old(task) and update_key(task) not in awaited
+        """Return whether the result of a task that `learner` has reported could still count."""
+        is_own_training = task.learner == learner and self._learners.trains_from(task, task.base_version)
+        is_in_range = task.base_version <= self._newest and 0 < task.attempt < _ATTEMPTS
+        if not (is_own_training and is_in_range) or self._arrivals.too_old(task):
+            return False
+        expected_updates = map(update_key, self._running.of(learner))
+        return update_key(task) not in expected_updates
 
     def _drop_old(self) -> None:
         """End tasks from versions that are too old, because their results would not count, and drop results that have
@@ -354,7 +383,8 @@ class BufferTraining:
         they return with them.
         """
         self._balance.release_silent(since)
-        for learner in list(takewhile(lambda lost: self._lost_at[lost] < since, self._lost_at)):
+        long_lost = list(takewhile(lambda name: self._lost_at[name] < since, self._lost_at))
+        for learner in long_lost:
             del self._lost_at[learner]
             for task in self._running.of(learner):
                 self._running.discard(task)
@@ -364,10 +394,12 @@ class BufferTraining:
         self._maybe_idle.add(task.learner)
 
     def _give_work(self, learner: str, now: float) -> None:
+        """Ask an idle learner for its missing metrics of an earlier version, or else to train from the newest one."""
         self._expect_update(learner, now)
         if self._evaluations.lacks(learner) and self._evaluations.version != self._newest:
             self._evaluations.ask(learner, self._newest + 1)
             return
+
         self._attempts[learner] += 1
         task = self._learners.task(Kind.TRAIN, self._newest, learner, self._attempts[learner])
         self._running.add(task)

@@ -63,9 +63,10 @@ class KeyExchange:
         no roster may have one twice."""
         match message:
             case masks.KeysAnnounced(task, keys) if self.roster is None:
-                new = {keys.encryption_key, keys.mask_key} - self._announced
-                if len(new) == 2:
-                    self._announced |= new
+                new_keys = {keys.encryption_key, keys.mask_key} - self._announced
+                are_both_new = len(new_keys) == 2
+                if are_both_new:
+                    self._announced |= new_keys
                     self._keys[task] = keys
             case masks.SecretsShared(task, shares) if self.shared is None and task in self._positions:
                 self._shares.setdefault(self._positions[task], shares)
@@ -81,14 +82,15 @@ class KeyExchange:
         """Take the next step if possible. `at_work`: tasks whose results may still arrive."""
         overdue = now - self._step_at >= STEP_SECONDS
         if self.roster is None:
-            ready = at_work & self._keys.keys()
-            if len(ready) >= self._min_contributors and (overdue or ready == at_work):
-                self._fix_roster(ready)
+            with_keys = at_work & self._keys.keys()
+            if len(with_keys) >= self._min_contributors and (overdue or with_keys == at_work):
+                self._fix_roster(with_keys)
                 self._step_at = now
         elif self.shared is None:
-            ready = {task for task in at_work & self._positions.keys() if self._positions[task] in self._shares}
-            if overdue or ready == at_work & self._positions.keys():
-                self._end(ready)
+            in_roster = at_work & self._positions.keys()
+            with_shares = {task for task in in_roster if self._positions[task] in self._shares}
+            if overdue or with_shares == in_roster:
+                self._end(with_shares)
 
     def repeat(self, task: TaskId) -> None:
         """Send again what a learner may have missed while its connection was interrupted."""
@@ -104,7 +106,9 @@ class KeyExchange:
         """Whether the task's learner has done its part of a step that is not complete."""
         if self.shared is not None:
             return False
-        return task in self._keys if self.roster is None else self._positions.get(task) in self._shares
+        if self.roster is None:
+            return task in self._keys
+        return self._positions.get(task) in self._shares
 
     def takes_part(self, task: TaskId) -> bool:
         """Whether the task's learner can mask its update, or may be able to later."""
@@ -130,6 +134,7 @@ class KeyExchange:
             self._send_roster(task)
 
     def _end(self, ready: Set[TaskId]) -> None:
+        """Pass the shares on to the `ready` tasks, which have sent theirs, or set `failed` if they are too few."""
         assert self.roster is not None
         shared = frozenset(self._positions[task] for task in ready)
         self.failed = not self.roster.graph.can_unmask(shared, shared) or len(shared) < self._min_contributors
@@ -143,8 +148,9 @@ class KeyExchange:
         self._emit(masks.SendRoster(task, self.roster, self._positions[task], self.largest_examples, self.shifts))
 
     def _pass_shares(self, task: TaskId) -> None:
+        """Send a learner the shares that the others have encrypted for it."""
         assert self.shared is not None
         position = self._positions[task]
-        messages = {sender: self._shares[sender] for sender in self.shared if sender != position}
-        for_learner = {sender: shares[position] for sender, shares in messages.items() if position in shares}
+        shares_by_sender = {sender: self._shares[sender] for sender in self.shared if sender != position}
+        for_learner = {sender: shares[position] for sender, shares in shares_by_sender.items() if position in shares}
         self._emit(masks.PassShares(task, for_learner))

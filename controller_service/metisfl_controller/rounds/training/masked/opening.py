@@ -102,6 +102,7 @@ class Opening:
             if not self._is_settled(self._awaited, now):
                 return None
             return replace(self.masked.commit, before_finish=masks.RemoveMasks(self.masked, self._unmasking))
+
         if now >= self._deadline or not self._awaited:
             missing = ", ".join(by_number(self._awaited | self._unable))
             self.failure = f"too few of its {len(self._contributors)} contributors answered; missing: {missing}"
@@ -111,17 +112,24 @@ class Opening:
         """Ask for shares, once enough contributors have signed the list of contributors."""
         missing = {learner for learner in self._awaited if self._positions[learner] not in self._confirmations}
         enough = len(self._confirmations) >= self.masked.roster.graph.threshold
-        if enough and self._is_settled(missing, now):
-            self._has_confirmations = True
-            self._enough_at = None
-            for task, report in self.masked.reports.items():
-                if report.attestation:
-                    self._confirmations.setdefault(self._positions[task.learner], report.attestation)
-            for learner in self._positions:
-                self.appeared(learner)
+        if not enough or not self._is_settled(missing, now):
+            return
+        self._has_confirmations = True
+        self._enough_at = None
+
+        # The attestation that came with an update stands in for a missing confirmation.
+        for task, report in self.masked.reports.items():
+            if report.attestation:
+                self._confirmations.setdefault(self._positions[task.learner], report.attestation)
+
+        for learner in self._positions:
+            self.appeared(learner)
 
     def _is_settled(self, missing: Set[str], now: float) -> bool:
-        """Whether to stop waiting for the `missing` learners. Only called once enough others have answered."""
+        """Return whether to stop waiting for the `missing` learners: none is connected, or SPARE_SECONDS have passed.
+
+        It is only called once enough others have answered. The first such call starts the time.
+        """
         if self._enough_at is None:
             self._enough_at = now
         still_connected = missing & self._ready.keys()

@@ -110,6 +110,8 @@ class MaskedTraining(RoundTraining):
             opened.started_at = self._given_up.started_at
             opened.evaluation = self._given_up.evaluation
         self._begin_session(opened, now)
+
+        # A repeated round also waits for those of its earlier contributors that are absent.
         for learner in self._required - chosen:
             opened.assign(self._task(opened, learner))
             opened.stands(learner, Standing.LOST)
@@ -121,26 +123,33 @@ class MaskedTraining(RoundTraining):
             return self._repeat_wrapped(self._wrapped)
         if self._opening is not None:
             return self._next_opening_step(self._opening, now)
+
         open_round = self._open
         exchange = self._exchange
         assert open_round is not None
         assert exchange is not None
+
+        # Advance the key exchange, and begin another one if this one cannot lead to a quorum.
         if exchange.shared is None:
             self._advance_exchange(open_round, exchange, now)
         if not last and self._exchange_needs_others(open_round, exchange):
             return self._exchange_with_others(open_round, now)
         if not last and (exchange.failed or self._needs_learners_without_keys(open_round, exchange)):
             self._restart_session(open_round, now)
+
         step = super().next_step(now, last=last)
         if isinstance(step, GiveUp):
             return self._explained(step, open_round)
         if not isinstance(step, Close):
             return step
+
+        # The protocol would close the round. Its sum must also be possible to open, and be weighted correctly.
         if not exchange.can_open(self._reports):
             # In a sparse graph, this depends on who has delivered, and not only on how many.
             open_round.min_updates = open_round.done + 1
             return super().next_step(now, last=last)
-        if max(map(self._plan.weigh, self._reports.values())) > exchange.largest_examples:
+        largest_weight = max(map(self._plan.weigh, self._reports.values()))
+        if largest_weight > exchange.largest_examples:
             return None if last else self._weigh_again(open_round, now)
         return step
 
@@ -212,6 +221,7 @@ class MaskedTraining(RoundTraining):
         active = {*open_round.having(Standing.DONE, Standing.PENDING, Standing.LOST), *self._without_keys, *added}
         self._begin_session(open_round, now)
         self._emit(m.BeginRound(open_round.number))
+
         # Absent participants get new tasks, too: an upload with the old masks must never be added to the new sum.
         for learner in by_number(open_round.participants.keys() | added):
             if learner not in active:
@@ -232,6 +242,7 @@ class MaskedTraining(RoundTraining):
             return False
         if any(name not in self._learners.ready for name in open_round.having(Standing.DONE)):
             return False
+
         self._readmitted_in = open_round
         if not self._plan.on_request:
             open_round.deadline_at = now + self._plan.round_deadline
@@ -251,9 +262,13 @@ class MaskedTraining(RoundTraining):
         """Whether so many participants have failed or were removed that the rest cannot complete the exchange."""
         if exchange.roster is not None:
             return exchange.failed and open_round.count(Standing.FAILED) > 0
-        left = open_round.count(Standing.PENDING, Standing.LOST)
-        if not 0 < left < self._plan.min_updates or open_round.attempt >= self._plan.max_attempts:
+
+        remaining = open_round.count(Standing.PENDING, Standing.LOST)
+        are_too_few = 0 < remaining < self._plan.min_updates
+        if not are_too_few or open_round.attempt >= self._plan.max_attempts:
             return False
+
+        # Another exchange only helps if a failed learner or a new one can be asked.
         failed = open_round.having(Standing.FAILED)
         return any(name in failed or name not in open_round.participants for name in self._eligible)
 
@@ -275,9 +290,11 @@ class MaskedTraining(RoundTraining):
         if not self._without_keys:
             return False
         others = {*open_round.having(Standing.DONE, Standing.PENDING, Standing.LOST)} - self._without_keys
-        return sum(exchange.takes_part(open_round.participants[name].task) for name in others) < open_round.quorum
+        possible_updates = sum(exchange.takes_part(open_round.participants[name].task) for name in others)
+        return possible_updates < open_round.quorum
 
     def _advance_exchange(self, open_round: OpenRound, exchange: KeyExchange, now: float) -> None:
+        """Advance the key exchange, exclude those who missed it, and require enough updates to open the sum."""
         at_work = {open_round.participants[name].task for name in open_round.having(Standing.PENDING)}
         exchange.advance(at_work, now)
         for task in at_work:
@@ -315,6 +332,7 @@ class MaskedTraining(RoundTraining):
             return Close()
         if not opening.failure:
             return None
+
         commit = opening.masked.commit
         self._opening = None
         message = f"round {commit.number}: the sum of the masked updates could not be unmasked: {opening.failure}"
@@ -394,12 +412,18 @@ class MaskedTraining(RoundTraining):
         participant = self._open.participants.get(learner) if self._open else None
         if self._open is None or self._exchange is None or participant is None:
             return False
+
         restarted = str(participant.task) not in self._learners.ready[learner].tasks
-        if self._exchange.roster is not None and (restarted or not self._exchange.takes_part(participant.task)):
+        is_roster_fixed = self._exchange.roster is not None
+        if is_roster_fixed and (restarted or not self._exchange.takes_part(participant.task)):
+            # The learner has no keys for this session, so it only gets a task if the keys are exchanged again.
             if participant.standing is not Standing.DONE:
                 self.lost(learner)
                 self._without_keys.add(learner)
-            return restarted and participant.standing is Standing.LOST and self._readmit(self._open, now)
+            if restarted and participant.standing is Standing.LOST:
+                return self._readmit(self._open, now)
+            return False
+
         if restarted:
             self._exchange.withdraw(participant.task)
         return super().appeared(learner, now)
@@ -421,11 +445,15 @@ class MaskedTraining(RoundTraining):
         announced = self._learners.selector.examples
         reported = self._reported_examples
         members = {task.learner for task in tasks}
+
         # Learners that have not reported yet are expected to be like the others that are connected.
-        similar = members if members <= reported.keys() else reported.keys() & self._learners.ready.keys()
+        all_have_reported = members <= reported.keys()
+        comparable = members if all_have_reported else reported.keys() & self._learners.ready.keys()
+
         sizes = [announced(learner) for learner in members]
-        sizes += [_GROWTH * reported[learner] for learner in similar if reported[learner] > announced(learner)]
-        return max(1, *(int(self._plan.weigh(TrainingReport(examples=size))) for size in sizes))
+        sizes += [_GROWTH * reported[learner] for learner in comparable if reported[learner] > announced(learner)]
+        weights = [int(self._plan.weigh(TrainingReport(examples=size))) for size in sizes]
+        return max(1, *weights)
 
     def _assign(self, open_round: OpenRound, learner: str) -> None:
         """Give a ready learner its task for this attempt, with the earlier task that it continues."""
@@ -437,13 +465,18 @@ class MaskedTraining(RoundTraining):
         self._last_tasks[learner] = task_id
         open_round.assign(task)
         self._learners.selector.took_part(learner, open_round.number)
+
+        # The learner already has this task, and may hold its result.
         if task_id in reported.tasks:
             if task_id != reported.running:
                 self._dispatch(open_round, task, resend=True)
             self._exchange.repeat(task)
             self._learners.discard_others(task_id, reported)
             return
-        usable = (held_id for held_id in reported.tasks if self._usable(held_id, learner, None))
-        continues = next(usable, previous_id if previous_id != task_id else "")
+
+        # The new task reuses the training of a task that the learner holds, or else of the one that it was last given.
+        usable_ids = (held_id for held_id in reported.tasks if self._usable(held_id, learner, None))
+        fallback_id = previous_id if previous_id != task_id else ""
+        continues = next(usable_ids, fallback_id)
         self._dispatch(open_round, task, continues=continues)
         self._learners.discard_others(continues, reported)

@@ -83,6 +83,7 @@ class SwarmTraining(RoundTraining):
         if not self._closing:
             self._closed_at = now
             return super().next_step(now, last=last)
+
         assert self.round is not None
         if self._merged:
             return Close()
@@ -91,6 +92,7 @@ class SwarmTraining(RoundTraining):
             if now < self._deadline_at:
                 return None
             self._miss_turn(f"it did not merge within {self._plan.merging.deadline:g} s")
+
         if last and self._last_failure:
             self.abandon("the run is ending")
             return BeginAgain()
@@ -101,9 +103,11 @@ class SwarmTraining(RoundTraining):
         if not closed.has_quorum:
             message = f"round {closed.number}: {closed.done} usable updates are left, and {closed.quorum} are needed"
             return GiveUp(RunReason.QUORUM_NOT_REACHED, f"{message} ({closed.failures})")
+
         candidates = [name for name in self._learners.ready if self._plan.merging.allows(name)]
         merger = self._turns.next(closed.number, candidates, set(closed.having(Standing.DONE)))
         if merger is None and not candidates:
+            # Wait for a learner that may merge to connect. The deadline does not run while a site is awaited.
             self._last_failure = self._last_failure or "no learner that may merge is connected"
             if self._deadline_at is None or self.awaited:
                 self._deadline_at = now + self._plan.merging.deadline
@@ -112,6 +116,7 @@ class SwarmTraining(RoundTraining):
         if merger is None:
             message = f"round {closed.number}: no learner has merged the updates ({self._last_failure})"
             return GiveUp(RunReason.AGGREGATION_FAILED, message)
+
         self._tasks += 1
         self._merge = self._learners.task(Kind.MERGE, closed.base_version, merger, self._tasks)
         self._deadline_at = now + self._plan.merging.deadline
@@ -119,11 +124,13 @@ class SwarmTraining(RoundTraining):
         return None
 
     def _ask(self, now: float) -> None:
+        """Ask the learner whose turn it is to merge the round's updates in the time that is left."""
         assert self._merge is not None
         assert self._deadline_at is not None
         # Floating-point sums depend on the order of their terms, which must not depend on who merges.
-        tasks = {task.learner: task for task in self._weights}
-        weights = {tasks[name]: self._weights[tasks[name]] for name in by_number(tasks)}
+        task_of_learner = {task.learner: task for task in self._weights}
+        ordered_tasks = [task_of_learner[name] for name in by_number(task_of_learner)]
+        weights = {task: self._weights[task] for task in ordered_tasks}
         self._emit(swarm.AskToMerge(self._merge, weights, self._deadline_at - now))
 
     def _miss_turn(self, why: str) -> None:
@@ -142,6 +149,7 @@ class SwarmTraining(RoundTraining):
             self._close(self.round)
             self._closing = True
             return
+
         assert self._merge is not None
         self._closing = False
         self._turns.merged(self._merge.learner)

@@ -74,10 +74,12 @@ class Synchronous:
             return GiveUp(
                 RunReason.LEARNERS_FAILED, f"every learner failed before any update had arrived: {open_round.failures}"
             )
-        may_retry = frozenset() if is_last_attempt else frozenset(open_round.having(Standing.FAILED))
-        no_more_updates = open_round.no_more_updates and not may_retry
-        worth_asking = has_newcomers or may_retry & ready or (is_overdue and not no_more_updates)
-        if worth_asking and not is_last_attempt:
+
+        retryable = frozenset() if is_last_attempt else frozenset(open_round.having(Standing.FAILED))
+        no_more_updates = open_round.no_more_updates and not retryable
+        can_retry_now = bool(retryable & ready)
+        needs_more_time = is_overdue and not no_more_updates
+        if not is_last_attempt and (has_newcomers or can_retry_now or needs_more_time):
             return AskAgain()
         if is_overdue or no_more_updates:
             return GiveUp(RunReason.QUORUM_NOT_REACHED, self._quorum_message(open_round))

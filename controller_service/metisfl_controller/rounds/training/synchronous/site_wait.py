@@ -44,13 +44,19 @@ class SiteWait:
         # A secret sample has no quorum.
         if not sites.exist or plan.sampling_rate is not None:
             return ()
-        if open_round.count(Standing.DONE, Standing.PENDING) - len(sites.disconnected) >= open_round.quorum:
+
+        # A quick check first: the quorum may be within reach even if every disconnected site is a participant.
+        delivered_or_working = open_round.count(Standing.DONE, Standing.PENDING)
+        if delivered_or_working - len(sites.disconnected) >= open_round.quorum:
             return ()
+
+        # Count the updates that can arrive without the absent sites, including those of failed learners that may retry.
         absent = sites.absent_of(open_round.having(Standing.PENDING, Standing.LOST))
         possible = open_round.count(Standing.DONE, Standing.PENDING, Standing.LOST) - len(absent)
         if open_round.attempt < plan.max_attempts:
             possible += sum(name in self.learners.ready for name in open_round.having(Standing.FAILED))
         if possible >= open_round.quorum:
             return ()
+
         # Masks and some rules need a number of updates that does not fall when a site leaves for good.
         return (*absent, *sites.absent_of(open_round.having(Standing.RELEASED)))

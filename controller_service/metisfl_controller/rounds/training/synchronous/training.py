@@ -123,6 +123,7 @@ class RoundTraining:
             step = self._step_without_sites(self._open, now)
         else:
             step = self._protocol.next_step(self._open, self._eligible, now)
+
         if not isinstance(step, AskAgain):
             return step
         if not last:
@@ -160,8 +161,10 @@ class RoundTraining:
         idle = eligible - open_round.participants.keys()
         replacements = self._learners.selector.replacements(idle, open_round.number, missing, staying)
         open_round.next_attempt(now + self._plan.round_deadline, len(replacements))
+
         failed = open_round.having(Standing.FAILED) if len(replacements) < missing else ()
-        return {name for name in (*replacements, *failed, *open_round.having(Standing.LOST)) if name in eligible}
+        candidates = (*replacements, *failed, *open_round.having(Standing.LOST))
+        return {name for name in candidates if name in eligible}
 
     def commit(self) -> None:
         assert self.round is not None
@@ -217,13 +220,18 @@ class RoundTraining:
     # ---- what learners do
 
     def appeared(self, learner: str, now: float) -> bool:
-        late = self._late.get(learner)
-        returned = late is not None and str(late) in self._learners.ready[learner].tasks
-        if not returned:
+        """Give a learner that has become ready a task if the open round admits it, and return whether it does.
+
+        A learner that still has its late task of the previous round is always admitted.
+        """
+        late_task = self._late.get(learner)
+        has_late_task = late_task is not None and str(late_task) in self._learners.ready[learner].tasks
+        if not has_late_task:
             self._late.pop(learner, None)
         if self._open is None:
             return False
-        admitted = returned or self._protocol.admits(self._open, learner)
+
+        admitted = has_late_task or self._protocol.admits(self._open, learner)
         if admitted:
             self._assign(self._open, learner)
         return admitted
@@ -284,19 +292,23 @@ class RoundTraining:
     def _assign(self, open_round: OpenRound, learner: str) -> None:
         """Give a ready learner its task: one that it already holds or works on, its earlier one, or a new one."""
         reported = self._learners.take_reported(learner)
-        late = self._late.pop(learner, None)
+        late_task = self._late.pop(learner, None)
         participant = open_round.participants.get(learner)
-        earlier = participant.task if participant else late
-        usable_id = next((task_id for task_id in reported.tasks if self._usable(task_id, learner, earlier)), None)
+        earlier_task = participant.task if participant else late_task
+        usable_ids = (task_id for task_id in reported.tasks if self._usable(task_id, learner, earlier_task))
+        usable_id = next(usable_ids, None)
+
         if usable_id:
             task = TaskId.parse(usable_id)
-        elif earlier and (earlier == late or earlier.base_version == open_round.base_version):
-            task = earlier
+        elif earlier_task and (earlier_task == late_task or earlier_task.base_version == open_round.base_version):
+            task = earlier_task
         else:
             task = self._learners.task(Kind.TRAIN, open_round.base_version, learner, open_round.attempt)
         open_round.assign(task)
         self._learners.selector.took_part(learner, open_round.number)
-        if usable_id is None and task != late:
+
+        # Nothing is sent for a task that the learner is still running. A result that it holds is requested again.
+        if usable_id is None and task != late_task:
             self._dispatch(open_round, task)
         elif usable_id is not None and usable_id != reported.running:
             self._dispatch(open_round, task, resend=True)
