@@ -79,14 +79,15 @@ class Weighted(BuiltIn):
         return list(dict.fromkeys([*self._inner.required, *self._of_model]))
 
     def first_after(self, results: Mapping[str, AnalysisResult]) -> Question:
+        """Return the first question, with the propensity model's coefficients. It is empty if one is missing."""
         model = results.get(self._options.from_)
-        known = [0.0] if self._has_site_intercepts else []
+        coefficients = [0.0] if self._has_site_intercepts else []  # Each site solves for its own intercept.
         if isinstance(model, RegressionResult):
-            known += _coefficients(model)
-        if model is None or len(known) != len(self._design.terms) + 1:
+            coefficients += _coefficients(model)
+        if model is None or len(coefficients) != len(self._design.terms) + 1:
             return Question()
         is_confounded = any(each.reason is ProblemReason.SITES_CONFOUND for each in model.problems)
-        return Question(propensity=known, confounded=is_confounded and not self._tests_sites)
+        return Question(propensity=coefficients, confounded=is_confounded and not self._tests_sites)
 
     @property
     def _tests_sites(self) -> bool:
@@ -107,10 +108,10 @@ class Weighted(BuiltIn):
         beta = question.checked("propensity", (len(self._design.terms) + 1,)).astype(np.float64)
         if rows.cache.get("propensity") != beta.tolist():
             rows.cache.update(weighted=self._weigh(rows, beta), propensity=beta.tolist())
-        own, of_balance, sums = rows.cache["weighted"]
+        analysis_rows, balance_rows, weight_sums = rows.cache["weighted"]
         if "balance" in question:
-            return self._inner.contribute(own, question)
-        return {**self._balance.contribute(of_balance, question), **sums}
+            return self._inner.contribute(analysis_rows, question)
+        return {**self._balance.contribute(balance_rows, question), **weight_sums}
 
     def _weigh(self, rows: Rows, beta: Floats) -> tuple[Rows, Rows, dict[str, ArrayLike]]:
         """Return the weighted rows for the analysis and for the balance, and the sums that describe the weights.
@@ -121,16 +122,20 @@ class Weighted(BuiltIn):
         treated, eta = self._log_odds(rows, fitted, beta)
         weights = self._weights(treated, eta)[self.used(rows)[fitted]]
         bounded = weights.clip(_SMALLEST_WEIGHT, self._options.largest)
-        own = replace(rows, cache={}, weights=bounded)
-        of_balance = replace(rows, cache={}, weights=bounded)
+        analysis_rows = replace(rows, cache={}, weights=bounded)
+        balance_rows = replace(rows, cache={}, weights=bounded)
+
         capped = self._capped(rows, weights > bounded)
         if not self.masked:
             refuse_small(_judged(capped), self.table.min_count, "rows of a group on one side of weights.max")
-            self._inner.check(own, self.table.min_count)
-            self._balance.check(of_balance, self.table.min_count)
-        flags = [(weights > bounded).any(), (fitted & ~self.used(rows)).any()]
+            self._inner.check(analysis_rows, self.table.min_count)
+            self._balance.check(balance_rows, self.table.min_count)
+
+        has_capped_weights = (weights > bounded).any()
+        model_has_other_rows = (fitted & ~self.used(rows)).any()
+        flags = [has_capped_weights, model_has_other_rows]  # `_problems` reads them in this order.
         sums = {"weight_flags": np.array(flags), "capped": capped, **self._treatment_by_site(treated, eta)}
-        return own, of_balance, sums
+        return analysis_rows, balance_rows, sums
 
     def step(self, question: Question, totals: Arrays) -> Question | Result:
         """Advance the balance table until it is complete, and then the weighted analysis itself.
@@ -143,6 +148,7 @@ class Weighted(BuiltIn):
                 "problems, and remove or merge the terms that they name"
             )
             return self._without_result([Problem(reason=ProblemReason.NO_WEIGHTS, message=message)])
+
         if "balance" not in question:
             if self.small(_judged(totals["capped"])).any():
                 message = (
@@ -153,6 +159,7 @@ class Weighted(BuiltIn):
                 return self._without_result([Problem(reason=ProblemReason.NO_WEIGHTS, message=message)])
             table = self._balance.exact_step(question, totals)
             return table if isinstance(table, Question) else self._after_balance(question, totals, table)
+
         result = self._inner.step(question, totals)
         if isinstance(result, Question | dict):
             return result
@@ -176,20 +183,25 @@ class Weighted(BuiltIn):
     def _treatment_by_site(self, treated: NDArray[np.bool_], eta: Floats) -> dict[str, ArrayLike]:
         """Return a site's sums for a test of whether treatment rates differ between sites more than the model explains.
 
-        The model's last query had the same sums. The model's last sum had the same parts.
+        The model's last query had the same sums.
 
         Curves and tables pool the sites without a test, so such sites confound them even if no coefficient moves.
         """
         if isinstance(self._inner, Regression) or self._has_site_intercepts:
             return {}
-        p = 0.5 + 0.5 * np.tanh(eta / 2)
-        return pooling_sums(np.array([(treated - p).sum()]), np.array([[p @ (1 - p)]]), with_terms=False)
+        p = 0.5 + 0.5 * np.tanh(eta / 2)  # This is the logistic function, in a form that cannot overflow.
+        score = np.array([(treated - p).sum()])
+        information = np.array([[p @ (1 - p)]])
+        return pooling_sums(score, information, with_terms=False)
 
     def _weights(self, treated: NDArray[np.bool_], eta: Floats) -> Floats:
-        against = np.exp(np.where(treated, -eta, eta).clip(-200, 200))  # The odds of the treatment that it did not get.
+        """Return each row's weight for the estimand, from its treatment and its log-odds `eta` of being treated."""
+        odds_of_other_arm = np.exp(np.where(treated, -eta, eta).clip(-200, 200))
         if self._options.estimand is Estimand.ATT:
-            return np.where(treated, 1.0, against)
-        return np.asarray(against / (1 + against) if self._options.estimand is Estimand.OVERLAP else 1 + against)
+            return np.where(treated, 1.0, odds_of_other_arm)
+        if self._options.estimand is Estimand.OVERLAP:
+            return np.asarray(odds_of_other_arm / (1 + odds_of_other_arm))  # The probability of the other arm.
+        return np.asarray(1 + odds_of_other_arm)  # The inverse of the probability of the row's own arm.
 
     def _capped(self, rows: Rows, is_capped: NDArray[np.bool_]) -> Counts:
         """Count the persons whose weights are unchanged, and those whose weights were lowered to `weights.max`.
@@ -197,13 +209,16 @@ class Weighted(BuiltIn):
         The result has the shape (groups, treatment arms, 2).
         """
         shape = (len(self.groups), 2, 2)
+        # Each row's cell is its flat index into that shape.
         cells = 4 * self.group_of(rows) + 2 * (self.events(rows, self._treatment) == 1) + is_capped
         if rows.persons is not None:
+            # Keep one entry for each pair of a person and a cell.
             persons = np.unique(rows.persons[self.used(rows)], return_inverse=True)[1]
             cells = np.unique(persons * math.prod(shape) + cells) % math.prod(shape)
         return np.bincount(cells, minlength=math.prod(shape)).reshape(shape)
 
     def _after_balance(self, question: Question, totals: Arrays, table: TableResult) -> Question | Result:
+        """Return the first question of the analysis itself, or an empty result if a treatment group is withheld."""
         if any(group.weight is None for group in table.groups):
             message = (
                 f"there is no result: a group of '{self._treatment}' is at too few sites, or its effective number of "
@@ -224,7 +239,7 @@ class Weighted(BuiltIn):
         """Return the result's description of the weights: their effective sizes, and the balance before and after."""
         rows, weights, effective = question["arms"].T
         lines = [(each.name, value) for each in self._balance.variables for value in each.values or (None,)]
-        known = (map(none_for_nan, pair) for pair in question["balance"].tolist())
+        differences = (map(none_for_nan, pair) for pair in question["balance"].tolist())
         return Weighting(
             model=self._options.from_,
             estimand=self._options.estimand.value,
@@ -236,7 +251,7 @@ class Weighted(BuiltIn):
             effective_treated=effective[1],
             balance=[
                 Balance(column=column, value=value, before=before, after=after)
-                for (column, value), (before, after) in zip(lines, known, strict=True)
+                for (column, value), (before, after) in zip(lines, differences, strict=True)
             ],
         )
 
@@ -257,6 +272,7 @@ class Weighted(BuiltIn):
         reasons = (ProblemReason.WEIGHTS_CAPPED, ProblemReason.WEIGHTS_OF_OTHER_ROWS, ProblemReason.SITES_CONFOUND)
         for reason, message in compress(zip(reasons, messages, strict=True), question["weight_flags"]):
             yield Problem(reason=reason, message=message)
+
         names = list(dict.fromkeys(each.column for each in weighting.balance if (each.after or 0) > _IMBALANCE))
         if names:
             message = (
@@ -264,6 +280,7 @@ class Weighted(BuiltIn):
                 f"{_IMBALANCE} standard deviations; add splines or interactions to analysis '{self._options.from_}'"
             )
             yield Problem(reason=ProblemReason.IMBALANCE, message=message, terms=names)
+
         names = list(dict.fromkeys(each.column for each in weighting.balance if each.after is None))
         if names:
             message = (
@@ -290,13 +307,13 @@ def _coefficients(model: RegressionResult) -> list[float]:
     """Return the known coefficients of a model. A term without rows, as of a value that `where` excludes, has 0."""
     if model.predictor:
         return list(model.predictor)
-    found = []
+    coefficients = []
     for term in model.terms:
         if term.rows == 0:
-            found.append(0.0)
+            coefficients.append(0.0)
         elif term.estimate is not None:
-            found.append(term.estimate)
-    return found
+            coefficients.append(term.estimate)
+    return coefficients
 
 
 def _judged(capped: Counts) -> Counts:

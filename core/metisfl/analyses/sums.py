@@ -107,6 +107,8 @@ class CensusOf:
         self._criteria = {None: recipe.criteria} | {
             each: recipe.criteria_of(each) for each in filter(None, self.wheres)
         }
+
+        # The positions among the counts at which the flags of the pairs and the counts of excluded rows begin.
         self._pairs_at = len(analyses) + sum(1 + _width(column) for _, column in self._columns)
         self._flow_at = self._pairs_at + len(self._pairs)
         self.shape = Shape(_HEADER, self._flow_at + sum(map(flow.size, self._criteria.values())))
@@ -130,6 +132,7 @@ class CensusOf:
         within = {}
         for where in self.wheres:
             within[where] = np.ones(rows, np.bool_) if where is None else (selected or {})[where]
+
         for where, column in self._columns:
             values = columns[column.name][within[where] & ~np.isnan(columns[column.name])]
             only_value = None
@@ -137,6 +140,7 @@ class CensusOf:
                 only_value = int(values[0] != 0 if column.is_number else values[0])
             flags.append(len(values) > 0)
             flags.extend(index == only_value for index in range(_width(column)))
+
         flags += [masked and not np.array_equal(within[one], within[other]) for one, other in self._pairs]
         return _summands(Sizes(rows, rows + 1), (), np.array([*flags, *excluded], np.int64))
 
@@ -172,21 +176,24 @@ class CensusOf:
         counts the sites behind each value itself.
         """
         flags = self._flags(total)
-        sites = {"rows for it": self.has_rows(total, entry)}
+        sites_with = {"rows for it": self.has_rows(total, entry)}
         for name in entry.reads(self._table):
-            with_values, only = flags[entry.where, name]
-            sites[f"values in column '{name}'"] = with_values
-            names_sites = only.sum() == with_values and (only > 0).sum() > 1
-            if names_sites and not judged and only[only > 0].min() < minimum:
+            with_values, sites_by_only_value = flags[entry.where, name]
+            sites_with[f"values in column '{name}'"] = with_values
+            all_have_one_value = sites_by_only_value.sum() == with_values
+            value_identifies_sites = all_have_one_value and (sites_by_only_value > 0).sum() > 1
+            if value_identifies_sites and not judged and sites_by_only_value[sites_by_only_value > 0].min() < minimum:
                 raise SumError(
                     f"column '{name}' has one value at each site, so the totals would reveal the sums of single sites "
                     "despite their masks; leave it out"
                 )
-        for what, count in sites.items():
+
+        for what, count in sites_with.items():
             if 0 < count < minimum:
                 raise SumError(
                     f"fewer than minContributors ({minimum}) sites have {what}, so masks would not hide them"
                 )
+
         for (earlier, later), count in zip(self._pairs, total.counts[self._pairs_at : self._flow_at], strict=True):
             if later == entry.where and 0 < count < minimum:
                 other = "without where" if earlier is None else f"with where {earlier!r}"
@@ -194,7 +201,7 @@ class CensusOf:
                     f"its rows differ from those of the analysis {other} at fewer than minContributors ({minimum}) "
                     "sites, so the difference of their totals would reveal these sites' sums despite their masks"
                 )
-        return min(filter(None, sites.values()), default=None)
+        return min(filter(None, sites_with.values()), default=None)
 
     def excluded(self, total: Summands, entry: AnalysisSpec) -> list[Exclusion]:
         """Return how many rows each criterion has excluded from an analysis.
@@ -202,13 +209,13 @@ class CensusOf:
         Small counts of the study's criteria are merged separately from those of the analysis's own, so that all results
         agree on them.
         """
-        found = []
+        exclusions = []
         counts = iter(total.counts[self._flow_at :].tolist())
         for where, criteria in self._criteria.items():
-            own = np.fromiter(counts, np.int64, flow.size(criteria))
+            criteria_counts = np.fromiter(counts, np.int64, flow.size(criteria))
             if where in (None, entry.where):
-                found += flow.exclusions(criteria, own, self._table.min_count)
-        return found
+                exclusions += flow.exclusions(criteria, criteria_counts, self._table.min_count)
+        return exclusions
 
     def has_rows(self, total: Summands, entry: AnalysisSpec) -> int:
         """How many of the sites behind a total, or behind one answer, have rows for the analysis."""
@@ -233,6 +240,7 @@ class CensusOf:
 
 
 def _width(column: ColumnSpec) -> int:
+    """Return the number of values that the census tells apart. A numeric column has two: 0, and anything else."""
     return len(column.values or "01")
 
 

@@ -86,15 +86,16 @@ def hidden_cells(counts: NDArray[np.int64], min_count: int) -> NDArray[np.bool_]
     """
     hidden = is_small(counts, min_count)
     while True:
-        before = hidden.sum()
+        hidden_before = hidden.sum()
         for lines, marks in ((counts, hidden), (counts.T, hidden.T)):
             for line, is_hidden in zip(lines, marks, strict=True):
-                if is_hidden.sum() == 1 or 0 < line[is_hidden].sum() < min_count:
+                total_reveals_hidden = is_hidden.sum() == 1 or 0 < line[is_hidden].sum() < min_count
+                if total_reveals_hidden:
                     # An empty cell is the last choice, because readers may guess that it is empty.
                     cost = np.where(line > 0, line, np.inf)
-                    others = sorted(np.flatnonzero(~is_hidden), key=cost.__getitem__)
-                    is_hidden[others[:1]] = True
-        if hidden.sum() == before and not _close_a_cycle(counts, hidden):
+                    cheapest_first = sorted(np.flatnonzero(~is_hidden), key=cost.__getitem__)
+                    is_hidden[cheapest_first[:1]] = True  # This is a view of `hidden`.
+        if hidden.sum() == hidden_before and not _close_a_cycle(counts, hidden):
             return hidden
 
 
@@ -106,17 +107,19 @@ def _close_a_cycle(counts: NDArray[np.int64], hidden: NDArray[np.bool_]) -> bool
     difference between the row totals and the column totals of either part.
     """
     # A cell is no such link if another row has it and one more hidden cell in common with its row.
-    shared = (hidden @ hidden.T.astype(np.float32) > 1) & ~np.eye(len(hidden), dtype=np.bool_)
-    for row, column in np.argwhere(hidden & ~(shared @ hidden)):
-        others = hidden.copy()
-        others[row, column] = False
-        rows, columns = _linked(others, row)
-        if columns[column]:
+    share_two_columns = (hidden @ hidden.T.astype(np.float32) > 1) & ~np.eye(len(hidden), dtype=np.bool_)
+    for row, column in np.argwhere(hidden & ~(share_two_columns @ hidden)):
+        other_links = hidden.copy()
+        other_links[row, column] = False
+        linked_rows, linked_columns = _linked(other_links, row)
+        if linked_columns[column]:
             continue
-        links = np.argwhere((rows[:, None] != columns) & ~hidden)
-        if len(links):
-            cost = np.where(counts > 0, counts, np.inf)[tuple(links.T)]
-            hidden[tuple(links[cost.argmin()])] = True
+
+        # The cell is the only link. Hide the smallest cell that also joins the two parts, preferring a filled one.
+        possible_links = np.argwhere((linked_rows[:, None] != linked_columns) & ~hidden)
+        if len(possible_links):
+            cost = np.where(counts > 0, counts, np.inf)[tuple(possible_links.T)]
+            hidden[tuple(possible_links[cost.argmin()])] = True
             return True
     return False
 

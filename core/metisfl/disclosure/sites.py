@@ -64,26 +64,35 @@ def direction_of_few(total: _Floats, minimum: int, exempt: _Floats) -> _Floats |
     """
     everybody = _whole(total[0])
     objecting = _whole(total[1])
-    found = _directions_of_few(everybody, objecting, minimum)
-    basis = np.linalg.qr(exempt)[0]
-    allowed = _directions_of_few(basis.T @ everybody @ basis, basis.T @ objecting @ basis, minimum)
-    if len(found) <= len(allowed):
+    of_few_sites = _directions_of_few(everybody, objecting, minimum)
+    exempt_basis = np.linalg.qr(exempt)[0]
+    exempt_of_few_sites = _directions_of_few(
+        exempt_basis.T @ everybody @ exempt_basis, exempt_basis.T @ objecting @ exempt_basis, minimum
+    )
+    if len(of_few_sites) <= len(exempt_of_few_sites):
         return None
-    others = found - found @ basis @ basis.T
-    return np.asarray(others[np.square(found @ basis).sum(axis=1).argmin()])
+
+    # Take the combination that has least in common with the exempt ones, and remove that part.
+    without_exempt = of_few_sites - of_few_sites @ exempt_basis @ exempt_basis.T
+    overlap_with_exempt = np.square(of_few_sites @ exempt_basis).sum(axis=1)
+    return np.asarray(without_exempt[overlap_with_exempt.argmin()])
 
 
 def _directions_of_few(everybody: _Floats, objecting: _Floats, minimum: int) -> _Floats:
     """The combinations that fewer than `minimum` sites have, as orthonormal rows. The first has the fewest sites."""
     sizes, vectors = np.linalg.eigh(objecting)
-    guarded = vectors[:, sizes > _NOTHING]
-    free = vectors[:, sizes <= _NOTHING]
+    of_objecting = vectors[:, sizes > _NOTHING]
+    only_of_consenting = vectors[:, sizes <= _NOTHING]
+
     # A reader can subtract any combination that only consenting sites have. So these sites count only with what remains
     # after that subtraction.
-    others = everybody - objecting
-    others -= others @ free @ np.linalg.solve(free.T @ others @ free + 1e-9 * np.eye(free.shape[1]), free.T @ others)
-    sites, vectors = np.linalg.eigh(guarded.T @ (objecting + others) @ guarded)
-    return np.asarray((guarded @ vectors).T[sites < minimum - 1 + _NOTHING])
+    consenting_part = everybody - objecting
+    with_subtractable = only_of_consenting.T @ consenting_part
+    subtractable_gram = with_subtractable @ only_of_consenting + 1e-9 * np.eye(only_of_consenting.shape[1])
+    consenting_part -= consenting_part @ only_of_consenting @ np.linalg.solve(subtractable_gram, with_subtractable)
+
+    sites, vectors = np.linalg.eigh(of_objecting.T @ (objecting + consenting_part) @ of_objecting)
+    return np.asarray((of_objecting @ vectors).T[sites < minimum - 1 + _NOTHING])
 
 
 def as_one_site(total: NDArray[Any]) -> NDArray[Any]:

@@ -81,14 +81,16 @@ def apart_from(exempt: _Floats, gram: _Floats) -> _Floats:
 
 
 def suspects(gram: _Floats, leverages: _Floats, rows: int, min_count: int) -> _Floats:
-    """The combinations that a few rows may make up, with the shape (suspects, rank). `gram`: z·zᵀ. `leverages`: the
-    total of `leverage_gram`."""
-    root = np.linalg.inv(np.linalg.cholesky(gram))
-    sizes, vectors = np.linalg.eigh(root @ leverages @ root.T / rows)
-    ascending = (vectors.T @ root)[sizes > 0.6 / min_count]
-    found = ascending[::-1][:MAX_SUSPECTS]
+    """Return the combinations that a few rows may make up, with the shape (suspects, rank).
+
+    `gram` is z·zᵀ, and `leverages` is the total of `leverage_gram`.
+    """
+    whitening = np.linalg.inv(np.linalg.cholesky(gram))
+    sizes, vectors = np.linalg.eigh(whitening @ leverages @ whitening.T / rows)
+    ascending = (vectors.T @ whitening)[sizes > 0.6 / min_count]
+    largest_first = ascending[::-1][:MAX_SUSPECTS]
     # Two cells of equal size can give their sum and their difference, from which the iteration would not move.
-    return _normalised(found + 0.2 * np.roll(found, 1, axis=0), gram, rows, min_count)
+    return _normalised(largest_first + 0.2 * np.roll(largest_first, 1, axis=0), gram, rows, min_count)
 
 
 def probe(
@@ -103,14 +105,15 @@ def probe(
     powers = np.zeros((len(suspects), 2))
     pulls = np.zeros(suspects.shape)
     for index, suspect in enumerate(suspects):
-        v = sizes = suspect @ z
+        combination = sizes = suspect @ z
         if persons is not None:
             # With alternating signs, a few persons are exceptions only if the others are near 0.
-            sizes = np.sqrt(np.bincount(persons, v * v))
+            sizes = np.sqrt(np.bincount(persons, combination * combination))
             sizes[::2] *= -1
         cells[index] = values.histogram(sizes)
         powers[index] = (sizes.sum(), sizes @ sizes)
-        pulls[index] = z @ (v * np.minimum(_of_person(v * v, persons) * min_count / rows, 1))
+        dominance = np.minimum(_of_person(combination * combination, persons) * min_count / rows, 1)
+        pulls[index] = z @ (combination * dominance)
     return {"cells": cells, "powers": powers, "pulls": pulls}
 
 
@@ -130,11 +133,13 @@ def moved(suspects: _Floats, pulls: _Floats, gram: _Floats, rows: int, min_count
     """
     following = _normalised(np.asarray(np.linalg.solve(gram, pulls.T).T, np.float64), gram, rows, min_count)
     kept = list(suspects)
-    for each in following:
+    for candidate in following:
         others = np.array(kept)
-        cosines = (others @ gram @ each) ** 2 / ((others @ gram) * others).sum(axis=1) / (each @ gram @ each)
-        if cosines.max() < 1 - 0.02 / min_count:
-            kept.append(each)
+        squared_cosines = (
+            (others @ gram @ candidate) ** 2 / ((others @ gram) * others).sum(axis=1) / (candidate @ gram @ candidate)
+        )
+        if squared_cosines.max() < 1 - 0.02 / min_count:
+            kept.append(candidate)
     return np.array(kept[len(suspects) :]).reshape(-1, len(gram))
 
 

@@ -43,25 +43,29 @@ def exceptions(counts: _Counts, squares: float, min_count: int, edges: _Floats =
     other rows are equal. `counts`: the histogram between `edges`. `squares`: see `squares_of`, in the unit of `edges`.
     """
     rows = int(counts.sum())
-    most = min(min_count - 1, rows // 2)
+    most_exceptions = min(min_count - 1, rows // 2)
     in_open_cells = int(counts[0] + counts[-1])
-    if most < max(in_open_cells, 1):
+    if most_exceptions < max(in_open_cells, 1):
         return 0
+
     lower = np.append(-np.inf, edges)
     upper = np.append(edges, np.inf)
     median = int(counts.cumsum().searchsorted(rows / 2))
-    few = np.arange(1, most + 1)
+    exception_counts = np.arange(1, most_exceptions + 1)
     # Of any bell-shaped values, the share f that is nearest to the centre has about f³ / 2 of the variance.
-    allowed = squares * _COVER / (few + 1) * (1 - few / rows) ** 3
+    allowed_squares = squares * _COVER / (exception_counts + 1) * (1 - exception_counts / rows) ** 3
+
+    # Measure from both edges of the median's cell, and try each number of the farthest rows as the exceptions.
     for centre in edges[max(median - 1, 0) : median + 1]:
         # The least distance that a cell permits, so that a coarse cell errs towards withholding.
         distances = np.maximum(np.maximum(lower - centre, centre - upper), 0) ** 2
-        order = np.argsort(-distances, kind="stable")
-        farthest = distances[order][counts[order].cumsum().searchsorted(few)]
-        others = counts @ distances - farthest.cumsum()
-        found = few[(others <= allowed) & (farthest > 0) & (few >= in_open_cells)]
-        if len(found):
-            return int(found[0])
+        farthest_first = np.argsort(-distances, kind="stable")
+        farthest = distances[farthest_first][counts[farthest_first].cumsum().searchsorted(exception_counts)]
+        squares_of_others = counts @ distances - farthest.cumsum()
+        do_dominate = (squares_of_others <= allowed_squares) & (farthest > 0) & (exception_counts >= in_open_cells)
+        dominating = exception_counts[do_dominate]
+        if len(dominating):
+            return int(dominating[0])
     return 0
 
 

@@ -80,13 +80,15 @@ class Admission(Rules):
         groups = len(self.analysis.groups)
         shape = (len(self.sums.numbers), groups)
         width = sum(map(level_count, self.analysis.variables))
-        few = np.broadcast_to(self.analysis.of_few_sites(question, totals, "cells"), (groups, width))
-        of_numbers = np.array([self.sums.by_column(few)[each.name][:, 0] for each in self.sums.numbers]).reshape(shape)
+        at_few_sites = np.broadcast_to(self.analysis.of_few_sites(question, totals, "cells"), (groups, width))
+        numbers_at_few_sites = np.array(
+            [self.sums.by_column(at_few_sites)[each.name][:, 0] for each in self.sums.numbers]
+        ).reshape(shape)
         has_rules = self.min_count > 1 or question.get(MIN_SITES, 1) > 1
         return {
-            "few": few,
+            "few": at_few_sites,
             "few_groups": np.broadcast_to(self.analysis.of_few_sites(question, totals, "groups"), groups),
-            "verdicts": np.where(of_numbers, FEW_SITES, SHOWN).astype(np.int8),
+            "verdicts": np.where(numbers_at_few_sites, FEW_SITES, SHOWN).astype(np.int8),
             "suspects": (totals.get("suspects", np.zeros(shape)) > 0) & has_rules,
         }
 
@@ -98,9 +100,12 @@ class Admission(Rules):
 
     def review(self, question: Question, moments: Moments) -> Question | None:
         """Return the question that asks for histograms of the suspect cells, or None if no suspect is left."""
-        suspects = question["suspects"] & moments.wanted & (moments.deviations > 1e-15 * np.abs(moments.means))
+        is_varying = moments.deviations > 1e-15 * np.abs(moments.means)  # Anything less is a rounding error.
+        suspects = question["suspects"] & moments.wanted & is_varying
         if not suspects.any():
             return None
+
+        # Sites see the scales and origins, so these are rounded: to a power of two, and to a multiple of the scale.
         scales = 2.0 ** np.round(np.log2(np.where(suspects, moments.deviations, 1)))
         origins = np.round(moments.means / scales) * scales * suspects
         return question.replace(suspects=suspects, scales=scales, origins=origins)
@@ -126,14 +131,16 @@ class Admission(Rules):
         """Return the question with the verdicts on the suspects whose histograms were summed."""
         suspects = question["suspects"].copy()
         verdicts = question["verdicts"].copy()
-        few = np.broadcast_to(self.analysis.varies_at_few_sites(question, totals), len(totals["cells"]))
-        few_by_value = np.broadcast_to(self.analysis.of_few_sites(question, totals, "values"), totals["cells"].shape)
+        varies_at_few_sites = np.broadcast_to(self.analysis.varies_at_few_sites(question, totals), len(totals["cells"]))
+        value_at_few_sites = np.broadcast_to(
+            self.analysis.of_few_sites(question, totals, "values"), totals["cells"].shape
+        )
         for index, place in enumerate(map(tuple, np.argwhere(suspects)[:_HISTOGRAMS])):
             cells = totals["cells"][index]
             suspects[place] = False
             if rules.shows_few_rows(cells, rules.squares_of(cells.sum(), totals["powers"][index]), self.min_count):
                 verdicts[place] = FEW_ROWS
-            elif few[index] or (rules.is_solvable(cells) and few_by_value[index].any()):
+            elif varies_at_few_sites[index] or (rules.is_solvable(cells) and value_at_few_sites[index].any()):
                 verdicts[place] = FEW_SITES
         if not suspects.any():
             question = without(question, "scales", "origins")
@@ -161,35 +168,51 @@ class Admission(Rules):
         """
         present, missing = np.array([parts_of(each, counts[each.name]) for each in self.sums.ranked]).transpose(2, 0, 1)
         if "searched" not in question:
-            few = np.array([self.sums.by_column(question["few"])[each.name][:, 0] for each in self.sums.ranked])
-            searched = _with_total((present >= self.min_count) & ~few & ~question["few_groups"], present)
-            return question.replace(searched=searched, grids=np.zeros((*searched.shape, 2)))
+            return self._start_search(question, present)
+
         searched = question["searched"]
         cells = totals["cells"]
         grids = question["grids"].copy()
-        if "skewed" not in question:
+        if "skewed" not in question:  # It is decided once, on the first grids.
             question = question.replace(skewed=searched & np.apply_along_axis(quartiles.differ_in_scale, -1, cells))
         for place in map(tuple, np.argwhere(searched)):
             grids[place] = quartiles.finer(cells[place], grids[place])
         if (grids != question["grids"]).any():
             return question.replace(grids=grids)
-        of_few = searched & self.analysis.varies_at_few_sites(question, totals)
+
+        # No grid has changed, so the search is over. The last group of each mask is the total.
+        at_few_sites = searched & self.analysis.varies_at_few_sites(question, totals)
         has_count = _with_total(~self.analysis.small(missing), np.ones_like(present))
-        shown = _with_total((searched & ~of_few)[:, :-1], present) & ~of_few
-        found = np.full((*shown.shape, 4), np.nan)
+        shown_groups = (searched & ~at_few_sites)[:, :-1]
+        shown = _with_total(shown_groups, present) & ~at_few_sites
+        results = np.full((*shown.shape, 4), np.nan)
         for place in map(tuple, np.argwhere(shown)):
-            found[place] = quartiles.of(cells[place], grids[place], self.min_count, shows_count=has_count[place])
-        return without(question, "searched", "grids").replace(quartiles=found, ranks_of_few=of_few.any(axis=1))
+            results[place] = quartiles.of(cells[place], grids[place], self.min_count, shows_count=has_count[place])
+        return without(question, "searched", "grids").replace(quartiles=results, ranks_of_few=at_few_sites.any(axis=1))
+
+    def _start_search(self, question: Question, present: Counts) -> Question:
+        """Return the first question in the search for quartiles, which covers the cells with enough rows and sites.
+
+        `present` has the number of values, with the shape (ranked columns, groups).
+        """
+        at_few_sites = np.array([self.sums.by_column(question["few"])[each.name][:, 0] for each in self.sums.ranked])
+        may_search = (present >= self.min_count) & ~at_few_sites & ~question["few_groups"]
+        searched = _with_total(may_search, present)
+        return question.replace(searched=searched, grids=np.zeros((*searched.shape, 2)))
 
     def _may_describe(self, counts: Counts) -> NDArray[np.bool_]:
         """Return a mask of the groups whose mean and standard deviation would not reveal a small count.
 
         If a column has no other values than CODES, its moments reveal the count of each code.
         """
+        # For each group, `counts` has the count of each of CODES, of all other values, and of missing values.
         codes = counts[:, :-2]
         others = counts[:, -2:-1]
         present = counts[:, :-1].sum(axis=1, keepdims=True)
-        is_revealing = self.analysis.small(present - codes) | (self.analysis.small(codes) & (others == 0))
+
+        few_differ_from_code = self.analysis.small(present - codes)
+        code_is_rare = self.analysis.small(codes) & (others == 0)
+        is_revealing = few_differ_from_code | code_is_rare
         return np.asarray((present[:, 0] >= self.min_count) & ~is_revealing.any(axis=1))
 
 

@@ -63,21 +63,22 @@ def of(counts: Counts, grid: Floats, min_count: int, *, shows_count: bool) -> li
     """
     ranks = _ranks(counts)[:, : 2 if shows_count else 1]
     cells = counts.cumsum().searchsorted(ranks)
-    (centre, fine) = grid.tolist()
-    values = centre + fine * (cells.mean(axis=1) - _REACH - 1)
-    found = []
-    steps = [fine]
-    for value, own_ranks, own_cells in zip(values.tolist(), ranks, cells, strict=True):
-        if not all(rules.may_show_rank(counts, rank, min_count) for rank in own_ranks):
-            found.append(math.nan)
+    (centre, grid_step) = grid.tolist()
+    values = centre + grid_step * (cells.mean(axis=1) - _REACH - 1)
+
+    quartiles = []
+    steps = [grid_step]
+    for value, quartile_ranks, quartile_cells in zip(values.tolist(), ranks, cells, strict=True):
+        if not all(rules.may_show_rank(counts, rank, min_count) for rank in quartile_ranks):
+            quartiles.append(math.nan)
             continue
-        digits = 1 - round(math.log10(fine))  # One more, for the mean of two cells.
-        if counts[own_cells].min() < min_count:
+        digits = 1 - round(math.log10(grid_step))  # One more, for the mean of two cells.
+        if counts[quartile_cells].min() < min_count:
             distance = min((abs(value - other) for other in values if other != value), default=0)
-            steps.append(_power_of_ten(max(distance / 10, fine)))
+            steps.append(_power_of_ten(max(distance / 10, grid_step)))
             digits = -round(math.log10(steps[-1]))
-        found.append(round(value, digits) + 0.0)
-    return [*found, math.nan if np.isnan(found).all() else max(steps)]
+        quartiles.append(round(value, digits) + 0.0)  # The addition removes a negative zero.
+    return [*quartiles, math.nan if np.isnan(quartiles).all() else max(steps)]
 
 
 def fields(found: Floats) -> dict[str, float | None]:

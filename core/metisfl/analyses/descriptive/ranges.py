@@ -40,16 +40,16 @@ def with_ranges(line: Characteristic, groups: list[Group], min_count: int) -> Ch
         return line.model_copy(update={"total": total})
 
     filled = [(cell, group.rows) for cell, group in zip(cells, groups, strict=True) if cell.count != 0]
-    found = [_moments(line, cell, rows) for cell, rows in filled]
-    moments = [each for each in found if each]
-    is_known = len(moments) == len(filled)
+    moments_or_none = [_moments(line, cell, rows) for cell, rows in filled]
+    moments = [each for each in moments_or_none if each]
+    all_are_known = len(moments) == len(filled)
     if line.kind == "Number":
         total = total.model_copy(update={"mean": None, "deviation": None})
-        if is_known:
+        if all_are_known:
             sizes = np.array([_most_values(cell, rows) for cell, rows in filled], np.float64)
             missing = (min_count - 1) * sum(cell.rounded for cell in cells)
             total = _with_moments(total, _of_all_groups(moments, sizes, missing))
-    least, most = _difference(moments) if is_known else (None, None)
+    least, most = _difference(moments) if all_are_known else (None, None)
     fields = {"total": total, "standardised_difference": None, "difference_least": least, "difference_most": most}
     return line.model_copy(update=fields)
 
@@ -81,6 +81,7 @@ def _moments(line: Characteristic, cell: Cell, rows: int | None) -> _Moments | N
             return None
         error = ROUNDING // 2 if cell.rounded else 0
         shares = (_around(cell.count, error) / rows).clip(0, 1)
+        # The deviation is smallest at an end of the range, and largest at the share nearest to one half.
         candidates = np.append(shares, np.clip(0.5, *shares))
         deviations = np.sqrt(candidates * (1 - candidates))
         return _Moments(shares, np.array([deviations.min(), deviations.max()]))
@@ -112,6 +113,9 @@ def _of_all_groups(moments: list[_Moments], sizes: Floats, missing: int) -> _Mom
         return None
     means, deviations = np.array(moments).swapaxes(0, 1)
     mean = _weighted_mean(means, sizes, missing)
+
+    # The variance is that within the groups plus that between them. Each array holds a lower and an upper bound,
+    # so it is reversed where it is subtracted, or where its factor falls as the count rises.
     offsets = means - mean[::-1]
     distances = np.column_stack([_nearest_to_zero(offsets), np.abs(offsets).max(axis=1)])
     counts = np.array([count - missing, count])

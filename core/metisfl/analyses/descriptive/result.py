@@ -48,6 +48,7 @@ class Results(Rules):
                 lines += self._number(column, counts[column.name], few[column.name], left_out, *next(moments))
             else:
                 lines += self._category(column, counts[column.name], few[column.name], left_out)
+
         # The total would show the size of a group that is left out.
         rows = None if left_out.any() else int(sizes.sum())
         groups = []
@@ -78,19 +79,24 @@ class Results(Rules):
         return result.model_copy(update={"characteristics": lines})
 
     def _rounded_line(self, line: Characteristic, result: TableResult, parts: Counts, few: Mask) -> Characteristic:
+        """Return the line with rounded counts in its hidden cells, except in groups that hide a few sites.
+
+        `parts` has the column's counts for each group, with the missing values last. `few` marks those of few sites.
+        """
         values = self.analysis.declared[line.column].values or []
-        at = {"Number": 0, "Missing": -1}[line.kind] if line.value is None else values.index(line.value)
-        few = np.pad(few, ((0, 0), (0, 1)))
+        part = {"Number": 0, "Missing": -1}[line.kind] if line.value is None else values.index(line.value)
+        few = np.pad(few, ((0, 0), (0, 1)))  # It has no entry for the missing values.
         protects_sites = np.asarray((few & ~self.analysis.small(parts)).any(axis=1))
+
         cells = list(line.cells)
         for group in np.flatnonzero(~protects_sites):
-            cells[group] = self._rounded_cell(cells[group], int(parts[group, at]), result.groups[group].rows)
+            cells[group] = self._rounded_cell(cells[group], int(parts[group, part]), result.groups[group].rows)
         line = line.model_copy(update={"cells": cells})
         if line.total is None:
             return line
         total = line.total
-        if not protects_sites.any() and parts[~few[:, at], at].any():
-            total = self._rounded_cell(total, int(parts[:, at].sum()), result.rows)
+        if not protects_sites.any() and parts[~few[:, part], part].any():
+            total = self._rounded_cell(total, int(parts[:, part].sum()), result.rows)
         return line.model_copy(update={"total": total})
 
     def _rounded_cell(self, cell: Cell, count: int, rows: int | None) -> Cell:
@@ -104,8 +110,10 @@ class Results(Rules):
         ranked = [column.name for column in self.sums.ranked]
         has_median = line.kind == "Number" and line.column in ranked
         if has_median:
-            found = zip(cells, question["quartiles"][ranked.index(line.column)], strict=True)
-            cells = [cell.model_copy(update=quartiles.fields(each)) for cell, each in found]
+            cells_and_quartiles = zip(cells, question["quartiles"][ranked.index(line.column)], strict=True)
+            cells = [
+                cell.model_copy(update=quartiles.fields(cell_quartiles)) for cell, cell_quartiles in cells_and_quartiles
+            ]
         *of_groups, total = cells
         line_with_cells = line.model_copy(update={"cells": of_groups, "has_median": has_median})
         if len(groups) < 2:
@@ -138,7 +146,8 @@ class Results(Rules):
             elif cell.count is None:
                 # Round the moments, because values are often multiples of a unit, and the exact mean would then reveal
                 # the hidden count. `ranges` infers this rounding step from the cell.
-                unit = max(2 * deviation, 1.0 if counts[index, -2] == 0 else 0.0)
+                has_only_codes = counts[index, -2] == 0
+                unit = max(2 * deviation, 1.0 if has_only_codes else 0.0)
                 step = 2 * unit / int(parts[index].sum())
                 cells.append(Cell(mean=rounded(mean, step), deviation=rounded(deviation, step), rounded=True))
             else:
@@ -177,16 +186,20 @@ class Results(Rules):
         limit = self.min_count
         shown = ~(self.analysis.small(sizes) | question["few_groups"])
         verdicts = dict(zip((each.name for each in self.sums.numbers), question["verdicts"], strict=True))
+
         # Blame too few sites only for cells whose count is not small, because a small count is hidden anyway.
-        of_sites = {}
-        for column, few in zip(self.analysis.variables, self.sums.by_column(question["few"]).values(), strict=True):
+        hidden_for_sites = {}
+        for column, at_few_sites in zip(
+            self.analysis.variables, self.sums.by_column(question["few"]).values(), strict=True
+        ):
             is_small = self.analysis.small(parts_of(column, counts[column.name])[:, :-1])
-            hides_count = (few & ~is_small).any(axis=1)
-            hides_mean = (verdicts.get(column.name, SHOWN) == FEW_SITES) & ~few.any(axis=1)
-            of_sites[column.name] = hides_count | hides_mean
-        names = [name for name, groups in of_sites.items() if groups[shown].any()]
+            hides_count = (at_few_sites & ~is_small).any(axis=1)
+            hides_mean = (verdicts.get(column.name, SHOWN) == FEW_SITES) & ~at_few_sites.any(axis=1)
+            hidden_for_sites[column.name] = hides_count | hides_mean
+        names = [name for name, groups in hidden_for_sites.items() if groups[shown].any()]
         if names:
             yield self.analysis.few_sites(question, f"some cells of {listed(names)} are hidden", "these values", names)
+
         names = [name for name, each in verdicts.items() if (each[shown] == FEW_ROWS).any()]
         if names:
             message = (
@@ -194,12 +207,14 @@ class Results(Rules):
                 "or have one of at most three values; correct extreme values, or declare a category"
             )
             yield Problem(reason=ProblemReason.FEW_ROWS_DOMINATE, message=message, terms=names)
-        explained = {name: each | (verdicts.get(name, SHOWN) == FEW_ROWS) for name, each in of_sites.items()}
+
+        # Small counts are the cause for all other incomplete cells.
+        explained = {name: each | (verdicts.get(name, SHOWN) == FEW_ROWS) for name, each in hidden_for_sites.items()}
         incomplete = (
             line.column
             for line in lines
-            for cell, is_open in zip(line.cells, shown & ~explained[line.column], strict=True)
-            if is_open and (cell.count is None or (line.kind == "Number" and cell.count and cell.mean is None))
+            for cell, is_unexplained in zip(line.cells, shown & ~explained[line.column], strict=True)
+            if is_unexplained and _is_incomplete(line, cell)
         )
         if names := list(dict.fromkeys(incomplete)):
             message = f"some cells of {listed(names)} are hidden or rounded, as they would show a count below {limit}"
@@ -220,13 +235,14 @@ class Results(Rules):
         self, question: Question, groups: list[Group], lines: list[Characteristic]
     ) -> Iterator[Problem]:
         """Yield the problems that explain why medians or quartiles are hidden or coarsely rounded."""
-        of_sites = [
+        hidden_for_sites = [
             each.name for each, few in zip(self.sums.ranked, question.get("ranks_of_few", ()), strict=True) if few
         ]
-        if of_sites:
+        if hidden_for_sites:
             yield self.analysis.few_sites(
-                question, f"some medians of {listed(of_sites)} are hidden", "varying values", of_sites
+                question, f"some medians of {listed(hidden_for_sites)} are hidden", "varying values", hidden_for_sites
             )
+
         if self.sums.ranked:
             skewed = question["skewed"] & ~np.isnan(question["quartiles"]).any(axis=-1)
             names = [each.name for each, groups in zip(self.sums.ranked, skewed, strict=True) if groups.any()]
@@ -239,7 +255,7 @@ class Results(Rules):
         incomplete = (
             line.column
             for line in lines
-            if line.has_median and line.column not in of_sites
+            if line.has_median and line.column not in hidden_for_sites
             for cell, group in zip(line.cells, groups, strict=True)
             if group.rows and cell.count != 0 and None in (cell.lower_quartile, cell.median, cell.upper_quartile)
         )
@@ -249,6 +265,13 @@ class Results(Rules):
                 f"{self.min_count} rows"
             )
             yield Problem(reason=ProblemReason.SMALL_GROUP, message=message, terms=names)
+
+
+def _is_incomplete(line: Characteristic, cell: Cell) -> bool:
+    """Return whether a cell lacks its count, or has numeric values but no mean."""
+    if cell.count is None:
+        return True
+    return line.kind == "Number" and cell.count != 0 and cell.mean is None
 
 
 def _missing(column: ColumnSpec, cells: tuple[Cell, ...]) -> Iterator[Characteristic]:

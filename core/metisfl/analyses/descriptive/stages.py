@@ -13,6 +13,11 @@ from metisfl.analyses.built_in import (
 )
 from metisfl.analyses.interface import Question
 
+# The bounds within which a site accepts the numbers of a question.
+_LARGEST_VALUE = 1e21
+_LARGEST_GRID = 1e22
+_SMALLEST_SCALE = 1e-40
+
 
 @dataclass(frozen=True)
 class Counting:
@@ -53,23 +58,34 @@ class Reviewing:
 
 
 def stage_of(question: Question, numeric: int, ranked: int, groups: int) -> Counting | Ranking | Summing | Reviewing:
-    """Decode a question, whose arrays have the shape (columns, groups). Raises AnalysisError if they do not fit."""
+    """Return the stage that a question asks for, which follows from the names of its arrays.
+
+    `numeric` is the number of numeric columns, `ranked` the number of those with quartiles, and `groups` the number of
+    groups. Raises AnalysisError unless each array has the shape (columns, groups), and values within its bounds.
+    """
     if "searched" in question:
-        shape = (ranked, groups + 1)
+        shape_with_total = (ranked, groups + 1)  # The additional group is that of all rows.
         return Ranking(
-            searched=question.checked("searched", shape, 0, 1) != 0,
-            grids=question.checked("grids", (*shape, 2), -1e22, 1e22),
+            searched=_mask(question, "searched", shape_with_total),
+            grids=question.checked("grids", (*shape_with_total, 2), -_LARGEST_GRID, _LARGEST_GRID),
         )
+
     if "wanted" not in question:
         return Counting(with_survey=MIN_SITES in question)
+
     shape = (numeric, groups)
     if "scales" in question:
         return Reviewing(
-            suspects=question.checked("suspects", shape, 0, 1) != 0,
-            origins=question.checked("origins", shape, -1e21, 1e21),
-            scales=question.checked("scales", shape, 1e-40, 1e21),
+            suspects=_mask(question, "suspects", shape),
+            origins=question.checked("origins", shape, -_LARGEST_VALUE, _LARGEST_VALUE),
+            scales=question.checked("scales", shape, _SMALLEST_SCALE, _LARGEST_VALUE),
         )
     return Summing(
-        wanted=question.checked("wanted", shape, 0, 1) != 0,
-        centres=question.checked("centres", shape, -1e21, 1e21),
+        wanted=_mask(question, "wanted", shape),
+        centres=question.checked("centres", shape, -_LARGEST_VALUE, _LARGEST_VALUE),
     )
+
+
+def _mask(question: Question, name: str, shape: tuple[int, int]) -> NDArray[np.bool_]:
+    """Return a question's array as a mask. Raises AnalysisError unless it has this shape, and values from 0 to 1."""
+    return np.asarray(question.checked(name, shape, 0, 1) != 0)

@@ -37,21 +37,30 @@ class WeightedTable(Table):
         sums = dict(super().contribute(rows, question))
         if "weighed" not in question:
             return sums
+
         shape = (len(self.sums.numbers), len(self.groups))
         means, deviations = question.checked("weighed", (2, *shape))
         group = self.group_of(rows)
         weights = self.weights(rows)
+        # For the weights w and the standardised values z, the moments are Σw, Σw², Σwz, Σ(wz)² and Σwz².
         moments = np.zeros((*shape, 5))
         cells = np.zeros((*shape, rules.CELLS), np.int64)
         for number, column in enumerate(self.sums.numbers):
             values = self.values(rows, column.name)
             for at in np.flatnonzero(deviations[number] >= 0):
                 chosen = (group == at) & ~np.isnan(values)
-                w = weights[chosen]
-                z = (values[chosen] - means[number, at]) / (deviations[number, at] or 1)
-                sizes, parts = (self._of_persons(rows, chosen, each) for each in (w, w * z))
-                moments[number, at] = *power_sums(sizes), *power_sums(parts), w @ (z * z)
-                cells[number, at] = rules.histogram(parts)
+                row_weights = weights[chosen]
+                standardised = (values[chosen] - means[number, at]) / (deviations[number, at] or 1)
+                person_weights, person_sums = (
+                    self._of_persons(rows, chosen, each) for each in (row_weights, row_weights * standardised)
+                )
+                moments[number, at] = (
+                    *power_sums(person_weights),
+                    *power_sums(person_sums),
+                    row_weights @ (standardised * standardised),
+                )
+                cells[number, at] = rules.histogram(person_sums)
+
         for column in self.variables:
             if column.values:
                 levels = np.nan_to_num(self.values(rows, column.name), nan=len(column.values)).astype(np.intp)
@@ -65,21 +74,25 @@ class WeightedTable(Table):
             return result
         if "weighed" not in question:
             return question.replace(weighed=self._shown_moments(result))
+
         groups = self._weighted_groups(result.groups, totals)
         lines = []
-        names = []
+        with_hidden_cells = []
         for line in result.characteristics:
             cells = [Cell()] * len(groups)
             for at, group in enumerate(groups):
                 if group.weight is not None:
                     cells[at] = self._weighted(result, line, at, question, totals)
             pairs = zip(line.cells, cells, strict=True)
-            if line.kind != "Missing" and any(own.count and weighted == Cell() for own, weighted in pairs):
-                names.append(line.column)
+            if line.kind != "Missing" and any(
+                unweighted.count and weighted == Cell() for unweighted, weighted in pairs
+            ):
+                with_hidden_cells.append(line.column)
             difference = standardised_difference(line.model_copy(update={"cells": cells}), groups)
             lines.append(line.model_copy(update={"weighted_cells": cells, "weighted_difference": difference}))
+
         problems = list(result.problems)
-        if names := list(dict.fromkeys(names)):
+        if names := list(dict.fromkeys(with_hidden_cells)):
             message = (
                 f"some weighted cells of {listed(names)} are hidden: fewer than {self.table.min_count} rows would "
                 "dominate them; lower weights.max, or use the estimand Overlap"
@@ -100,14 +113,14 @@ class WeightedTable(Table):
         """Return the groups, with the weight and the effective rows of those that have enough of these."""
         sums = totals["weights"][..., 0]
         weights, squares = sums
-        found = []
+        weighted_groups = []
         for group, weight, square, size in zip(groups, weights, squares, effective_rows(sums), strict=True):
             if group.rows and size >= self.table.min_count:
                 fields = {"weight": float(weight), "effective_rows": float(weight**2 / square)}
-                found.append(group.model_copy(update=fields))
+                weighted_groups.append(group.model_copy(update=fields))
             else:
-                found.append(group)
-        return found
+                weighted_groups.append(group)
+        return weighted_groups
 
     def _weighted(self, result: TableResult, line: Characteristic, at: int, question: Question, totals: Arrays) -> Cell:
         """Return the weighted cell of a line in the group with index `at`, or an empty cell if it has to be hidden."""
@@ -116,13 +129,17 @@ class WeightedTable(Table):
         if column.values:
             sums = totals[f"weights of {column.name}"][:, at]
             hidden = np.zeros(len(column.values) + 1, np.bool_)
-            own = [each.cells[at].count is None for each in result.characteristics if each.column == line.column]
-            hidden[: len(own)] = own
-            sizes = effective_rows(sums)
-            if (self.small(sizes) & ~hidden).any():
-                hidden = hidden_parts(sizes, min_count, hidden)
-            level = -1 if line.value is None else column.values.index(line.value)
+            hidden_unweighted = [
+                each.cells[at].count is None for each in result.characteristics if each.column == line.column
+            ]
+            hidden[: len(hidden_unweighted)] = hidden_unweighted
+            effective_sizes = effective_rows(sums)
+            if (self.small(effective_sizes) & ~hidden).any():
+                hidden = hidden_parts(effective_sizes, min_count, hidden)
+            level = -1 if line.value is None else column.values.index(line.value)  # Missing values come last.
             return Cell() if hidden[level] else Cell(percent=100 * sums[0, level] / sums[0].sum())
+
+        # The column is numeric. `contribute` lists the five moments.
         number = self.sums.numbers.index(column)
         mean, deviation = question["weighed"][:, number, at]
         moments = totals["weighted_moments"][number, at]
@@ -141,10 +158,11 @@ class WeightedTable(Table):
         cells = self.group_of(rows) * width + np.asarray(levels)
         weights = self.weights(rows)
         if (persons := self._persons(rows)) is not None:
-            count = len(self.groups) * width
-            pairs, pair = np.unique(persons * count + cells, return_inverse=True)
-            cells = pairs % count
-            weights = np.asarray(np.bincount(pair, weights), np.float64)
+            # Add up the weights of each person within each cell, before they are squared.
+            cell_count = len(self.groups) * width
+            pairs, pair_of_row = np.unique(persons * cell_count + cells, return_inverse=True)
+            cells = pairs % cell_count
+            weights = np.asarray(np.bincount(pair_of_row, weights), np.float64)
         sums = [np.bincount(cells, weights**power, len(self.groups) * width) for power in (1, 2)]
         return np.array(sums, np.float64).reshape(2, -1, width)
 

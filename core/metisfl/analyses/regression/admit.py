@@ -62,16 +62,20 @@ class Admission(Rules):
         """
         if self.analysis.masked or min_count == 1:
             return
+
         sums = self.description.counts(rows) | self.description.describe(rows)
-        own = {name: np.asarray(value) for name, value in sums.items()}
-        size = own.get("persons", own["rows"])
+        site_sums = {name: np.asarray(value) for name, value in sums.items()}
+        size = site_sums.get("persons", site_sums["rows"])
         needed = ROWS_PER_TERM * len(self.model.terms)
         refuse_small(size, needed, f"usable {self._units} ({ROWS_PER_TERM} for each term)")
-        refuse_small(self._judged_outcomes(own), min_count, f"{self._units} with one of the outcomes")
-        if rare := list(self._rare(own, min_count)):
+        refuse_small(self._judged_outcomes(site_sums), min_count, f"{self._units} with one of the outcomes")
+        if rare := list(self._rare(site_sums, min_count)):
+            # The count of 1 stands for any small count, so this always raises.
             refuse_small(1, min_count, f"{self._units} with a value of {listed(rare, 'or')}")
-        if own["rows"]:
-            scales = Question(**self.description.scaling(own), **self.description.outcome_scaling(own))
+
+        # Run the design review on these rows alone.
+        if site_sums["rows"]:
+            scales = Question(**self.description.scaling(site_sums), **self.description.outcome_scaling(site_sums))
             scaling = scaling_of(scales, len(self.model.terms))
             design = self._reviewed(rows, scaling)
             if finding := design_review.of_own_rows(design, min_count, self.model.persons(rows), rows.weights):
@@ -94,13 +98,17 @@ class Admission(Rules):
         if totals.get("persons", totals["rows"]) < needed:
             message = f"fewer than {needed} persons can be used, so there is no result"
             return Problem(reason=ProblemReason.TOO_FEW_ROWS, message=message)
+
         if min(self._judged_outcomes(totals), default=min_count) < min_count:
             count = "no" if min_count == 1 else f"fewer than {min_count}"
             units = f"effective {self._units}" if "outcome_weights" in totals else self._units
             message = f"there are {count} {units} {self.model.with_event}, so no model was fitted"
             return Problem(reason=ProblemReason.TOO_FEW_EVENTS, message=message)
-        has_effects = not (coding.hidden | coding.dropped)[self.model.has_intercept :].all()
-        tolerated = coding.rare_columns if has_effects else []
+
+        # Rare values are tolerated only if some term besides the intercept still has an estimate to show.
+        has_no_estimate = coding.hidden | coding.dropped
+        shows_an_effect = not has_no_estimate[self.model.has_intercept :].all()
+        tolerated = coding.rare_columns if shows_an_effect else []
         names = [name for name in self._rare(totals, min_count) if name not in tolerated]
         if names:
             message = (
@@ -108,6 +116,7 @@ class Admission(Rules):
                 "fitted; merge rare values, or leave out the column"
             )
             return Problem(reason=ProblemReason.SMALL_GROUP, message=message, terms=names)
+
         if self._shows_small_cell(totals, coding):
             name = self.analysis.variables[0].name
             message = (
@@ -125,23 +134,36 @@ class Admission(Rules):
         fit.
         """
         design = self.model.design
+        in_compound_terms = {name for term in design.terms if term.entry for name in design.columns_of(term)}
         states = {}
-        compound = {name for term in design.terms if term.entry for name in design.columns_of(term)}
         for column, rows in self.description.counts_of_levels(totals):
             persons = totals.get(f"cells of {column.name}", rows)
-            own = np.select([rows == 0, self.analysis.small(persons)], [ABSENT, RARE], COMMON)
-            if column.name not in design.columns or COMMON not in own:
+            value_states = np.select([rows == 0, self.analysis.small(persons)], [ABSENT, RARE], COMMON)
+            if column.name not in design.columns or COMMON not in value_states:
                 continue
-            if RARE in own:
-                is_coded = MIN_SITES in question and column.name not in compound
+
+            if RARE in value_states:
+                sites_can_review = MIN_SITES in question
+                needs_coding = sites_can_review and column.name not in in_compound_terms
                 if column.is_number:
-                    is_coded &= rows.sum() == totals["rows"] and bool(self.analysis.small(rows.sum() - rows.max()))
+                    needs_coding &= self._is_nearly_one_code(rows, totals)
+            elif column.is_number:
+                needs_coding = False
             else:
-                # A category with a single value is a constant term, which the fit names.
-                is_coded = not column.is_number and ABSENT in own and bool(np.count_nonzero(rows) > 1)
-            if is_coded:
-                states[column.name] = own
+                # A category with a single value stays as declared, so that the fit reports it as a constant term.
+                has_several_values = bool(np.count_nonzero(rows) > 1)
+                needs_coding = ABSENT in value_states and has_several_values
+
+            if needs_coding:
+                states[column.name] = value_states
         return Coding(design, states, has_intercept=self.model.has_intercept)
+
+    def _is_nearly_one_code(self, rows_by_code: Counts, totals: Arrays) -> bool:
+        """Return whether a numeric column has only CODES, and all but a few of its rows have the same one."""
+        if rows_by_code.sum() != totals["rows"]:
+            return False
+        exceptions = rows_by_code.sum() - rows_by_code.max()
+        return bool(self.analysis.small(exceptions))
 
     def outcomes_of_few_sites(self, question: Question, totals: Arrays) -> Problem | None:
         if self.analysis.of_few_sites(question, totals, "outcomes").any():
@@ -155,9 +177,12 @@ class Admission(Rules):
         return {}
 
     def review_sums(self, rows: Rows, stage: Reviewing) -> dict[str, ArrayLike]:
+        """Return a site's sums for one step of the design review. The first step also has the `_cell_counts`."""
         design = self._reviewed(rows, stage.scaling)
         persons = self.model.persons(rows)
-        sums = self._cell_counts(design[: self._width], self.model.outcome(rows), persons) if stage.is_first else {}
+        sums: dict[str, ArrayLike] = {}
+        if stage.is_first:
+            sums = self._cell_counts(design[: self._width], self.model.outcome(rows), persons)
         if summed := self.model.summed(rows, stage.scaling):
             sums |= presence(stage.question, varies=list(map(varies, summed.values())))
         return sums | design_review.contribute(
@@ -176,23 +201,26 @@ class Admission(Rules):
         model.
         """
         question = stage.question
-        found = None
+        review_outcome = None
         unshown = self._unshown(stage)
         if self.analysis.masked:  # Otherwise, each site has reviewed its own rows in `check`.
-            found = design_review.advance(
+            review_outcome = design_review.advance(
                 question, totals, self.min_count, int(question[MIN_SITES]), unshown, stratified=self.model.is_stratified
             )
         if "cell_counts" in totals and (problem := self._small_cell(totals, stage.coding)) is not None:
             return problem
-        if found is None:
+
+        if review_outcome is None:
             return self._end_review(stage, totals, unshown)
-        if isinstance(found, Question):
-            return found
-        what, names = self._combination(found, stage.scaling)
-        if found.of_sites:
-            return self.analysis.few_sites(question, "no model was fitted", f"some values of {what}", names)
+        if isinstance(review_outcome, Question):
+            return review_outcome
+
+        # The review has found a combination of columns that a few sites or a few rows dominate.
+        combination, names = self._combination(review_outcome, stage.scaling)
+        if review_outcome.of_sites:
+            return self.analysis.few_sites(question, "no model was fitted", f"some values of {combination}", names)
         message = (
-            f"fewer than {self.min_count} {self._units} dominate {what}, so no model was fitted: "
+            f"fewer than {self.min_count} {self._units} dominate {combination}, so no model was fitted: "
             "it would show their values; merge rare values or cells, correct or transform extreme values, or leave out "
             "a column"
         )
@@ -212,10 +240,12 @@ class Admission(Rules):
         return without(question, *design_review.STATE)
 
     def _unshown(self, stage: Reviewing) -> design_review.Unshown:
-        further = len(self._summed_names(stage.scaling))
+        """Return the parts of the `_reviewed` design for which the result has no coefficient."""
+        summed_count = len(self._summed_names(stage.scaling))
         rare = stage.coding.rare_combinations(stage.scaling.centre, stage.scaling.scale)
-        dropped = np.pad(stage.coding.dropped[self.model.has_intercept :], (1, further))
-        return design_review.Unshown(dropped, np.pad(rare, ((0, 0), (0, further))))
+        # The padding stands for the leading constant and the trailing `summed` numbers, which are never dropped.
+        dropped = np.pad(stage.coding.dropped[self.model.has_intercept :], (1, summed_count))
+        return design_review.Unshown(dropped, np.pad(rare, ((0, 0), (0, summed_count))))
 
     def _reviewed(self, rows: Rows, scaling: Scaling) -> Floats:
         """Return the design that is reviewed: a constant, the other terms, and the model's `summed` numbers."""
@@ -227,9 +257,11 @@ class Admission(Rules):
 
     def _combination(self, finding: design_review.Finding, scaling: Scaling) -> tuple[str, list[str]]:
         """Return a finding's combination in words, and the names of its columns."""
-        others = self._summed_names(scaling)
-        columns = [[], *map(self.model.design.columns_of, self.model.design.terms), *([name] for name in others)]
-        names = list(dict.fromkeys(name for some in compress(columns, finding.columns) for name in some))
+        summed = self._summed_names(scaling)
+        # The table's columns behind each line of the `_reviewed` design. Its constant has none.
+        sources = [[], *map(self.model.design.columns_of, self.model.design.terms), *([name] for name in summed)]
+        involved = compress(sources, finding.columns)
+        names = list(dict.fromkeys(name for columns in involved for name in columns))
         if len(names) > 1:
             return f"a combination of {listed(names)}", names
         return listed(names), names
@@ -240,34 +272,41 @@ class Admission(Rules):
         All counts are 0 if the site alone has more cells than the model has terms, because the model then cannot be
         saturated. For a saturated model, the counts reveal nothing that the sums of the fit would not.
         """
-        counts, distinct = np.zeros((2, 2, _CELLS), np.int64)
-        left = np.arange(len(outcome))
+        row_counts = np.zeros((2, _CELLS), np.int64)
+        person_counts = np.zeros((2, _CELLS), np.int64)
+        uncounted = np.arange(len(outcome))
+        # Each pass counts one cell: that of the first uncounted row.
         for _ in range(len(design)):
-            if not len(left):
+            if not len(uncounted):
                 break
-            cell = design[:, left[0]] + 0.0  # The addition removes negative zeros.
-            equal = left
+            cell = design[:, uncounted[0]] + 0.0  # The addition removes negative zeros.
+            in_cell = uncounted
             for line, value in zip(design[1:], cell[1:], strict=True):
-                equal = equal[line[equal] == value]
-            at = zlib.crc32(cell.tobytes()) % _CELLS
-            has_event = outcome[equal] != 0
-            counts[:, at] += np.bincount(has_event, minlength=2)
+                in_cell = in_cell[line[in_cell] == value]
+
+            slot = zlib.crc32(cell.tobytes()) % _CELLS
+            has_event = outcome[in_cell] != 0
+            row_counts[:, slot] += np.bincount(has_event, minlength=2)
             if persons is not None:
-                distinct[:, at] += np.bincount(np.unique(2 * persons[equal] + has_event) % 2, minlength=2)
-            left = np.delete(left, left.searchsorted(equal))
-        is_complete = not len(left)
-        sums: dict[str, ArrayLike] = {"cell_counts": counts * is_complete, "ones": np.count_nonzero(outcome == 1)}
+                # Each pair of a person and an outcome counts once. The lowest bit of its number is the outcome.
+                pairs = np.unique(2 * persons[in_cell] + has_event)
+                person_counts[:, slot] += np.bincount(pairs % 2, minlength=2)
+            uncounted = np.delete(uncounted, uncounted.searchsorted(in_cell))
+
+        is_complete = not len(uncounted)
+        sums: dict[str, ArrayLike] = {"cell_counts": row_counts * is_complete, "ones": np.count_nonzero(outcome == 1)}
         if persons is not None:
-            sums["cell_persons"] = distinct * is_complete
+            sums["cell_persons"] = person_counts * is_complete
         return sums
 
     def _small_cell(self, totals: Arrays, coding: Coding) -> Problem | None:
         """Return the problem if the model has a coefficient for each cell, and so shows a small count of events."""
         counts = totals["cell_counts"]
-        if counts.sum() < totals["rows"]:
+        if counts.sum() < totals["rows"]:  # A site has more cells than the model has terms.
             return None
         rank = newton.estimable(symmetric(totals["gram"])[: self._width, : self._width]).sum()
-        if np.count_nonzero(counts.any(axis=0)) > rank or not self._shows_small_count(counts, totals, coding):
+        has_more_cells_than_terms = np.count_nonzero(counts.any(axis=0)) > rank
+        if has_more_cells_than_terms or not self._shows_small_count(counts, totals, coding):
             return None
         names = [each.name for each in self.analysis.variables]
         message = (
@@ -312,25 +351,35 @@ class Admission(Rules):
         return self._shows_small_count(totals["cross_table"], totals, coding)
 
     def _shows_small_count(self, cross_table: Counts, totals: Arrays, coding: Coding) -> bool:
-        others, events = cross_table
-        is_share = self.spec.outcome is not None and self.spec.exposure is None and totals["ones"] == events.sum()
+        """Return whether a model with a coefficient for each cell would reveal a small count.
+
+        `cross_table` has the shape (2, cells): the rows without an event, and those with one.
+        """
+        _, event_rows = cross_table
+        # With an outcome of 0 and 1, the model estimates shares, which also reveal the rows without an event.
+        is_share = self.spec.outcome is not None and self.spec.exposure is None and totals["ones"] == event_rows.sum()
+
         cells = totals.get("cell_persons", cross_table)
         if coding.rare_columns:  # The result has no coefficient for these cells.
             cells = cells[:, ~self.analysis.small(cells.sum(axis=0))]
         others, events = cells
-        return bool(self.analysis.small([events * (self.model.has_events or is_share), others * is_share]).any())
+        revealed_events = events * (self.model.has_events or is_share)
+        revealed_others = others * is_share
+        return bool(self.analysis.small([revealed_events, revealed_others]).any())
 
     def _rare(self, totals: Arrays, min_count: int) -> Iterator[str]:
         """Yield the names of the columns and interactions that have a value or cell with fewer than `min_count` rows.
 
         A numeric column is included if all but a few of its rows have the same one of CODES.
         """
-        cells = (name.removeprefix("cells of ") for name in totals if name.startswith("cells of "))
-        found = [name for name in cells if is_small(totals[f"cells of {name}"], min_count).any()]
-        yield from found
+        names_with_cells = (name.removeprefix("cells of ") for name in totals if name.startswith("cells of "))
+        with_small_cell = [name for name in names_with_cells if is_small(totals[f"cells of {name}"], min_count).any()]
+        yield from with_small_cell
         for column, counts in self.description.counts_of_levels(totals):
-            is_rare = is_small(totals["rows"] - counts if column.is_number else counts, min_count).any()
-            if is_rare and column.name not in found:
+            # For a numeric column, the rows that differ from each code are counted.
+            judged = totals["rows"] - counts if column.is_number else counts
+            is_rare = is_small(judged, min_count).any()
+            if is_rare and column.name not in with_small_cell:
                 yield column.name
 
 
@@ -359,6 +408,7 @@ class PiecewiseAdmission(Admission):
         """Return why no model may be fitted, also if a piece of the baseline has too few events, persons or sites."""
         if (problem := super().obstacle(question, totals, coding)) is not None:
             return problem
+
         lacking = (totals["piece_events"] < self.min_count) | (totals["piece_times"] <= 0)
         if lacking.any():
             count = "no" if self.min_count == 1 else f"fewer than {self.min_count}"
@@ -366,18 +416,21 @@ class PiecewiseAdmission(Admission):
                 f"{self.model.piece_name(lacking)} has {count} events, so no model was fitted; remove one of its cuts"
             )
             return Problem(reason=ProblemReason.TOO_FEW_EVENTS, message=message)
+
         for name in (each.removeprefix(AT_RISK) for each in totals if each.startswith(AT_RISK)):
-            groups = self.analysis.small(totals[AT_RISK + name])
+            few_at_risk = self.analysis.small(totals[AT_RISK + name])  # The shape is (values, pieces).
             if name in coding.rare_columns:
-                groups = groups[~groups[:, 0]]
-            small = np.asarray(groups.any(axis=0))
-            if small.any():
+                # A value that is rare from the first piece on already has its coefficient hidden.
+                few_at_risk = few_at_risk[~few_at_risk[:, 0]]
+            small_pieces = np.asarray(few_at_risk.any(axis=0))
+            if small_pieces.any():
                 message = (
-                    f"{self.model.piece_name(small)} has fewer than {self.min_count} persons with a value of "
+                    f"{self.model.piece_name(small_pieces)} has fewer than {self.min_count} persons with a value of "
                     f"'{name}', so no model was fitted: its sums would show their times; merge values, or remove the "
                     "cut at its start"
                 )
                 return Problem(reason=ProblemReason.SMALL_GROUP, message=message, terms=[name])
+
         few = self.analysis.of_few_sites(question, totals, "pieces")
         if few.any():
             return self.analysis.few_sites(question, "no model was fitted", f"events in {self.model.piece_name(few)}")

@@ -90,16 +90,18 @@ class Coding:
         lines = np.eye(len(self._design.terms) + 1)
         constant = lines[0]
         terms = lines[int(not self._has_intercept) :]
-        found = []
+        combinations = []
         for name in self.rare_columns:
             places = self._places(name)
             if self._design.columns[name].is_number:
+                # The column in its own unit, minus its common code.
                 (at,) = places
-                found.append(scale[at] * terms[at] + (centre[at] - CODES[self.reference(name)]) * constant)
+                combinations.append(scale[at] * terms[at] + (centre[at] - CODES[self.reference(name)]) * constant)
             else:
-                of_values = np.vstack([constant - terms[list(places)].sum(axis=0), terms[list(places)]])
-                found.extend(of_values[self.states[name] == RARE])
-        return np.array(found).reshape(-1, len(lines))
+                # The indicator of the first value is the constant minus those of the other values.
+                indicators = np.vstack([constant - terms[list(places)].sum(axis=0), terms[list(places)]])
+                combinations.extend(indicators[self.states[name] == RARE])
+        return np.array(combinations).reshape(-1, len(lines))
 
     def _places(self, column: str) -> dict[int, int]:
         """Map the index of each term in which a column occurs to the index of the column's value in that term."""
@@ -112,11 +114,13 @@ class Coding:
             self.hidden[0] = True  # The intercept is the prediction at 0, which only the rare rows determine.
 
     def _code_category(self, column: ColumnSpec) -> None:
+        """Update the terms of a category, their masks and `change` for its absent, rare and reference values."""
         states = self.states[column.name]
         values = column.values or []
         reference = self.reference(column.name)
         places = self._places(column.name)
         for at, declared in places.items():
+            # The term of the new reference is reused for the first declared value.
             value = 0 if declared == reference else declared
             self.replaced[at] |= declared == reference
             self.dropped[at] |= states[value] == ABSENT
@@ -125,6 +129,8 @@ class Coding:
                 name = f"{column.name}={values[value]}"
                 self.terms[at] = Term(name=name, column=column.name, value=values[value], reference=values[reference])
             if declared == reference and states[0] == RARE:
-                self.change[[each for each in places if states[places[each]] != ABSENT], at] = -1
+                # Express the coefficients relative to the new reference, instead of the rare first value.
+                present_terms = [place for place in places if states[places[place]] != ABSENT]
+                self.change[present_terms, at] = -1
                 if self._has_intercept:
                     self.change[0, at] = 1

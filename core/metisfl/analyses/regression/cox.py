@@ -43,6 +43,9 @@ class _Stratum:
             self.x -= self.x.mean(axis=1, keepdims=True)
         self.events = np.flatnonzero(event[order])
         self.event_times = time[order][self.events]
+
+        # Events with equal times form a tie. `tie` has each event's tie. For each tie, `starts` has its first event,
+        # `sizes` its number of events, and `ends` its last row. `fractions` has Efron's 0, 1/d, 2/d, … for d events.
         _, self.starts, self.tie, self.sizes = np.unique(
             -self.event_times, return_index=True, return_inverse=True, return_counts=True
         )
@@ -93,16 +96,19 @@ class _Stratum:
         meat = np.zeros((size, size))
         if not len(self.events):
             return 0.0, np.zeros(size), meat, meat
+
         eta = beta @ self.x
-        eta -= eta.max()
+        eta -= eta.max()  # This changes no ratio of hazards, and prevents an overflow.
         hazards = self.weights * np.exp(eta)
-        own = self.weights[self.events]
+        event_weights = self.weights[self.events]
         risk = self.at_risk(hazards)
-        shares = self.mean_of_ties(own)
+        shares = self.mean_of_ties(event_weights)
+        # For each term and event, the mean of the term over the rows at risk, weighted by their hazards.
         means = np.array([self.at_risk(hazards * line) / risk for line in self.x])
-        trends = [np.ones(len(own))] if trend is None else [np.ones(len(own)), trend]
+        trends = [np.ones(len(event_weights))] if trend is None else [np.ones(len(event_weights)), trend]
 
         def expected(factors: Floats) -> Floats:
+            """Return each row's expected number of events, in which each event counts with its factor."""
             return hazards * self.while_at_risk(factors * shares / risk)
 
         def information(factors: Floats) -> Floats:
@@ -110,21 +116,22 @@ class _Stratum:
             return np.asarray((self.x * expected(factors)) @ self.x.T - (means * (factors * shares)) @ means.T)
 
         def residuals(trend: Floats) -> Floats:
-            found = -expected(trend)
-            found[self.events] += trend * own
-            return found
+            observed_minus_expected = -expected(trend)
+            observed_minus_expected[self.events] += trend * event_weights
+            return observed_minus_expected
 
         if with_meat:
             scores = np.vstack([self.x * residuals(trend) for trend in trends])
             for line, (factor, mean) in zip(scores, ((each, mean) for each in trends for mean in means), strict=True):
                 line += expected(factor * mean)
-                line[self.events] -= factor * own * self.mean_of_ties(mean)
+                line[self.events] -= factor * event_weights * self.mean_of_ties(mean)
             meat = meat_of(scores, self.persons)
+
         score = np.concatenate([self.x @ residuals(trend) for trend in trends])
         blocks = []
         for one in trends:
             blocks.append([information(one * other) for other in trends])
-        likelihood = float(own @ eta[self.events] - shares @ np.log(risk))
+        likelihood = float(event_weights @ eta[self.events] - shares @ np.log(risk))
         return likelihood, score, np.block(blocks), meat
 
 
@@ -177,11 +184,11 @@ class Hazards(Model):
         covariance = fit.covariance
         if "meat" in totals:
             covariance = covariance @ symmetric(totals["meat"])[:size, :size] @ covariance
-        own, information = newton.without_first(hidden, fit, symmetric(totals["information"]))
+        shown_fit, information = newton.without_first(hidden, fit, symmetric(totals["information"]))
         return Estimates(
-            beta=units @ own.beta,
+            beta=units @ shown_fit.beta,
             covariance=units @ covariance[hidden:, hidden:] @ units.T,
-            fit=own,
+            fit=shown_fit,
             information=information,
             problems=list(self.further_problems(stage, totals, fit)),
             fields={"log_likelihood": None if self.spec.weights else float(totals["likelihood"])},
@@ -192,12 +199,16 @@ class Hazards(Model):
         """Yield a test of proportional hazards for each entry of `terms`, and last one for all of them."""
         information = symmetric(totals["trend_information"])
         size = len(fit.beta)
+        # Remove from the score of the trend terms what the fitted coefficients explain.
         adjusted = np.hstack([-information[size:, :size] @ fit.covariance, np.eye(len(self.terms))])
         score = adjusted @ totals["trend_score"]
         variance = adjusted @ (symmetric(totals["meat"]) if "meat" in totals else information) @ adjusted.T
+
+        # The entry None stands for the test of all terms.
         entries = [term.entry or term.column for term in self.terms]
         for entry in (*dict.fromkeys(entries), None):
-            chosen = fit.kept[self.hidden_coefficients :] & ~fit.unbounded & [entry in (each, None) for each in entries]
+            belongs_to_entry = [entry in (term_entry, None) for term_entry in entries]
+            chosen = fit.kept[self.hidden_coefficients :] & ~fit.unbounded & belongs_to_entry
             part = variance[np.ix_(chosen, chosen)]
             kept = newton.estimable(part, floor=1e-3 * float(totals["events"]))
             if kept.any() and (inverse := newton.inverse(part, kept)) is not None:

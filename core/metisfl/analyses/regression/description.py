@@ -77,6 +77,7 @@ class Description:
         return zip(self.described, np.split(totals["levels"], ends[:-1]), strict=True)
 
     def scaling(self, totals: Arrays) -> dict[str, Floats]:
+        """Return the rough centre and scale of each term. The indicator of a category's value keeps 0 and 1."""
         numbers = (each.name for each in self.described if each.is_number)
         moments = dict(zip(numbers, totals["moments"], strict=True))
         compound = iter(totals.get("compound_moments", ()))
@@ -99,14 +100,17 @@ class Description:
         moments = [power_sums(line) for line in self.model.design.lines(values_of, only_compound=True)]
         if moments:
             sums["compound_moments"] = np.array(moments)
+
         cells = list(self.model.design.cells(values_of))
         if persons is not None:
             for column in self.reader.variables:
                 if column.values:
                     cells.append((column.name, values_of(column.name).astype(np.intp), len(column.values)))
-        for name, cell, count in cells:
-            distinct = cell if persons is None else np.unique(persons * count + cell) % count
-            sums[f"cells of {name}"] = np.bincount(distinct, minlength=count)
+        for name, cell_of_row, cell_count in cells:
+            # A person counts once in each cell.
+            distinct = cell_of_row if persons is None else np.unique(persons * cell_count + cell_of_row) % cell_count
+            sums[f"cells of {name}"] = np.bincount(distinct, minlength=cell_count)
+
         if rows.weights is not None:
             groups = []
             if self.model.has_events:

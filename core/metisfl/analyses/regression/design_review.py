@@ -61,8 +61,8 @@ class Unshown:
         rare = self.rare.T.copy()
         if "within" in question:
             rare[0] = 0  # Each site has subtracted the usual value.
-        found = np.linalg.lstsq(basis, rare, rcond=None)[0]
-        return np.asarray(found[:, np.isclose(basis @ found, rare, atol=1e-6).all(axis=0)])
+        coordinates = np.linalg.lstsq(basis, rare, rcond=None)[0]
+        return np.asarray(coordinates[:, np.isclose(basis @ coordinates, rare, atol=1e-6).all(axis=0)])
 
 
 def contribute(
@@ -89,12 +89,14 @@ def contribute(
         design = design * weights
     if step == _GRAM:
         return {"gram": triangle(design @ design.T)}
+
     z = _matrix(question, "basis", len(design), len(design)) @ design
     if step == _SITES:
         if stratified:
             return {_DIRECTIONS: sites.directions(_centred(z) if has_events else z[:, :0])}
         varying = {_VARYING: sites.directions(_centred(z))} if compares_sites else {}
         return {_DIRECTIONS: sites.directions(z), **varying}
+
     gram = {"gram": triangle(z @ z.T)}
     if step == _LEVERAGES:
         return {**gram, "leverages": triangle(span.leverage_gram(z, persons))}
@@ -115,19 +117,24 @@ def advance(
     if step == _SITES:
         direction = sites.direction_of_few(totals[_DIRECTIONS], min_sites, unshown.in_basis(question))
         return None if direction is None else _finding(question, direction, of_sites=True)
+
     gram = symmetric(totals["gram"])
     if step == _GRAM:
         gram *= np.outer(~unshown.dropped, ~unshown.dropped)
+        # The first column is the constant, so this is the mean square of each column minus its squared mean.
         variances = np.maximum(gram.diagonal() / gram[0, 0] - (gram[0] / gram[0, 0]) ** 2, 1e-300)
         state = {"basis": span.basis_of(gram, rows), "sizes": 2.0 ** np.round(np.log2(variances) / 2), "rows": rows}
         return question.replace(review=_LEVERAGES if min_count > 1 else _SITES, **state)
-    others = span.apart_from(unshown.in_basis(question), gram)
+
+    # Find the suspects or move them. Rare values are exempt, because their coefficients are hidden.
+    without_rare = span.apart_from(unshown.in_basis(question), gram)
     if step == _LEVERAGES:
-        suspects = span.suspects(gram, others.T @ symmetric(totals["leverages"]) @ others, rows, min_count)
-    elif (found := span.of_few_rows(totals["cells"], totals["powers"], min_count)).any():
-        return _finding(question, question["suspects"][found.argmax()], of_sites=False)
+        suspects = span.suspects(gram, without_rare.T @ symmetric(totals["leverages"]) @ without_rare, rows, min_count)
+    elif (is_dominated := span.of_few_rows(totals["cells"], totals["powers"], min_count)).any():
+        return _finding(question, question["suspects"][is_dominated.argmax()], of_sites=False)
     else:
-        suspects = span.moved(question["suspects"], totals["pulls"] @ others, gram, rows, min_count)
+        suspects = span.moved(question["suspects"], totals["pulls"] @ without_rare, gram, rows, min_count)
+
     if len(suspects) and step + 1 < _SITES:
         return question.replace(review=step + 1, suspects=suspects)
     if stratified and "within" not in question:
@@ -151,13 +158,13 @@ def of_own_rows(
 
     If no site has a finding, all their rows together have none.
     """
-    found: Question | Finding | None = Question(**START)
-    nothing = Unshown(np.zeros(len(design), np.bool_), np.zeros((0, len(design))))
+    progress: Question | Finding | None = Question(**START)
+    none_unshown = Unshown(np.zeros(len(design), np.bool_), np.zeros((0, len(design))))
     rows = design.shape[1] if persons is None else persons.max() + 1
-    while isinstance(found, Question):
-        sums: dict[str, Any] = contribute(design, found, min_count, persons=persons, weights=weights)
-        found = advance(found, sums | {"rows": rows}, min_count, min_sites=1, unshown=nothing)
-    return found
+    while isinstance(progress, Question):
+        sums: dict[str, Any] = contribute(design, progress, min_count, persons=persons, weights=weights)
+        progress = advance(progress, sums | {"rows": rows}, min_count, min_sites=1, unshown=none_unshown)
+    return progress
 
 
 def _centred(z: Floats) -> Floats:
@@ -165,6 +172,7 @@ def _centred(z: Floats) -> Floats:
 
 
 def _finding(question: Question, direction: Floats, *, of_sites: bool) -> Finding:
+    """Return the finding for a direction in the question's basis, naming the columns with a large weight in it."""
     weights = np.abs(direction @ question["basis"]) * question["sizes"]
     return Finding(weights >= 0.2 * weights[1:].max(), of_sites)
 

@@ -50,14 +50,19 @@ def confounding(
         return []
     if "meat" in totals:  # Weights and clusters change the variance of a site's score by about this factor.
         dispersion = float(totals["meat"][0] / totals["information"][0])
+
     if "within_score" not in totals:
-        cause = "a term varies at too few sites" if model.is_small_enough_to_diagnose else None
+        if model.is_small_enough_to_diagnose:
+            cause = "a term varies at too few sites"
+        else:
+            cause = f"the model has more than {MOST_DIAGNOSED} terms"
         message = (
             "the sites' outcomes differ, which may confound the estimates; they were not compared with those "
-            f"within the sites, because {cause or f'the model has more than {MOST_DIAGNOSED} terms'}"
+            f"within the sites, because {cause}"
         )
         differ = site_effects.outcomes_differ(totals, dispersion)
         return [Problem(reason=ProblemReason.SITES_CONFOUND, message=message)] if differ else []
+
     confounded = site_effects.confounded(totals, fit, dispersion)[model.hidden_coefficients :]
     if not (names := model.names(confounded & ~coding.hidden)):
         return []
@@ -87,9 +92,13 @@ def collinear(
     columns = [term.column or term.entry for term in model.terms]
     if model.has_intercept:
         related[:, 0] = np.abs(relations @ model.units(stage)[0]) > newton.NEGLIGIBLE
+
     remaining = {column for column, is_kept in zip(columns, fit.kept, strict=True) if is_kept}
-    unknown = ~fit.kept | related[[is_alone or column in remaining for column in columns]].any(axis=0)
+    affects_related_terms = [is_alone or column in remaining for column in columns]
+    unknown = ~fit.kept | related[affects_related_terms].any(axis=0)
+    # Convert the mask from the declared design to the terms of the result.
     unknown = (stage.coding.change != 0) @ unknown
+
     shown = ~(stage.coding.dropped | stage.coding.hidden)
     if not (names := model.names(unknown & shown)):
         return unknown, []
@@ -102,12 +111,14 @@ def collinear(
 
 
 def faults(model: Model, coding: Coding, fit: newton.Fit, totals: Arrays) -> Iterator[Problem]:
+    """Yield the problems of a fit that has infinite coefficients, too few events for its terms, or too few persons."""
     if names := model.names(fit.unbounded & ~coding.hidden):
         message = (
             f"no estimate for {listed(names)}: the outcome of some rows is predicted perfectly, as in a group "
             "without events, so the coefficient is infinite; merge values, or leave out the term"
         )
         yield Problem(reason=ProblemReason.SEPARATION, message=message, terms=names)
+
     slopes = int(fit.kept.sum()) - model.has_intercept
     groups = [*model.outcome_groups(totals), *totals.get("rarer_outcome", ())[:1]]
     if model.has_events and min(groups) < _EVENTS_PER_TERM * slopes:

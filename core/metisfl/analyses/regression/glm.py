@@ -139,8 +139,10 @@ class Glm(Model):
         events = int(totals["events"])
         if self.family is Family.GAUSSIAN or self.is_stratified:
             return newton.start(beta)
-        part, rest = totals["rate"] if self.family is Family.POISSON else (events, rows - events)
-        beta[0] = math.log(part / rest)
+
+        # The intercept starts at the logarithm of the overall rate or odds.
+        numerator, denominator = totals["rate"] if self.family is Family.POISSON else (events, rows - events)
+        beta[0] = math.log(numerator / denominator)
         return newton.start(beta)
 
     def prepare(self, rows: Rows, design: Floats) -> _Prepared:
@@ -176,24 +178,27 @@ class Glm(Model):
         if self.family is Family.GAUSSIAN:
             centre, scale = stage.scaling.outcome
             outcome = (outcome - centre) / scale
+
         # With one outcome, the site's intercept is infinite, and all its residuals are 0.
-        count = len(outcome) if prepared.informs or self.has_intercept else 0
+        informative_rows = len(outcome) if prepared.informs or self.has_intercept else 0
         eta = stage.beta @ design[self.is_stratified :] + prepared.offset
-        if self.is_stratified and count:
+        if self.is_stratified and informative_rows:
             eta += self._own_intercept(eta, outcome, prepared.weights)
+
         likelihood = 0.0
         pearson = 0.0
         residuals = np.zeros(len(outcome))
         information = np.zeros((len(design), len(design)))
-        for start in range(0, count, _BLOCK_ROWS):
+        for start in range(0, informative_rows, _BLOCK_ROWS):
             block = slice(start, start + _BLOCK_ROWS)
-            deviances, own, variances = self._at(eta[block], outcome[block])
+            deviances, block_residuals, variances = self._at(eta[block], outcome[block])
             weights = prepared.weights[block]
             likelihood -= float(weights @ deviances) / 2
-            residuals[block] = weights * own
+            residuals[block] = weights * block_residuals
             information += _gram(design[:, block] * np.sqrt(weights * variances))
             if self.family is Family.POISSON:
-                pearson += float(own @ (own / np.maximum(variances, 1e-30)))
+                pearson += float(block_residuals @ (block_residuals / np.maximum(variances, 1e-30)))
+
         score = design @ residuals
         sums: dict[str, ArrayLike] = {}
         if self.has_diagnostics(stage):
@@ -203,6 +208,7 @@ class Glm(Model):
             if self.wants_meat(stage):
                 design = design[1:] - means[:, None]
             sums["strata"] = int(len(outcome) > 0)
+
         sums |= {"likelihood": likelihood, "score": score, "information": triangle(information)}
         if self.family is Family.POISSON:
             sums |= {"pearson": pearson, "saturated": prepared.saturated}
@@ -218,11 +224,12 @@ class Glm(Model):
         deviance = max(-2 * float(totals["likelihood"]), 0.0)
         freedom = rows - parameters(totals, fit, self)
         covariance = fit.covariance
-        of_sites = self._site_problems(stage, totals, fit, deviance / freedom, freedom)
+        site_problems = self._site_problems(stage, totals, fit, deviance / freedom, freedom)
         if self.is_robust:
             covariance = covariance @ symmetric(totals["meat"]) @ covariance
         elif self.family is Family.GAUSSIAN:
             covariance = covariance * deviance / freedom
+
         centre, scale = stage.scaling.outcome
         units = scale * self.units(stage)
         deviance = deviance * scale**2
@@ -236,11 +243,12 @@ class Glm(Model):
         fields = {"event_sum": event_sum, "exposure_sum": exposure_sum if self.spec.exposure else None}
         if not self.spec.weights:
             fields |= {"deviance": deviance, "log_likelihood": self._log_likelihood(totals, deviance)}
-        problems = [*self._overdispersion(totals, freedom), *of_sites]
+        problems = [*self._overdispersion(totals, freedom), *site_problems]
         information = symmetric(totals["information"])
         return Estimates(beta, covariance, fit, information, problems, fields, freedom if uses_t else None)
 
     def _own_intercept(self, eta: Floats, y: Floats, weights: Floats) -> float:
+        """Return the intercept that maximises a site's likelihood, given the linear predictor of the other terms."""
         if self.family is Family.GAUSSIAN:
             return float(weights @ (y - eta) / weights.sum())
         if self.family is Family.POISSON:
@@ -268,10 +276,11 @@ class Glm(Model):
         sign = 2 * y - 1
         margin = sign * eta
         odds = np.exp(-np.abs(eta))
-        larger = 1 / (1 + odds)
-        smaller = odds * larger
+        larger_probability = 1 / (1 + odds)
+        smaller_probability = odds * larger_probability
         deviance = 2 * (np.log1p(odds) - np.minimum(margin, 0))
-        return deviance, sign * np.where(margin > 0, smaller, larger), smaller * larger
+        probability_of_other_outcome = np.where(margin > 0, smaller_probability, larger_probability)
+        return deviance, sign * probability_of_other_outcome, smaller_probability * larger_probability
 
     def _exposure(self, rows: Rows) -> Floats:
         if self.spec.exposure is None:

@@ -20,6 +20,9 @@ from metisfl.disclosure import sites
 
 _SITES, _MOMENTS, _RANDOM = range(3)
 
+_LARGEST_EXPONENT = 709
+"""About the largest number whose exponential fits into a float."""
+
 LEAST_SITES = 4
 """The fewest sites whose estimates may be compared.
 
@@ -31,14 +34,16 @@ def contribute(own: Floats, question: Question) -> dict[str, ArrayLike]:
     """Return a site's sums. `own` has its estimates and standard errors, with shape (2, terms) and NaN for none."""
     shape = own.shape[1:]
     estimates, errors = own / question.checked("error_units", shape, 1e-100)
-    has = (errors > 1e-12) & (errors < 1e12) & (np.abs(estimates) < 1e15)
-    sums: dict[str, ArrayLike] = {"estimates": has, **presence(question, estimates=has)}
+    has_estimate = (errors > 1e-12) & (errors < 1e12) & (np.abs(estimates) < 1e15)
+    sums: dict[str, ArrayLike] = {"estimates": has_estimate, **presence(question, estimates=has_estimate)}
     stage = int(question.checked("heterogeneity", (), _SITES, _RANDOM))
     if stage == _SITES:
         return sums
-    has = has & (question.checked("compared", shape, 0, 1) != 0)
-    b = np.where(has, estimates, 0)
-    variances = np.where(has, errors**2, np.inf)
+
+    # With the inverse variances w and the estimates b, the sums are Σw, Σwb, Σwb² and Σw².
+    has_estimate = has_estimate & (question.checked("compared", shape, 0, 1) != 0)
+    b = np.where(has_estimate, estimates, 0)
+    variances = np.where(has_estimate, errors**2, np.inf)
     w = 1 / variances
     sums["fixed"] = np.array([w, w * b, w * b * b, w * w])
     if stage == _RANDOM:
@@ -53,23 +58,27 @@ def advance(question: Question, totals: Arrays, result: RegressionResult) -> Que
     if "heterogeneity" not in question:
         units = [2.0 ** round(math.log2(max(term.standard_error or 1, 1e-90))) for term in terms]
         return question.replace(heterogeneity=_SITES, error_units=units)
-    counts = totals["estimates"]
-    few = np.zeros(len(terms), np.bool_)
+
+    site_counts = totals["estimates"]
+    at_few_sites = np.zeros(len(terms), np.bool_)
     if counts_sites(question):
-        few = sites.are_few(totals[f"{sites.PREFIX}estimates"], _least(question))
+        at_few_sites = sites.are_few(totals[f"{sites.PREFIX}estimates"], _least(question))
     estimated = np.array([term.estimate is not None for term in terms])
-    compared = estimated & (counts > 1) & ~few
+    compared = estimated & (site_counts > 1) & ~at_few_sites
     if compared.any() and question["heterogeneity"] == _SITES:
         return question.replace(heterogeneity=_MOMENTS, compared=compared)
+
+    # Compute Cochran's Q and the variance τ² between the sites. Terms that are not compared get placeholders of 1.
     w, wb, wbb, ww = np.where(compared, totals.get("fixed", np.ones((4, 1))), 1.0)
     q = np.maximum(wbb - wb**2 / w, 0)
-    tau_squared = np.maximum(q - (counts - 1), 0) / np.maximum(w - ww / w, 1e-50) * compared
+    tau_squared = np.maximum(q - (site_counts - 1), 0) / np.maximum(w - ww / w, 1e-50) * compared
     if compared.any() and question["heterogeneity"] == _MOMENTS:
         return question.replace(heterogeneity=_RANDOM, tau_squared=tau_squared)
-    found = []
+
+    heterogeneity = []
     for at in np.flatnonzero(compared):
         unit = question["error_units"][at]
-        freedom = int(counts[at]) - 1
+        freedom = int(site_counts[at]) - 1
         weight, weighted = totals["random"][:, at]
         estimate = unit * weighted / weight
         error = unit / math.sqrt(weight)
@@ -84,12 +93,13 @@ def advance(question: Question, totals: Arrays, result: RegressionResult) -> Que
             "fixed_standard_error": unit / math.sqrt(w[at]),
             "standard_error": error,
             **values,
-            **{name: math.exp(value) for name, value in ratios if result.ratio_name and value < 709},
+            **{name: math.exp(value) for name, value in ratios if result.ratio_name and value < _LARGEST_EXPONENT},
         }
-        found.append(Heterogeneity(term=terms[at].name, sites=freedom + 1, **fields))
-    has_small_sites = bool(found and totals["small_sites"])
-    problems = [*result.problems, *_problems(question, totals, terms, few, has_small_sites=has_small_sites)]
-    return result.model_copy(update={"heterogeneity": found, "problems": problems})
+        heterogeneity.append(Heterogeneity(term=terms[at].name, sites=freedom + 1, **fields))
+
+    has_small_sites = bool(heterogeneity and totals["small_sites"])
+    problems = [*result.problems, *_problems(question, totals, terms, at_few_sites, has_small_sites=has_small_sites)]
+    return result.model_copy(update={"heterogeneity": heterogeneity, "problems": problems})
 
 
 def _problems(

@@ -51,6 +51,7 @@ def estimable(information: Floats, floor: float = 0.0) -> NDArray[np.bool_]:
     left out.
     """
     kept = np.zeros(len(information), np.bool_)
+    # Gaussian elimination: `rest` is the information that the terms kept so far leave unexplained.
     rest = information.copy()
     for j in range(len(rest)):
         if rest[j, j] > _COLLINEAR * max(information[j, j], floor):
@@ -99,24 +100,28 @@ def advance(
     beta = question["beta"]
     iteration = int(question["iteration"])
     likelihood = float(totals["likelihood"])
-    before = float(question.get("likelihood", -np.inf))
+    previous_likelihood = float(question.get("likelihood", -np.inf))
     information = symmetric(totals["information"])
     if "kept" in question:
         kept = question["kept"].astype(np.bool_)
     else:
         kept = estimable(information * np.outer(~dropped, ~dropped), floor)
-    is_worse = totals["overflow"] or likelihood < before - 1e-9 * (1 + abs(before))
+
+    is_worse = totals["overflow"] or likelihood < previous_likelihood - 1e-9 * (1 + abs(previous_likelihood))
     covariance = None if is_worse else inverse(information, kept)
     if covariance is None:
         if iteration >= MAX_ITERATIONS or "last" not in question:
             return None
+        # Go back halfway to the last accepted coefficients.
         return question.replace(beta=(beta + question["last"]) / 2, iteration=iteration + 1)
+
     step = covariance @ totals["score"]
     gain = float(step @ totals["score"])
     variances = ((units @ covariance) * units).sum(axis=1)
     unbounded = np.zeros(len(units), np.bool_)
     if question.get("gain", np.inf) < _FLAT:
         unbounded = variances > _GROWTH * question["variances"]
+
     if gain < _CONVERGED or unbounded.any():
         return Fit(beta + step, covariance, kept, unbounded)
     if iteration >= MAX_ITERATIONS:

@@ -89,14 +89,16 @@ class PiecewiseCox(Hazards):
         eta = beta[:pieces, None] + beta[pieces:] @ x
         expected = prepared.exposure * np.exp(eta)
         residuals = prepared.events - expected
+
         # Each term acts on all pieces. In the test of proportional hazards, it also acts in proportion to their rank.
         trends = [np.ones(pieces)]
         if self.has_diagnostics(stage):
             trends.append(np.linspace(-0.5, 0.5, pieces))
         scores = np.vstack([residuals, *(x * (trend @ residuals) for trend in trends)])
-        mixed = np.hstack([(trend[:, None] * expected) @ x.T for trend in trends])
-        slopes = np.block([[(x * ((one * other) @ expected)) @ x.T for other in trends] for one in trends])
-        information = np.block([[np.diag(expected.sum(axis=1)), mixed], [mixed.T, slopes]])
+        pieces_by_terms = np.hstack([(trend[:, None] * expected) @ x.T for trend in trends])
+        terms_by_terms = np.block([[(x * ((one * other) @ expected)) @ x.T for other in trends] for one in trends])
+        information = np.block([[np.diag(expected.sum(axis=1)), pieces_by_terms], [pieces_by_terms.T, terms_by_terms]])
+
         sums: dict[str, ArrayLike] = {"likelihood": float((prepared.events * eta).sum() - expected.sum())}
         if self.wants_meat(stage):
             sums["meat"] = triangle(meat_of(scores, prepared.persons))
@@ -118,8 +120,10 @@ class PiecewiseCox(Hazards):
         estimated = {name for term in kept for name in self.design.columns_of(term)}
         names = [
             column.name
-            for (column, rows), sites in zip(Description(self).counts_of_levels(totals), varying, strict=True)
-            if column.name in estimated and ((sites == 0) & (column.is_number or rows > 0)).any()
+            for (column, rows), sites_where_it_varies in zip(
+                Description(self).counts_of_levels(totals), varying, strict=True
+            )
+            if column.name in estimated and ((sites_where_it_varies == 0) & (column.is_number or rows > 0)).any()
         ]
         if names:
             message = (
@@ -152,15 +156,17 @@ class PiecewiseCox(Hazards):
 
         These counts must not be small, because the information matrix reveals each group's time at risk in each piece.
         """
-        reached = (self._exposure(rows) > 0).sum(axis=0)
+        pieces_reached = (self._exposure(rows) > 0).sum(axis=0)
         persons = self.persons(rows)
 
         def count(group: NDArray[np.bool_]) -> Counts:
-            last = reached[group]
+            last = pieces_reached[group]
             if persons is not None:
                 last = np.zeros(len(persons), np.int64)
-                np.maximum.at(last, persons[group], reached[group])
-            return np.bincount(last, minlength=self.hidden_coefficients + 1)[:0:-1].cumsum()[::-1]
+                np.maximum.at(last, persons[group], pieces_reached[group])
+            # A person is at risk in every piece up to the last one reached. Index 0 counts those who reach none.
+            by_last_piece = np.bincount(last, minlength=self.hidden_coefficients + 1)[1:]
+            return by_last_piece[::-1].cumsum()[::-1]
 
         groups = self.design.groups(lambda name: self.reader.values(rows, name))
         return {name: np.array(list(map(count, each))) for name, each in groups}
@@ -173,6 +179,7 @@ class PiecewiseCox(Hazards):
         return np.asarray(np.arange(self.hidden_coefficients)[:, None] == self.cuts.searchsorted(self.times(rows)))
 
     def _exposure(self, rows: Rows) -> Floats:
+        """Return each row's time at risk in each piece, with the shape (pieces, rows)."""
         starts = np.append(0, self.cuts)[:, None]
         return np.asarray(np.clip(self.times(rows) - starts, 0, np.diff(starts, axis=0, append=np.inf)))
 

@@ -111,12 +111,12 @@ class CoxWithPooledCurve(Regression):
     def step(self, question: Question, totals: Arrays) -> Question | RegressionResult:
         if totals.get("curve_refusals"):
             question = without(question, CURVE)
-        found = super().step(question, totals)
-        if isinstance(found, Question) or CURVE not in question:
-            return found
+        result = super().step(question, totals)
+        if isinstance(result, Question) or CURVE not in question:
+            return result
         # The score test holds for any scale of time, so its numbers are exact although the curve is rounded.
-        tests = [test.model_copy(update={"time_scale": "PooledCurve"}) for test in found.proportional_hazards]
-        return found.model_copy(update={"proportional_hazards": tests})
+        tests = [test.model_copy(update={"time_scale": "PooledCurve"}) for test in result.proportional_hazards]
+        return result.model_copy(update={"proportional_hazards": tests})
 
     def _survival_at(self, survival: Floats, times: Floats) -> Floats:
         """Interpolate the curve at times that are rounded up to `timeStep`, as a policy can forbid finer ones."""
@@ -128,13 +128,16 @@ class CoxWithPooledCurve(Regression):
         A curve that falls at only one event would give that person's covariates, and so would two curves that differ
         only there. A site therefore accepts a single curve, which must fall about evenly over its own events.
         """
+        # The first curve is remembered, and every later one is compared with it.
         if self._first_curve is None:
             self._first_curve = survival
         if not np.array_equal(survival, self._first_curve) or (np.diff(survival) > 0).any():
             return False
+
         times = np.sort(self.times(rows)[self.model.outcome(rows) != 0])
         if not len(times) or times[0] == times[-1]:
             return True
+        # This is twice the mid-rank of each time, apart from a constant, so tied times have the same rank.
         ranks = times.searchsorted(times) + times.searchsorted(times, side="right")
         fallen = 1 - self._survival_at(survival, times)
         return bool(fallen[0] < fallen[-1] and np.corrcoef(ranks, fallen)[0, 1] >= _LEAST_CORRELATION)

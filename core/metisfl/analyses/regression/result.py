@@ -165,9 +165,9 @@ class Results(Rules):
             return {}
         if "by_value" not in rows.cache:
             rows.cache["by_value"] = self._count_values(rows, stage.scaling)
-        found = rows.cache["by_value"]
-        judged = {name: found[name] for name in ("by_value", "other_outcomes") if name in found}
-        return {**found, **presence(stage.question, **judged)}
+        counts = rows.cache["by_value"]
+        judged = {name: counts[name] for name in ("by_value", "other_outcomes") if name in counts}
+        return {**counts, **presence(stage.question, **judged)}
 
     def _count_values(self, rows: Rows, scaling: Scaling) -> dict[str, ArrayLike]:
         outcome = self.model.outcome(rows)
@@ -192,25 +192,30 @@ class Results(Rules):
         coding = stage.coding
         counts = ValueCounts(self._counted)
         min_count = self.min_count
-        few = self.analysis.of_few_sites(question, totals, "by_value")
+        at_few_sites = self.analysis.of_few_sites(question, totals, "by_value")
         with_events = self.shows_events(question, totals)
         is_binary = self.model.is_binary(totals)
+
         # `told` says whether the result reveals each value's rows without an event, and its rows with one. A linear
         # model of an outcome of 0 and 1 reveals both. The sum of a count does not reveal the rows without an event.
         told = (is_binary or (self.model.is_count and not with_events), is_binary or self.model.is_count)
-        withheld = counts.withheld(totals, min_count, few, told)
+        withheld = counts.withheld(totals, min_count, at_few_sites, told)
         counted = dict(counts.counted(totals, with_events=with_events))
         withheld |= {column.name for column in self._counted if column.values and column.name in coding.rare_columns}
+
         cells = totals["by_value"]
-        fields = {}
-        few = np.broadcast_to(few, cells.shape)
-        for column, own, own_few in zip(self._counted, counts.split(cells), counts.split(few), strict=True):
+        fields_by_value = {}
+        at_few_sites = np.broadcast_to(at_few_sites, cells.shape)
+        for column, column_cells, column_at_few_sites in zip(
+            self._counted, counts.split(cells), counts.split(at_few_sites), strict=True
+        ):
             shown = counted[column.name]
             if column.name in withheld:
-                shown = shown.rounded(own, own_few, min_count)
+                shown = shown.rounded(column_cells, column_at_few_sites, min_count)
             for index, value in enumerate(column.values or ()):
-                fields[column.name, value] = shown.fields(index, coding.reference(column.name))
-        terms = [term.model_copy(update=fields.get((term.column or "", term.value or ""))) for term in terms]
+                fields_by_value[column.name, value] = shown.fields(index, coding.reference(column.name))
+        terms = [term.model_copy(update=fields_by_value.get((term.column or "", term.value or ""))) for term in terms]
+
         names = [column.name for column in self.analysis.variables if column.name in withheld]
         if not names:
             return terms, []
@@ -228,30 +233,36 @@ class Results(Rules):
         persons in each group of an interaction. The test of a term that only a few events have, or lack, would tell
         when these happened.
         """
-        chosen = np.flatnonzero(self.model.outcome(rows))
+        event_rows = np.flatnonzero(self.model.outcome(rows))
         persons = self.model.persons(rows)
         if persons is not None:
-            chosen = chosen[np.unique(persons[chosen], return_index=True)[1]]
-        lines = self.model.scaled_design(rows, scaling)[:, chosen]
-        references = [
-            1.0 * (self.analysis.values(rows, each.name)[chosen] == 0)
-            for each in self.analysis.variables
-            if each.values
-        ]
-        reviewed = [*lines, *references]
+            _, first_of_each_person = np.unique(persons[event_rows], return_index=True)
+            event_rows = event_rows[first_of_each_person]
+
+        reviewed = list(self.model.scaled_design(rows, scaling)[:, event_rows])
+        # A category's first value has no term, so it gets an indicator of its own.
+        for column in self.analysis.variables:
+            if column.values:
+                is_reference = self.analysis.values(rows, column.name)[event_rows] == 0
+                reviewed.append(1.0 * is_reference)
+
         sums: dict[str, ArrayLike] = {
             "event_cells": np.array([rules.histogram(line) for line in reviewed]),
             "event_powers": np.array([power_sums(line) for line in reviewed]),
         }
         if self.model.design.interactions:  # Some of their cells have no term of their own.
-            has_event = self.model.outcome(rows) != 0
-            sums["event_groups"] = [
-                self.model.count_persons(rows, group & has_event)
-                for name, groups in self.model.design.groups(lambda name: self.analysis.values(rows, name))
-                if name in self.model.design.interactions
-                for group in groups
-            ]
+            sums["event_groups"] = self._events_in_interactions(rows)
         return sums
+
+    def _events_in_interactions(self, rows: Rows) -> list[int]:
+        """Return the number of persons with an event in each group of each interaction."""
+        design = self.model.design
+        has_event = self.model.outcome(rows) != 0
+        counts: list[int] = []
+        for name, groups in design.groups(lambda column: self.analysis.values(rows, column)):
+            if name in design.interactions:
+                counts.extend(self.model.count_persons(rows, group & has_event) for group in groups)
+        return counts
 
     def _shown_tests(
         self, coding: Coding, totals: Arrays, tests: list[HazardsTest]
@@ -277,15 +288,16 @@ class Results(Rules):
         if self.analysis.small(totals.get("event_groups", 0)).any():
             return entries
         categories = [each.name for each in self.analysis.variables if each.values]
-        owners = [*(term.entry or term.column for term in coding.terms), *categories]
-        sparse = set()
-        enough = Counter[str | None]()
-        for owner, cells, powers in zip(owners, totals["event_cells"], totals["event_powers"], strict=True):
+        # The lines are those of `_review_of_events`: the terms, and then the reference of each category.
+        entry_of_line = [*(term.entry or term.column for term in coding.terms), *categories]
+        with_few_events = set()
+        testable_values = Counter[str | None]()
+        for line_entry, cells, powers in zip(entry_of_line, totals["event_cells"], totals["event_powers"], strict=True):
             if rules.shows_few_rows(cells, rules.squares_of(cells.sum(), powers), self.min_count):
-                sparse.add(owner)
-            elif owner in categories and powers[0] > 0:
-                enough[owner] += 1
-        return [entry for entry in entries if entry in sparse and enough[entry] < 2]
+                with_few_events.add(line_entry)
+            elif line_entry in categories and powers[0] > 0:  # Some events have this value.
+                testable_values[line_entry] += 1
+        return [entry for entry in entries if entry in with_few_events and testable_values[entry] < 2]
 
 
 def _not_tested(names: list[str], cause: str) -> Problem:

@@ -34,10 +34,12 @@ def within_site(score: Floats, information: Floats) -> tuple[Floats, Floats, Flo
 def logistic_intercept(eta: Floats, outcome: Floats, weights: Floats) -> float:
     """Return the intercept with which the expected events equal the observed ones. The rows must have both outcomes."""
     events = float(weights @ outcome)
-    odds = math.log(events / float(weights @ (1 - outcome)))
-    low = odds - float(eta.max())
-    high = odds - float(eta.min())
-    intercept = odds - float(eta.mean())
+    log_odds = math.log(events / float(weights @ (1 - outcome)))
+    low = log_odds - float(eta.max())
+    high = log_odds - float(eta.min())
+    intercept = log_odds - float(eta.mean())
+
+    # Newton's method, with bisection whenever its step would leave the bracket from `low` to `high`.
     for _ in range(200):
         risks = 0.5 + 0.5 * np.tanh((eta + intercept) / 2)
         excess = events - float(weights @ risks)
@@ -48,8 +50,8 @@ def logistic_intercept(eta: Floats, outcome: Floats, weights: Floats) -> float:
             low = intercept
         else:
             high = intercept
-        following = intercept + excess / slope if slope else math.inf
-        intercept = following if low < following < high else (low + high) / 2
+        newton_guess = intercept + excess / slope if slope else math.inf
+        intercept = newton_guess if low < newton_guess < high else (low + high) / 2
     return intercept
 
 
@@ -91,19 +93,23 @@ def confounded(totals: Arrays, fit: newton.Fit, dispersion: float) -> NDArray[np
     The first step of Newton's method tells how far they would move. The terms of a combination that is constant at each
     site would have no estimate at all.
     """
-    found = np.zeros(len(fit.beta), np.bool_)
+    is_confounded = np.zeros(len(fit.beta), np.bool_)
     score = totals["within_score"]
     information = symmetric(totals["within_information"])
     unbounded = np.pad(fit.unbounded, (len(fit.kept) - len(fit.unbounded), 0))  # It lacks the pieces of a baseline.
     estimated = fit.kept & ~unbounded
+
+    # The sums within the sites lack the intercept, which is the first coefficient of the fit.
     information *= np.outer(fit.kept[1:], fit.kept[1:])
     kept = newton.estimable(information, floor=1e-3 * float(totals["information"][0]))
     covariance = newton.inverse(information, kept)
     if covariance is None:
-        return found
+        return is_confounded
+
     shift = covariance @ score
-    lost = estimated[1:] & ~kept
-    if outcomes_differ(totals, dispersion, float(shift @ score), int(lost.sum())):
-        constant = newton.relations(newton.Fit(shift, covariance, kept, unbounded[1:]), information)[lost]
-        found[1:] = constant.any(axis=0) | (shift**2 > _SHIFT**2 * dispersion * fit.covariance.diagonal()[1:])
-    return found & estimated
+    lost_within_sites = estimated[1:] & ~kept
+    if outcomes_differ(totals, dispersion, float(shift @ score), int(lost_within_sites.sum())):
+        constant = newton.relations(newton.Fit(shift, covariance, kept, unbounded[1:]), information)[lost_within_sites]
+        would_move = shift**2 > _SHIFT**2 * dispersion * fit.covariance.diagonal()[1:]
+        is_confounded[1:] = constant.any(axis=0) | would_move
+    return is_confounded & estimated

@@ -75,8 +75,8 @@ class ValueCounts:
         The numbers among `values` are centred and scaled. `is_count` says that an outcome can be more than one event.
         """
         levels = []
-        for column, own in zip(self.columns, values, strict=True):
-            levels.append(_cells(own, min_count) if column.is_number else own.astype(np.intp))
+        for column, column_values in zip(self.columns, values, strict=True):
+            levels.append(_cells(column_values, min_count) if column.is_number else column_values.astype(np.intp))
         widths = self._widths
 
         def totals(weights: NDArray[Any]) -> Floats:
@@ -100,26 +100,35 @@ class ValueCounts:
         """
         cells = totals["by_value"]
         shows_few = np.asarray((is_small(cells, min_count) | of_few_sites)[list(told)].any(axis=0))
+
+        # A numeric column counts as discrete unless half of its rows are in its last cell; see `_cells`.
         is_discrete = [
             not column.is_number or 2 * counts[-1] < counts.sum()
             for column, counts in zip(self.columns, self.split(cells.sum(axis=0)), strict=True)
         ]
-        found = {
+        revealing = {
             column.name
-            for column, few, is_judged in zip(self.columns, self.split(shows_few), is_discrete, strict=True)
-            if is_judged and few.any()
+            for column, column_shows_few, is_judged in zip(
+                self.columns, self.split(shows_few), is_discrete, strict=True
+            )
+            if is_judged and column_shows_few.any()
         }
-        crosses = (totals[f"cross{a},{b}"] for a, b in self._pairs if is_discrete[a] and is_discrete[b])
-        takes_all = self._is_small_model and (bool(found) or any(is_small(each, min_count).any() for each in crosses))
-        return {column.name for column in self.columns if column.values and (takes_all or column.name in found)}
+
+        cross_tables = (totals[f"cross{a},{b}"] for a, b in self._pairs if is_discrete[a] and is_discrete[b])
+        withholds_all = self._is_small_model and (
+            bool(revealing) or any(is_small(each, min_count).any() for each in cross_tables)
+        )
+        return {column.name for column in self.columns if column.values and (withholds_all or column.name in revealing)}
 
     def counted(self, totals: Arrays, *, with_events: bool) -> Iterator[tuple[str, Counted]]:
         """Yield each column's name and counts. Sums of events that are not whole numbers are left out."""
         cells = totals["by_value"]
         events = totals.get("sum_by_value", cells[1])
         with_events &= bool((events == events.round()).all())
-        for column, rows, own in zip(self.columns, self.split(cells.sum(axis=0)), self.split(events), strict=True):
-            yield column.name, Counted(rows.tolist(), list(map(int, own)) if with_events else [None] * len(rows))
+        by_column = zip(self.columns, self.split(cells.sum(axis=0)), self.split(events), strict=True)
+        for column, rows, column_events in by_column:
+            counted = Counted(rows.tolist(), list(map(int, column_events)) if with_events else [None] * len(rows))
+            yield column.name, counted
 
     @property
     def _widths(self) -> list[int]:
@@ -131,8 +140,11 @@ class ValueCounts:
 
         That is the case if the result has at least as many numbers as there are products of terms of different columns.
         """
+        # A numeric column has one term, like a category with two values.
         terms = np.array([len(column.values or "01") - 1 for column in self.columns])
-        return bool((terms.sum() ** 2 - terms @ terms) // 2 <= _EQUATIONS_PER_TERM * (terms.sum() + 1))
+        products = (terms.sum() ** 2 - terms @ terms) // 2
+        equations = _EQUATIONS_PER_TERM * (terms.sum() + 1)  # The intercept is a term too.
+        return bool(products <= equations)
 
     @property
     def _pairs(self) -> list[tuple[int, int]]:

@@ -45,13 +45,16 @@ class Estimate:
         self._survival, self._error = self._estimate(counts)
         self._lower, self._upper = log_log_interval(self._survival, self._error)
         self._counts = counts
+
         # A round time reveals nothing about one person: it is either fixed in advance, or shared by many events.
         self._is_shared = events >= min_count
         self._is_round = self._is_shared.copy()
         self._is_round[::stride] = self._is_round[[*chosen, -1]] = True
+
         # The number of events also reveals the censored rows, as rows minus events, so neither count may be small.
         self._shows_events = not self._small([self._ended[-1], self._lost[-1]]).any()
         self._shown = self._shown_cells()
+
         by_priority = sorted(self._shown, key=lambda cell: cell not in chosen)
         # A chosen time without an estimate gets a narrower range of rows at risk if its censored rows may be shown.
         # That requires enough rows to be censored later. Otherwise, a reader who infers that enough rows remain could
@@ -63,13 +66,13 @@ class Estimate:
     def curve(self, name: str, *, is_rounded: bool) -> Curve:
         """Return what is shown of the estimate. `is_rounded` says that some times were not at the end of their cell."""
         points = []
-        before = 0
+        events_before = 0
         for cell in self._shown:
             # A last point without events says until when the curve stays level.
-            events = int(self._ended[cell] - before)
+            events = int(self._ended[cell] - events_before)
             if events or (cell == self._shown[-1] and self._risk[cell]):
                 points.append(CurvePoint(**self._at(cell), events=events if self._shows_events else None))
-            before = self._ended[cell]
+            events_before = self._ended[cell]
         has_median = points and not self._small(self._ended[-1])
         curve = Curve(
             name=name,
@@ -94,7 +97,7 @@ class Estimate:
         )
 
     def _with_rounded(self, curve: Curve) -> Curve:
-        """Adds the curve from rounded counts. It also narrows the ranges of withheld estimates at the chosen times."""
+        """Add the curve from rounded counts, and narrow the ranges of withheld estimates at the chosen times."""
         rounded = self._rounded()
         cells = rounded.cells(self._is_round, self._chosen)
         at_times = [rounded.at(cell) for cell in self._chosen]
@@ -127,44 +130,54 @@ class Estimate:
         """
         if self._small(self._ended[-1]):
             return []
+
         # If few rows have no event, the last level of the curve shows their number, also after they are censored.
-        allowed = self._is_round & ~self._small(self._rows - self._ended) & ~self._few_remain()
+        may_show = self._is_round & ~self._small(self._rows - self._ended) & ~self._few_remain()
+
         # After the longest time, the estimate is not known unless it is 0.
-        is_known = allowed & ((self._risk > 0) | (self._survival == 0))
+        is_known = may_show & ((self._risk > 0) | (self._survival == 0))
         chosen = spaced(self._ended, [cell for cell in self._chosen if is_known[cell]], self._min_count)
-        cells = np.flatnonzero(allowed)
-        steps = cells[np.diff(self._ended[cells], prepend=0) > 0]
+
+        # A step is a cell with events since the candidate before it.
+        candidates = np.flatnonzero(may_show)
+        steps = candidates[np.diff(self._ended[candidates], prepend=0) > 0]
         # A step to the level of a chosen time would only add when the last of its events happened.
         steps = steps[self._is_shared[steps] | ~np.isin(self._ended[steps], self._ended[chosen])]
         shown = spaced(self._ended, [*chosen, *steps.tolist()], self._min_count)
-        level_end = np.flatnonzero(allowed & (self._risk > 0) & (self._ended == self._ended[-1]))[-1:]
-        return sorted({*shown, *level_end.tolist()})
+
+        # After the last event, one more point shows until when the curve stays level.
+        end_of_last_level = np.flatnonzero(may_show & (self._risk > 0) & (self._ended == self._ended[-1]))[-1:]
+        return sorted({*shown, *end_of_last_level.tolist()})
 
     def _at(self, cell: int) -> dict[str, Any]:
         survival = float(self._survival[cell])
         risk = int(self._remaining[cell]) if cell in self._with_risk else None
-        found = {"time": self._edges[cell], "survival": survival, "at_risk": risk}
+        fields = {"time": self._edges[cell], "survival": survival, "at_risk": risk}
         if survival in (0, 1):
-            return found
+            return fields
         error = survival * self._error[cell]
-        return found | {"standard_error": error, "lower": self._lower[cell], "upper": self._upper[cell]}
+        return fields | {"standard_error": error, "lower": self._lower[cell], "upper": self._upper[cell]}
 
     def _at_chosen(self, cell: int) -> SurvivalAt:
-        found = self._at(cell) if cell in self._shown else {"time": self._edges[cell]}
+        """Return the survival and the rows at risk at a chosen time, with bounds in place of what is withheld."""
+        fields = self._at(cell) if cell in self._shown else {"time": self._edges[cell]}
+
         # The two numbers at risk differ by the rows that end in the cell.
         if self._min_count == 1 or (cell in self._with_risk and not self._counts[:, cell].any()):
-            found["at_risk_before"] = int(self._risk[cell])
+            fields["at_risk_before"] = int(self._risk[cell])
+
         if self._shows_events and cell not in self._with_risk:
-            gone = bounds_of(self._ended, self._shown, cell, self._min_count)
-            gone += bounds_of(self._lost, self._with_lost, cell, self._min_count)
-            found["at_risk_most"], found["at_risk_least"] = (self._rows - gone).tolist()
+            gone_bounds = bounds_of(self._ended, self._shown, cell, self._min_count)
+            gone_bounds += bounds_of(self._lost, self._with_lost, cell, self._min_count)
+            fields["at_risk_most"], fields["at_risk_least"] = (self._rows - gone_bounds).tolist()
         elif not self._shows_events and cell in self._shown:
             # Only a few rows were censored, so the survival itself gives the number at risk but for these.
             most = int(self._rows * self._survival[cell] + 1e-6)
-            found |= {"at_risk_most": most, "at_risk_least": max(most - self._min_count + 1, 0)}
+            fields |= {"at_risk_most": most, "at_risk_least": max(most - self._min_count + 1, 0)}
+
         if cell not in self._shown:
-            found |= self._survival_bounds(cell, found.get("at_risk_least", 0))
-        return SurvivalAt(**found)
+            fields |= self._survival_bounds(cell, fields.get("at_risk_least", 0))
+        return SurvivalAt(**fields)
 
     def _survival_bounds(self, cell: int, at_risk_least: int) -> dict[str, float]:
         """Return the bounds that the shown points imply for the survival in a cell that is not shown.
@@ -191,13 +204,14 @@ class Estimate:
         few_remain = self._few_remain()
 
         def halved(curve: Floats) -> tuple[int | None, MedianStatus]:
+            """Return the index of the first round time at which `curve` is at most one half, and its status."""
             # The limits of an interval can rise again, so they may be below one half only between two round times.
-            found = np.flatnonzero(np.minimum.accumulate(curve)[cells] <= 0.5 + 1e-12)
-            if not len(found):
+            at_most_half = np.flatnonzero(np.minimum.accumulate(curve)[cells] <= 0.5 + 1e-12)
+            if not len(at_most_half):
                 return None, "NotReached"
-            if few_remain[cells[found[0]]]:
+            if few_remain[cells[at_most_half[0]]]:
                 return None, "Withheld"
-            return int(found[0]), "Reached"
+            return int(at_most_half[0]), "Reached"
 
         def time(index: int | None) -> float | None:
             return None if index is None else float(self._edges[cells[index]])
@@ -217,6 +231,7 @@ class Estimate:
 
 
 def _completed(exact: SurvivalAt, rounded: SurvivalAt) -> SurvivalAt:
+    """Return `exact` with its withheld survival and rows at risk taken from `rounded`."""
     names: set[str] = set()
     if exact.survival is None:
         names |= {"survival", "standard_error", "lower", "upper", "rounded"}

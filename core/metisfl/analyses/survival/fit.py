@@ -1,7 +1,5 @@
 """The Kaplan-Meier estimate, its interval, and the log-rank test, without any disclosure thresholds.
 
-It knows no thresholds.
-
 `counts` have the shape (…, 2, cells): the censored rows and the events in each cell of time.
 """
 
@@ -34,14 +32,24 @@ def log_log_interval(survival: Floats, error: Floats) -> tuple[Floats, Floats]:
 
 
 def log_rank_sums(counts: Counts) -> tuple[Floats, Floats]:
-    """Return each group's observed minus expected events, and the covariance matrix of these differences."""
+    """Return each group's observed minus expected events, and the covariance matrix of these differences.
+
+    `counts` has the shape (groups, 2, cells). If the groups do not differ, the d events of a cell are a random draw
+    from its n rows at risk, so their numbers in the groups have a hypergeometric distribution.
+    """
     risk = at_risk(counts)
     events = counts[:, 1]
-    all_risk = risk.sum(axis=0)
-    all_events = events.sum(axis=0)
-    shares = risk / np.maximum(all_risk, 1)
-    weights = all_events * (all_risk - all_events) / np.maximum(all_risk - 1, 1)
-    return (events - shares * all_events).sum(axis=1), np.diag(shares @ weights) - (shares * weights) @ shares.T
+    total_risk = risk.sum(axis=0)
+    total_events = events.sum(axis=0)
+
+    # A group with the share p of the rows at risk expects p·d events.
+    shares = risk / np.maximum(total_risk, 1)
+    excess = (events - shares * total_events).sum(axis=1)
+
+    # Each cell adds w·(diag(p) - p·pᵀ) to the covariance, with the weight w = d·(n - d) / (n - 1).
+    weights = total_events * (total_risk - total_events) / np.maximum(total_risk - 1, 1)
+    covariance = np.diag(shares @ weights) - (shares * weights) @ shares.T
+    return excess, covariance
 
 
 def log_rank_test(excess: Floats, variance: Floats) -> LogRankTest | None:

@@ -59,17 +59,25 @@ class KaplanMeier(BuiltIn):
             refuse_small(np.bincount(self.group_of(rows)), min_count, f"rows in a group of '{self.spec.by}'")
 
     def contribute(self, rows: Rows, question: Question) -> Mapping[str, ArrayLike]:
+        """Return a site's counts, with the shape (groups, 2, cells), and its own sums for the stratified test.
+
+        `rounds` says whether any of its times had to be rounded up to the edge of a cell.
+        """
         times = self.times(rows)
         cells = self.edges.searchsorted(times)
         if (cells == len(self.edges)).any():
             raise AnalysisError(f"column '{self.spec.time}' has values above its max")
+
         counts = np.zeros((len(self.groups), 2, len(self.edges)), np.int64)
-        np.add.at(counts, (self.group_of(rows), self.events(rows, named(self.spec.event)).astype(np.intp), cells), 1)
+        group_of_row = self.group_of(rows)
+        has_event = self.events(rows, named(self.spec.event)).astype(np.intp)
+        np.add.at(counts, (group_of_row, has_event, cells), 1)
+
         excess, variance = log_rank_sums(counts)
         sums = {"counts": counts, "left_out": self.left_out(rows), "excess": excess, "variance": triangle(variance)}
-        groups = [counts.sum(axis=(1, 2)), counts[:, 1].sum(axis=1)]
-        sites = presence(question, groups=np.array(groups), strata=variance.diagonal() > 1e-12)
-        return {**sums, **sites, "rounds": (self.edges[cells] != times).any()}
+        rows_and_events = [counts.sum(axis=(1, 2)), counts[:, 1].sum(axis=1)]
+        site_flags = presence(question, groups=np.array(rows_and_events), strata=variance.diagonal() > 1e-12)
+        return {**sums, **site_flags, "rounds": (self.edges[cells] != times).any()}
 
     def step(self, question: Question, totals: Arrays) -> SurvivalResult:
         """Build the curves and log-rank tests from the only total, withholding what would reveal a few rows or
@@ -77,12 +85,15 @@ class KaplanMeier(BuiltIn):
         """
         counts = totals["counts"]
         sizes, events = self.judged_counts(totals)
-        few = np.broadcast_to(self.of_few_sites(question, totals, "groups"), (2, len(sizes)))
+        rows_at_few_sites, events_at_few_sites = np.broadcast_to(
+            self.of_few_sites(question, totals, "groups"), (2, len(sizes))
+        )
         # A group with few rows or events has no curve anyway, and a problem of its own.
-        withheld = (few[0] & ~self.small(sizes)) | (few[1] & ~self.small(events))
+        withheld = (rows_at_few_sites & ~self.small(sizes)) | (events_at_few_sites & ~self.small(events))
         may_test = not (self.small([sizes, events]).any() or withheld.any())
         may_stratify = may_test and not self.of_few_sites(question, totals, "strata").any()
         has_curve = (sizes >= self.table.min_count) & ~withheld
+
         stride = self._stride(counts[has_curve])
         is_rounded = bool(totals["rounds"])
         chosen = self._chosen_cells(counts[has_curve], stride)
@@ -94,12 +105,14 @@ class KaplanMeier(BuiltIn):
                 curves.append(Curve(name=name, **withheld_median()))
             else:
                 curves.append(Curve(name=name, rows=0, events=0))
+
         problems = [*self._problems(sizes, events, curves), *self._coarseness(totals)]
         if names := self.group_names(withheld):
             what = f"no curve for {listed(names)}, and no test"
             problems.append(self.few_sites(question, what, "rows or events in such a group", names))
         elif may_test and not may_stratify:
             problems.append(self.few_sites(question, "no stratified test", "one of the groups beside another one"))
+
         # The total would show the size of a group that is left out.
         rows = None if (self.small(sizes) | withheld).any() else int(counts.sum())
         stratified = log_rank_test(totals["excess"], symmetric(totals["variance"])) if may_stratify else None
@@ -135,6 +148,7 @@ class KaplanMeier(BuiltIn):
             yield self.too_few_rows()
         elif not events.any():
             yield Problem(reason=ProblemReason.TOO_FEW_EVENTS, message="there are no events")
+
         for reason, what, is_small in (
             (ProblemReason.SMALL_GROUP, "rows", self.small(sizes)),
             (ProblemReason.TOO_FEW_EVENTS, "events", self.small(events) & ~self.small(sizes)),
@@ -144,12 +158,13 @@ class KaplanMeier(BuiltIn):
                     f"no curve for {listed(names)}, and no test: fewer than {self.table.min_count} {effective}{what}"
                 )
                 yield Problem(reason=reason, message=message, terms=names)
+
         limit = self.table.min_count
         names = []
-        for curve, count in zip(curves, events, strict=True):
+        for curve, event_count in zip(curves, events, strict=True):
             points = (*curve.points, *curve.rounded_points)
-            has_points = any(point.survival < 1 or not count for point in points)
-            if curve.rows and not self.small(count) and not has_points:
+            shows_its_events = any(point.survival < 1 or not event_count for point in points)
+            if curve.rows and not self.small(event_count) and not shows_its_events:
                 names.append(curve.name)
         if names:
             message = f"no curve for {listed(names)}: each of its points would leave fewer than {limit} events or rows"
@@ -161,11 +176,16 @@ class KaplanMeier(BuiltIn):
         A few very long times do not affect this check.
         """
         counts = totals["counts"].sum(axis=0)
-        events = counts[1].astype(np.float64)
-        tied = events @ (events - 1)
-        pairs = events.sum() * (events.sum() - 1)
-        has_ties = not self.small(events.sum()) and tied > _MOST_TIES * pairs
-        if totals["rounds"] and (has_ties or _cell_of_share(counts, 0.9) < _FEWEST_CELLS):
+        _, event_counts = counts
+        events = event_counts.astype(np.float64)
+
+        # n events form n·(n - 1) ordered pairs. A pair is tied if both events are in the same cell.
+        tied_pairs = events @ (events - 1)
+        all_pairs = events.sum() * (events.sum() - 1)
+        has_many_ties = not self.small(events.sum()) and tied_pairs > _MOST_TIES * all_pairs
+
+        some_time_was_rounded = bool(totals["rounds"])
+        if some_time_was_rounded and (has_many_ties or _spans_few_cells(counts)):
             message = (
                 f"rounding up to multiples of {self.spec.step_of_time} makes many times equal, so curves and tests "
                 "differ from those of the exact times; set a smaller timeStep"
@@ -198,7 +218,13 @@ class KaplanMeier(BuiltIn):
         end = _cell_of_share(counts, share)
         events = counts[:, 1]
         events = events[~self.small(events.sum(axis=1))]
-        return min(end, 2 * _cell_of_share(events, 0.95) or end)
+        limit = 2 * _cell_of_share(events, 0.95)
+        return min(end, limit) if limit else end
+
+
+def _spans_few_cells(counts: Counts) -> bool:
+    """Return whether nine tenths of the rows end within the first _FEWEST_CELLS cells."""
+    return _cell_of_share(counts, 0.9) < _FEWEST_CELLS
 
 
 def _cell_of_share(counts: Counts, share: float) -> int:

@@ -61,14 +61,20 @@ class _WeightedEstimate(Estimate):
         super().__init__(counts, edges, stride, chosen, min_count)
 
     def _estimate(self, counts: Counts) -> tuple[Floats, Floats]:
-        weights, (lost, ended) = self._sums
+        weights, (censored_squares, event_squares) = self._sums
         risk = at_risk(weights)
         events = weights[1]
-        left = _after(weights.sum(axis=0)) + weights[0]
-        jump = _ratio(np.ones(len(left)), left)
+        survivors = _after(weights.sum(axis=0)) + weights[0]
+
+        # A row's influence on minus the log survival is its weight times `jump` if it has an event, less `drift` for
+        # its time at risk. The variance is the sum of the squared influences.
+        jump = _ratio(np.ones(len(survivors)), survivors)
         drift = np.cumsum(_ratio(events, risk) * jump)
-        variance = np.cumsum(ended * (jump - drift) ** 2 + lost * drift**2) + _after(lost + ended) * drift**2
-        survival = np.cumprod(np.where(events > 0, _ratio(left, risk), 1))
+        variance = (
+            np.cumsum(event_squares * (jump - drift) ** 2 + censored_squares * drift**2)
+            + _after(censored_squares + event_squares) * drift**2
+        )
+        survival = np.cumprod(np.where(events > 0, _ratio(survivors, risk), 1))
         return np.asarray(survival, np.float64), np.sqrt(variance)
 
     def _has_rounded_curve(self) -> bool:
@@ -90,6 +96,7 @@ class _WeightedEstimate(Estimate):
         return super()._few_remain() | self._small(effective_rows(_after(self._sums.sum(axis=1))))
 
     def _shown_cells(self) -> list[int]:
+        """Return the unweighted curve's cells, less those with few effective events between them and a neighbour."""
         events = self._sums[:, 1]
         shown = list[int]()
         for cell in sorted(super()._shown_cells(), key=lambda each: each not in self._chosen):
@@ -118,11 +125,14 @@ def _log_rank_sums(sums: Floats) -> tuple[Floats, Floats]:
     events = sums[:, 0, 1]
     shares = _ratio(risk, risk.sum(axis=0))
     hazard = _ratio(events.sum(axis=0), risk.sum(axis=0))
+
+    # Add up the outer products of the rows' score residuals, one group at a time.
     variance = np.zeros((len(sums), len(sums)))
-    for own, (lost, ended) in zip(np.eye(len(sums)), sums[:, 1], strict=True):
-        surprise = own[:, None] - shares
+    for membership, (censored_squares, event_squares) in zip(np.eye(len(sums)), sums[:, 1], strict=True):
+        surprise = membership[:, None] - shares
         expected = np.cumsum(hazard * surprise, axis=1)
-        variance += (expected * lost) @ expected.T + ((surprise - expected) * ended) @ (surprise - expected).T
+        residual = surprise - expected  # This is for a row with an event. A censored row has only the expected part.
+        variance += (expected * censored_squares) @ expected.T + (residual * event_squares) @ residual.T
     return (events - risk * hazard).sum(axis=1), variance
 
 

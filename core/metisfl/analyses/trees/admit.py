@@ -46,35 +46,47 @@ class Admission(Rules):
             refuse_small(np.bincount(self.booster.held_out(rows)), min_count, "training rows, or held-out rows")
 
     def begin(self, question: Question, totals: Arrays) -> Question | Problem:
-        """Return the first question with grids, or why no trees may be grown."""
+        """Return the first question with grids, or why no trees may be grown.
+
+        `counts` and `moments` have a line for the outcome, and then one for each feature. A line of `counts` has the
+        number of values, and then the number that equal each of CODES.
+        """
         rows = int(totals["training"])
-        codes = totals["counts"][0, 1:]
+        outcome_codes = totals["counts"][0, 1:]
         min_count = self.min_count
         if rows < 2 * min_count:
             return self.analysis.too_few_rows(2 * min_count)
-        is_binary = codes[:2].sum() == rows
+
+        is_binary = outcome_codes[:2].sum() == rows
         is_logistic = self.spec.family is not Family.GAUSSIAN and is_binary
-        if self.analysis.small(rows - codes).any() or (is_logistic and not codes[:2].all()):
+        is_nearly_constant = self.analysis.small(rows - outcome_codes).any()
+        lacks_a_class = is_logistic and not outcome_codes[:2].all()
+        if is_nearly_constant or lacks_a_class:
             message = (
                 f"all or nearly all training rows have the same value of '{self.booster.outcome}', so no trees were "
                 "grown"
             )
             return Problem(reason=ProblemReason.TOO_FEW_EVENTS, message=message)
+
         outcome_grid, *feature_grids = map(self._first_grid, totals["counts"], totals["moments"])
-        outcome_scale = outcome_grid[1]
+        _, outcome_scale = outcome_grid
         mean = float(totals["moments"][0, 0]) / rows
         if min_count > 1 and not is_logistic:
             # Round the mean, because the model contains it. Its exact digits could reveal an outcome that is not a
             # multiple of the same unit as the others.
             step = 2.0 ** math.floor(math.log2(outcome_scale / math.sqrt(rows)))
             mean = round(mean / step) * step
+
         # No value is more than √rows deviations from the mean. The total of a cell stays below 2⁵⁰.
         bound = 1.0 if is_logistic else 2.0 ** math.ceil(math.log2(2 * math.sqrt(rows)))
         unit = min(FINEST_UNIT, 2.0 ** math.floor(math.log2(2**48 / rows / bound)))
         outcome = (mean, 1.0 if is_logistic else outcome_scale)
+
         # A feature with only CODES needs no search for a grid. It gets the unit scale if a few typos have inflated its
         # own, which would merge its codes.
-        searched = totals["counts"][1:, 0] - totals["counts"][1:, 1:].sum(axis=1) >= min_count
+        feature_counts = totals["counts"][1:]
+        values_besides_codes = feature_counts[:, 0] - feature_counts[:, 1:].sum(axis=1)
+        searched = values_besides_codes >= min_count
         grids = []
         for (centre, scale), is_searched in zip(feature_grids, searched, strict=True):
             grids.append((centre, scale) if is_searched or scale <= 1 else (0.0, 1.0))
@@ -83,18 +95,28 @@ class Admission(Rules):
 
     def _first_grid(self, counts: Counts, moments: Floats) -> tuple[float, float]:
         """Return a column's centre and scale, unless these would show a few values or a few exceptions."""
-        if counts[0] - counts[1:].max() < self.min_count:
+        besides_commonest_code = counts[0] - counts[1:].max()
+        if besides_commonest_code < self.min_count:
             return 0.0, 1.0
         return rough_scale(int(counts[0]), moments)
 
     def choose_cuts(self, question: Question, stage: Binning, totals: Arrays) -> Question | Problem:
+        """Advance the search for each feature's cuts, and return the next question or why no trees may be grown.
+
+        Once the cuts are chosen, the question is that for the root of the first tree.
+        """
         if stage.with_outcome and (problem := self.shows_outcomes(question, totals)):
             return problem
+
         question = grid_search.advance(question, totals["cells"], self.booster.most_cuts, self.min_count)
-        if "cuts" not in question:
+        is_still_searching = "cuts" not in question
+        if is_still_searching:
             return question
-        sides = {"sides": 1} if counts_sites(question) else {}
-        return question.replace(level=0, **Forest.empty(self.spec.depth).arrays, **sides)
+
+        # With the array `sides`, sites are first asked on which sides of each cut they have rows.
+        request_for_sides = {"sides": 1} if counts_sites(question) else {}
+        empty_tree = Forest.empty(self.spec.depth)
+        return question.replace(level=0, **empty_tree.arrays, **request_for_sides)
 
     def split_rule(self, question: Question) -> SplitRule:
         return SplitRule(self.min_count, question.get("tied", np.zeros(len(self.booster.features), np.bool_)))
@@ -110,6 +132,7 @@ class Admission(Rules):
         return self.booster.counts(rows) | sites | {"outcomes": cells, "powers": power_sums(values)}
 
     def shows_outcomes(self, question: Question, totals: Arrays) -> Problem | None:
+        """Return the problem if trees would reveal the outcomes of a few rows or sites, and otherwise None."""
         min_count = self.min_count
         if are_dominated(self.min_count, totals["outcomes"], totals["powers"]):
             message = (
@@ -148,16 +171,25 @@ class Admission(Rules):
         have none of the others.
         """
         cuts = question["cuts"]
-        few = self.analysis.of_few_sites(question, totals, "sides").any(axis=0) & (cuts < bins.EDGES)
-        ends = np.cumsum([level_count(column) for column in self.analysis.variables])
+        is_cut = cuts < bins.EDGES  # The other entries are padding.
+        dropped = self.analysis.of_few_sites(question, totals, "sides").any(axis=0) & is_cut
+
+        # A column has one feature, or one for each value if it is a category.
+        column_ends = np.cumsum([level_count(column) for column in self.analysis.variables])
         unused = []
-        for column, own, own_cuts in zip(
-            self.analysis.variables, np.split(few, ends), np.split(cuts, ends), strict=False
+        for column, column_dropped, column_cuts in zip(
+            self.analysis.variables, np.split(dropped, column_ends), np.split(cuts, column_ends), strict=False
         ):
             if not column.is_number:
-                own |= own.any()
-            unused.append(own.any() and (own | (own_cuts == bins.EDGES)).all())
-        kept = [each[~dropped & (each < bins.EDGES)].tolist() for each, dropped in zip(cuts, few, strict=True)]
+                column_dropped |= column_dropped.any()  # This is a view, so `dropped` changes too.
+            loses_all_cuts = column_dropped.any() and (column_dropped | (column_cuts == bins.EDGES)).all()
+            unused.append(loses_all_cuts)
+
+        kept = [
+            feature_cuts[~is_dropped & (feature_cuts < bins.EDGES)].tolist()
+            for feature_cuts, is_dropped in zip(cuts, dropped, strict=True)
+        ]
+
         # A split by missing values has no threshold. A few missing values follow the majority anyway.
         filled_at_few = self.analysis.of_few_sites(question, totals, "filled").any(axis=0)
         tied = filled_at_few & (totals["missing"] >= self.min_count)

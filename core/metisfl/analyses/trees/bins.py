@@ -61,15 +61,17 @@ def choose_cuts(counts: Counts, edges: NDArray[np.float32], most: int, min_count
     """
     occupied = np.flatnonzero(counts)
     total = int(counts.sum())
-    below = counts[occupied].cumsum().tolist()
-    size = min_count if len(occupied) <= most + 1 else max(min_count, total / most)
+    running_rows = counts[occupied].cumsum().tolist()
+    rows_per_bin = min_count if len(occupied) <= most + 1 else max(min_count, total / most)
+
     cuts = []
-    before = 0
-    for cell, following, count in zip(occupied, occupied[1:], below, strict=False):
-        if count - before >= size and total - count >= min_count:
-            middle = edges.searchsorted(edges[cell] / 2 + edges[following - 1] / 2)
-            cuts.append(int(min(max(middle, cell), following - 1)))
-            before = count
+    rows_before_bin = 0
+    for cell, next_cell, rows_so_far in zip(occupied, occupied[1:], running_rows, strict=False):
+        if rows_so_far - rows_before_bin >= rows_per_bin and total - rows_so_far >= min_count:
+            # Cut in the middle of the gap between the two occupied cells.
+            middle = edges.searchsorted(edges[cell] / 2 + edges[next_cell - 1] / 2)
+            cuts.append(int(min(max(middle, cell), next_cell - 1)))
+            rows_before_bin = rows_so_far
     return cuts
 
 
@@ -84,15 +86,18 @@ def narrower(counts: Counts, centre: float, scale: float, min_count: int) -> tup
     below = counts[1:-1].cumsum() - counts[1:-1]
     for share in (1 - TAIL, 0.5):
         # For each closed cell, the end of the shortest run from there that has this share of the rows.
-        wanted = max(min(math.ceil(share * total), total - min_count), min_count)
-        ends = np.append(below, counts[1:-1].sum()).searchsorted(below + wanted)
+        wanted_rows = max(min(math.ceil(share * total), total - min_count), min_count)
+        ends = np.append(below, counts[1:-1].sum()).searchsorted(below + wanted_rows)
         starts = np.flatnonzero(ends < EDGES)
         if not len(starts):
             continue
         start = starts[(edges[ends[starts]] - edges[starts]).argmin()]
         low = edges[start]
         high = edges[ends[start]]
-        if 1e-25 < high - low < scale / 4 and (share > 0.5 or ends[start] - start < _FEWEST_CELLS):
+
+        is_narrow = 1e-25 < high - low < scale / 4
+        # A run with only half of the rows needs a narrower grid only if this one resolves it poorly.
+        if is_narrow and (share > 0.5 or ends[start] - start < _FEWEST_CELLS):
             step = 2.0 ** round(math.log2(high - low) - 1)
             return round((low + high) / 2 / step) * step, step
     return None

@@ -135,7 +135,10 @@ class Booster:
         return {"counts": np.array(counts), "moments": np.array(moments)}
 
     def cuts(self, question: Question) -> NDArray[np.int16]:
-        width = min(max((0, *np.shape(question.get("cuts", ()))[1:])), self.most_cuts)
+        """Return the question's cuts, with a line of at most `most_cuts` for each feature. Raises AnalysisError."""
+        sent_shape = np.shape(question.get("cuts", ()))
+        sent_width = max(sent_shape[1:], default=0)
+        width = min(sent_width, self.most_cuts)
         return question.checked("cuts", (len(self.features), width), 0, bins.EDGES)
 
     def forest(self, question: Question) -> Forest:
@@ -201,12 +204,18 @@ def _with_siblings(forest: Forest, level: int, halves: Floats, above: Floats) ->
     asked = forest.smaller_siblings(level)
     places = nodes.searchsorted(asked)
     parents = forest.open_nodes(level - 1).searchsorted((asked - 1) // 2)
+
+    # Siblings are neighbours among the open nodes, so flipping the lowest bit of a place gives that of the sibling.
     histograms = np.empty((3, len(nodes), *halves.shape[2:]))
     histograms[:, places] = halves
     histograms[:, places ^ 1] = above[:, parents] - halves
+
     # Each bin of a parent's feature belongs to one child, so the other child has nothing in it.
-    split = histograms[:, np.arange(len(nodes)), forest.feature[-1, (nodes - 1) // 2]] != 0
-    if histograms[0].min() < 0 or (split[:, ::2] & split[:, 1::2]).any():
+    parent_features = forest.feature[-1, (nodes - 1) // 2]
+    is_filled = histograms[:, np.arange(len(nodes)), parent_features] != 0
+    has_negative_count = histograms[0].min() < 0
+    siblings_share_a_bin = (is_filled[:, ::2] & is_filled[:, 1::2]).any()
+    if has_negative_count or siblings_share_a_bin:
         raise AnalysisError("a site's table has changed since the analyses began; create another federation")
     return histograms
 
@@ -220,13 +229,14 @@ def _metric_sums(scores: Floats, targets: Floats, is_logistic: bool) -> dict[str
 
 
 def metrics_of(totals: Arrays, is_logistic: bool, scale: float) -> dict[str, float]:
+    """Return the metrics of the held-out rows from the totals of `_metric_sums`. `scale` is that of the outcome."""
     rows = int(totals["held_out"])
     if is_logistic:
         return {"auc": roc.area(totals["scores"][:, None].astype(np.float64)), "log_loss": float(totals["loss"]) / rows}
-    (squared, absolute) = totals["errors"].tolist()
-    (first, second) = totals["targets"].tolist()
-    metrics = {"rmse": scale * math.sqrt(squared / rows), "mae": scale * absolute / rows}
-    spread = second - first**2 / rows
-    if spread > 1e-12 * second:
-        metrics["r2"] = 1 - squared / spread
+    (squared_errors, absolute_errors) = totals["errors"].tolist()
+    (target_sum, target_squares) = totals["targets"].tolist()
+    metrics = {"rmse": scale * math.sqrt(squared_errors / rows), "mae": scale * absolute_errors / rows}
+    spread = target_squares - target_sum**2 / rows
+    if spread > 1e-12 * target_squares:
+        metrics["r2"] = 1 - squared_errors / spread
     return metrics

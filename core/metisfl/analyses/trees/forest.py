@@ -101,30 +101,41 @@ class Forest:
         tied = rule.tied
         set_node = partial(self._set, rate=rate, min_count=min_count)
         for node, histogram in zip(self.open_nodes(level), histograms.swapaxes(0, 1), strict=True):
-            whole = histogram[:, 0].sum(axis=1)
-            missing = histogram[:, None, :, -1:]
+            whole = histogram[:, 0].sum(axis=1)  # The bins of any one feature add up to the node's three sums.
+            missing = histogram[:, None, :, -1:]  # The last bin has the missing values.
             if not level:
                 set_node(node, whole)
+
             # The axes: the three sums, whether missing values go left, the feature, the last bin on the left.
             below = histogram[:, None, :, :-1].cumsum(axis=-1)
             goes_left = np.array([False, True])[:, None, None]
             # Without missing values, both directions have the same sums.
             left = below + missing * goes_left if missing[0].any() else below
             right = whole[:, None, None, None] - left
-            allowed = (np.minimum(left[0], right[0]) >= min_count) & (np.minimum(left[2], right[2]) >= _MIN_HESSIAN)
+
+            has_enough_rows = np.minimum(left[0], right[0]) >= min_count
+            has_enough_hessian = np.minimum(left[2], right[2]) >= _MIN_HESSIAN
             # A few missing values follow the majority, so that their direction says nothing about their outcomes.
-            is_free = (missing[0] >= min_count) & ~tied[:, None]
-            allowed = allowed & (is_free | ((2 * below[0] > whole[0] - missing[0]) == goes_left))
+            may_go_either_way = (missing[0] >= min_count) & ~tied[:, None]
+            majority_is_left = 2 * below[0] > whole[0] - missing[0]
+            follows_majority = majority_is_left == goes_left
+            allowed = has_enough_rows & has_enough_hessian & (may_go_either_way | follows_majority)
+
             gains = (_score(left) + _score(right) - _score(whole)) * allowed
             best = np.unravel_index(gains.argmax(), gains.shape)
             if gains[best] > _MIN_GAIN:
-                self.missing_left[-1, node], self.feature[-1, node], self.last_left[-1, node] = best
-                self.gain[-1, node] = float(f"{gains[best]:.{1 if min_count > 1 else 3}g}")
-                on_left = below[:, 0, *best[1:]] + missing[:, 0, best[1], 0] * best[0]
+                missing_left, feature, last_left = best
+                self.missing_left[-1, node] = missing_left
+                self.feature[-1, node] = feature
+                self.last_left[-1, node] = last_left
+                digits = 1 if min_count > 1 else 3
+                self.gain[-1, node] = float(f"{gains[best]:.{digits}g}")
+                on_left = below[:, 0, feature, last_left] + missing[:, 0, feature, 0] * missing_left
                 set_node(2 * node + 1, on_left)
                 set_node(2 * node + 2, whole - on_left)
 
     def _set(self, node: int, sums: Floats, rate: float, min_count: int) -> None:
+        """Set the cover and the value of a node of the last tree, from its rows, gradient and Hessian."""
         rows, gradient, hessian = sums
         cover = self.cover[-1, node] = hessian / rows * min_count * round(rows / min_count)
         if min_count > 1:
@@ -136,4 +147,5 @@ class Forest:
 
 
 def _score(sums: Floats) -> Floats:
+    """Return XGBoost's score of a node, G² / (H + λ), from its rows, gradient G and Hessian H."""
     return np.asarray(sums[1] ** 2 / (sums[2] + _PENALTY))

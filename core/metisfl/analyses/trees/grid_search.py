@@ -37,32 +37,39 @@ def advance(question: Question, cells: Counts, most_cuts: int, min_count: int) -
     searched = np.array(question.get("searched", [False] * len(grids)))
     coarse = np.array(question.get("coarse", [False] * len(grids)))
     best_grids = question.get("best_grids", grids).copy()
-    best: list[list[int]] = [[] for _ in grids]
+    best_cuts: list[list[int]] = [[] for _ in grids]
     if step:
-        best = [padded[padded < bins.EDGES].tolist() for padded in question["best_cuts"]]
+        best_cuts = [padded[padded < bins.EDGES].tolist() for padded in question["best_cuts"]]
+
+    # The first step gives every feature its cuts. Later steps only visit those that are still searched.
     for index in np.flatnonzero(searched | (step == 0)):
         counts = cells[index]
         (centre, scale) = grids[index].tolist()
         cuts = bins.choose_cuts(counts, bins.grid(centre, scale), most_cuts, min_count)
         loses_tails = counts[0] + counts[-1] > max(bins.TAIL * counts.sum(), min_count)
-        if step and (loses_tails or len(cuts) < len(best[index])):
-            earlier = bins.grid(*best_grids[index])[best[index]]
+        if step and (loses_tails or len(cuts) < len(best_cuts[index])):
+            # This grid is worse than the best one, so the search for this feature ends.
+            best_thresholds = bins.grid(*best_grids[index])[best_cuts[index]]
             low, high = bins.grid(centre, scale)[[0, -1]]
-            coarse[index] = len(cuts) > 2 * (np.count_nonzero((low <= earlier) & (earlier <= high)) + 1)
+            best_bins_within_grid = np.count_nonzero((low <= best_thresholds) & (best_thresholds <= high)) + 1
+            coarse[index] = len(cuts) > 2 * best_bins_within_grid
             searched[index] = False
-        elif not step or len(cuts) > len(best[index]):
-            best[index] = cuts
+        elif not step or len(cuts) > len(best_cuts[index]):
+            best_cuts[index] = cuts
             best_grids[index] = grids[index]
-        following = bins.narrower(counts, centre, scale, min_count) if searched[index] and step < MAX_STEPS else None
-        searched[index] = following is not None
-        if following is not None:
-            grids[index] = following
+
+        may_narrow = searched[index] and step < MAX_STEPS
+        narrower_grid = bins.narrower(counts, centre, scale, min_count) if may_narrow else None
+        searched[index] = narrower_grid is not None
+        if narrower_grid is not None:
+            grids[index] = narrower_grid
+
     if searched.any():
         state: dict[str, Any] = {
             "searched": searched,
             "search_step": step + 1,
             "best_grids": best_grids,
-            "best_cuts": bins.padded(best),
+            "best_cuts": bins.padded(best_cuts),
         }
         return question.replace(grids=grids, coarse=coarse, **state)
-    return without(question, *_STATE).replace(grids=best_grids, cuts=bins.padded(best), coarse=coarse)
+    return without(question, *_STATE).replace(grids=best_grids, cuts=bins.padded(best_cuts), coarse=coarse)
