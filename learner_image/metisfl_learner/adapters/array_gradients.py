@@ -65,21 +65,27 @@ class ArrayGradients:
         """
         random = np.random.default_rng(0)
         # At weights of zero, different losses can have the same gradient.
-        moved = {name: self._model[name] + random.normal(0, 0.02, self._model[name].shape) for name in self._slices}
-        model = _read_only({name: np.asarray(moved.get(name, each), each.dtype) for name, each in self._model.items()})
+        perturbed = dict(self._model)
+        for name in self._slices:
+            array = self._model[name]
+            perturbed[name] = np.asarray(array + random.normal(0, 0.02, array.shape), array.dtype)
+        model = _read_only(perturbed)
+
         rows = random.choice(examples, min(examples, _TRIED_EXAMPLES), replace=False)
-        together = self._flat(model, rows)
-        if not np.array_equal(together, self._flat(model, rows)):
+        batch_gradient = self._flat(model, rows)
+        if not np.array_equal(batch_gradient, self._flat(model, rows)):
             return  # Gradients with NaN, dropout or other random numbers cannot be compared.
-        total = np.zeros(self._size)
-        magnitude = 0.0
-        for row in rows[:, None]:
-            own = self._flat(model, row)
-            total += own
-            magnitude += float(np.linalg.norm(own))
-        is_narrow = any(model[name].itemsize < 4 for name in self._slices)
-        tolerance = _TOLERANCE_16_BITS if is_narrow else _TOLERANCE
-        is_mean = np.linalg.norm(total - len(rows) * together) <= tolerance * magnitude
+
+        sum_of_gradients = np.zeros(self._size)
+        sum_of_norms = 0.0
+        for single_row in rows[:, None]:
+            row_gradient = self._flat(model, single_row)
+            sum_of_gradients += row_gradient
+            sum_of_norms += float(np.linalg.norm(row_gradient))
+
+        uses_16_bits = any(model[name].itemsize < 4 for name in self._slices)
+        tolerance = _TOLERANCE_16_BITS if uses_16_bits else _TOLERANCE
+        is_mean = np.linalg.norm(sum_of_gradients - len(rows) * batch_gradient) <= tolerance * sum_of_norms
         if not is_mean:
             raise ValueError(
                 f"gradient() of a batch is not the mean of its examples' gradients; it may be that {COMPARING_LOSS}"

@@ -45,6 +45,10 @@ _STATUS_SECONDS = 10.0
 """How long a script that has left its loop may take to exit. Its status shows whether it has crashed."""
 _LOG_SECONDS = 60.0
 
+_HANG_LIMIT_SHARE = 0.8
+"""The time that a script has for a cancelled request, as a share of the learner's own limit for code that hangs. It is
+below 1, because reaching that limit would end the learner."""
+
 
 class ScriptError(ConfidentialError):
     """An error of a script.
@@ -68,12 +72,17 @@ class Job:
         """Start the command."""
         self._context = context
         self._number = 0
+        """The number of the current request; 0 before the first."""
         self._ranks = 1
+
+        # Find the program, also beside the Python that runs the learner.
         path = os.pathsep.join([*os.get_exec_path(), str(Path(sys.executable).parent)])
         program = command.arguments[0]
         executable = str(command.folder / program) if os.sep in program else program
         if not shutil.which(executable, path=path):
             raise ScriptError("the script's command was not found or is not executable", f"{program} in PATH={path}")
+
+        # Create the folder of the exchange.
         if context.state_dir is not None:
             context.state_dir.mkdir(parents=True, exist_ok=True)
         self.exchange = Exchange(Path(tempfile.mkdtemp(prefix="exchange-", dir=context.state_dir)).absolute())
@@ -81,6 +90,8 @@ class Job:
         self.exchange.write_context(_script_context(context))
         self.settings = _settings(context, states)
         self.exchange.write_settings(self.settings)
+
+        # Start the command through the guard, which ends it when its standard input closes.
         variables = {"PATH": path, LearnerVariable.EXCHANGE_DIR: str(self.exchange.folder)}
         self._guard = subprocess.Popen(
             [sys.executable, "-I", "-S", process_guard.__file__, self.exchange.folder, *command.arguments],
@@ -104,6 +115,7 @@ class Job:
 
     def description(self, progress: Progress) -> Message:
         """Wait until all ranks have begun their loop, and return rank 0's description of the model and the examples."""
+        # The first wait is only for rank 0, whose reply says how many ranks to wait for in the second.
         self._ranks = self._replies("before its first round", progress)[0]["ranks"]
         first, *others = self._replies("before its first round", progress)
         if any(other["examples"] != first["examples"] for other in others):
@@ -157,8 +169,8 @@ class Job:
         """Wait for the reply of each rank to the current request. `when` says in messages what the script is doing."""
         wanted = [reply_name(self._number, rank) for rank in range(self._ranks)]
         replies: dict[str, Message] = {}
-        limit = None
-        logged = 0.0
+        deadline = None  # Only a cancelled request has one.
+        last_logged = 0.0
         for waited in polls():
             # The status is read first, because a script may reply and then exit.
             status = self.status()
@@ -169,16 +181,19 @@ class Job:
             self._check_running(replies, status, when)
             if len(replies) == len(wanted):
                 break
-            if limit is None and progress.cancelled:
+
+            if deadline is None and progress.cancelled:
                 (self.exchange.folder / cancelled_name(self._number)).touch()
-                # A little less than the learner's own limit for code that hangs, which would end the learner.
-                limit = waited + 0.8 * max(self._context.cancel_seconds, waited)
-            if limit is not None and waited > limit:
+                deadline = waited + _HANG_LIMIT_SHARE * max(self._context.cancel_seconds, waited)
+            if deadline is not None and waited > deadline:
                 silent_ranks = [rank for rank, name in enumerate(wanted) if name not in replies]
                 raise self._hang(silent_ranks, when, waited)
-            if self._number == 0 and waited - logged > _LOG_SECONDS:
-                logged = waited
+
+            is_starting = self._number == 0
+            if is_starting and waited - last_logged > _LOG_SECONDS:
+                last_logged = waited
                 self._context.logger.info("waiting for the script to begin its loop (%.0f s)", waited)
+
         self._pass_on_warnings(names)
         self._note_parameters(names)
         return [replies[name] for name in wanted]

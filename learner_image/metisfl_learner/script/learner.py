@@ -64,6 +64,8 @@ class ScriptLearner(Learner):
 
         It is None once the script has trained, and empty if that training has diverged.
         """
+
+        # Start the script, and take over its description of the model and the examples.
         self._start()
         ScriptLearner._current = self
         atexit.register(self._close)
@@ -81,13 +83,16 @@ class ScriptLearner(Learner):
         """The size of the smallest batch, as the script declares it."""
         self._initial = self._read(Tensors.INITIAL, described["sent"])
         self._frozen = self._read(Tensors.FROZEN, described["frozen"])
+
         self._frozen_pending = False
+        """Whether the frozen tensors must be written for the script with the next request."""
         self._evaluated: Progress | None = None
         """Identifies the task whose model is already in the folder."""
         self._marker = context.state_dir and context.state_dir / "script-trained"
-        is_marked = self._marker and self._marker.exists() and self._marker.read_text() == context.federation_uid
+        """The file that names the federation for which the script has trained; None without a state directory."""
+        has_trained = self._marker and self._marker.exists() and self._marker.read_text() == context.federation_uid
         # The marker is lost with the state directory. If the script keeps state, LearnerStateLost reports that.
-        if is_marked or (context.state_warnings.has_contributed and not self._keeps):
+        if has_trained or (context.state_warnings.has_contributed and not self._keeps):
             self._warn_of_restart()
 
     def _declare_layout(self, described: Message) -> None:
@@ -144,22 +149,26 @@ class ScriptLearner(Learner):
         request = {"kind": "train", "round": task.round, "epochs": epochs, "settings": settings, "save": state}
         if self._must_rewind():
             self._job.stop()
-        first, *others = self._ask(request, weights, f"in round {task.round}", task.progress)
-        if any(other["digest"] != first["digest"] for other in others):
+
+        rank_0_reply, *other_replies = self._ask(request, weights, f"in round {task.round}", task.progress)
+        if any(reply["digest"] != rank_0_reply["digest"] for reply in other_replies):
             raise self._job.refusal(
                 "the ranks of the script have different weights after training, so only a part of the site's examples "
                 "would count; train the model through DistributedDataParallel"
             )
+
         if self._marker:
             self._marker.write_text(self.context.federation_uid)
-        self._warn_of_ignored(task, first)
-        self._count_used_rows(task, first, epochs)
+        self._warn_of_ignored(task, rank_0_reply)
+        self._count_used_rows(task, rank_0_reply, epochs)
+
         trained = self._read(Tensors.TRAINED, self._described["sent"])
         check_steps(self, task, weights, trained)
         if self._keeps:
             self._keep(state, trained)
-        batches, passes = self._work_done(task, first["steps"], epochs)
-        metrics = metric_names(training_metrics([first, *others]), self.context.warn)
+
+        batches, passes = self._work_done(task, rank_0_reply["steps"], epochs)
+        metrics = metric_names(training_metrics([rank_0_reply, *other_replies]), self.context.warn)
         return TrainingResult(trained, self.train_examples, batches, metrics, passes)
 
     def _count_used_rows(self, task: TrainingTask, reply: Message, epochs: int) -> None:
@@ -231,18 +240,20 @@ class ScriptLearner(Learner):
 
     def _provide(self, weights: Weights, progress: Progress) -> Message:
         """Write the model for the next request to a running script. Returns the request's fields that describe it."""
-        evaluated = self._evaluated
+        task_in_folder = self._evaluated
         self._evaluated = None
         if not self._job.running:
-            evaluated = None
+            task_in_folder = None
             self._restart(progress)
-        if evaluated is not progress:
+        # If the task began with an evaluation, its model has already been written.
+        if task_in_folder is not progress:
             self._write(Tensors.GLOBAL, weights)
-        frozen = self._frozen_pending
+
+        sends_frozen = self._frozen_pending
         self._frozen_pending = False
-        if frozen:
+        if sends_frozen:
             self._write(Tensors.GLOBAL_FROZEN, self._frozen)
-        return {"frozen": frozen, "restore": self._state_to_restore()}
+        return {"frozen": sends_frozen, "restore": self._state_to_restore()}
 
     def _state_to_restore(self) -> str:
         return self._states.current() if self._keeps else ""
@@ -257,7 +268,10 @@ class ScriptLearner(Learner):
 
         This applies to a Trainer, which cannot return to an earlier state while it runs.
         """
-        return not self._described.get("rewinds", True) and self._untrained_state not in (None, self._states.current())
+        rewinds_itself = self._described.get("rewinds", True)
+        if rewinds_itself:
+            return False
+        return self._untrained_state not in (None, self._states.current())
 
     def _keep(self, name: str, trained: Weights) -> None:
         """Commit the state `name`, unless the training has diverged: its NaN would spoil all later rounds."""

@@ -53,22 +53,31 @@ class _Rounds:
             _check(trainer)  # The module may have added callbacks.
             loader = _one_loader(trainer.train_dataloader, "training")
             held_out = _held_out(trainer)
+
         examples = count_examples(loader)
         size, smallest = step_sizes(loader, examples, trainer.num_training_batches, trainer.accumulate_grad_batches)
-        schedulers = [each.scheduler for each in trainer.lr_scheduler_configs]
-        objects = [*trainer.optimizers, *schedulers, trainer.precision_plugin, self._position, *generators_of(loader)]
-        objects += [each for each in trainer.callbacks if _has_own_state(each)]
-        kept = Kept(objects, self._exchange.read_settings()) if self._keep else None
+        stateful = self._stateful_objects(trainer, loader)
+        kept = Kept(stateful, self._exchange.read_settings()) if self._keep else None
+
+        # Join the federation, and wait for the first round. A kept position means that the script was restarted.
         evaluate = partial(self._evaluate, trainer) if count_examples(held_out) else None
         self._loop = Loop(self._exchange, evaluate, kept, self._names)
         self._epochs = self._loop.run(module, self._send, loader, held_out, size, smallest)
         self._advance(trainer)
         if self._position and not self._ended:
             self._continue(trainer)
-        # Other callbacks may still change the weights at the end of a round. Checkpoints get the global model.
+
+        # Run after the other callbacks, which may still change the weights at the end of a round, but before the
+        # checkpoints, so that they get the global model.
         checkpoints = trainer.checkpoint_callbacks
         others = [each for each in trainer.callbacks if each is not self and each not in checkpoints]
         trainer.callbacks = [*others, self, *checkpoints]
+
+    def _stateful_objects(self, trainer: Any, loader: Any) -> list[Any]:
+        """Return the objects whose state a restarted script needs, in the order in which they are stored."""
+        schedulers = [config.scheduler for config in trainer.lr_scheduler_configs]
+        objects = [*trainer.optimizers, *schedulers, trainer.precision_plugin, self._position, *generators_of(loader)]
+        return objects + [callback for callback in trainer.callbacks if _has_own_state(callback)]
 
     def on_train_batch_end(self, trainer: Any, module: Any, *arguments: Any) -> None:
         if self._ended or self._steps_left is None:
@@ -149,8 +158,10 @@ class _Rounds:
             self._loop.warn_of_inexact_restart("random numbers differ, because the loader has persistent workers")
 
     def _advance(self, trainer: Any) -> None:
+        """Wait for the next epoch, and note its number of steps. After the last round, stop the trainer."""
         if (epoch := next(self._epochs, None)) is None:
             self._ended = trainer.should_stop = True
+            # Lightning ignores `should_stop` until these minimums are reached.
             trainer.fit_loop.min_epochs = trainer.fit_loop.epoch_loop.min_steps = None
         else:
             self._steps_left = epoch.steps or None

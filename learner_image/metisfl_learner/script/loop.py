@@ -46,6 +46,9 @@ Evaluate: TypeAlias = Callable[[], Mapping[str, Any] | Evaluation]
 ORPHAN_SECONDS = 300.0
 """A script ends if its learner has shown no sign of life for this long, for example because its machine is down."""
 
+_SHUTDOWN_SECONDS = 10
+"""The time that such a script has to end after SIGTERM."""
+
 
 @dataclass
 class _Round:
@@ -214,6 +217,7 @@ class Loop:
                     self._reply(number, _optional_evaluation(metrics) if self._rank else _evaluation(metrics))
 
     def _join(self, model: Model, examples: LearnerExamples, counts: Message) -> None:
+        """Claim this process's rank, begin to watch the learner, and send it the initial model and its description."""
         self._rank, ranks = place_of(model)
         try:
             (self._exchange.folder / f"rank-{self._rank}").touch(exist_ok=False)
@@ -224,6 +228,7 @@ class Loop:
             ) from None
         atexit.register(_report_crash, self._exchange)
         threading.Thread(target=_end_with_learner, args=(self._exchange,), daemon=True).start()
+
         if self._rank == 0:
             examples.save(self._exchange.examples)
         self._send(Tensors.INITIAL, model, model.sent)
@@ -267,16 +272,18 @@ class Loop:
         return request
 
     def _train(self, number: int, model: Model, request: Message) -> Iterator[Epoch]:
+        """Yield the epochs of training request `number`. Then send the trained model, save the state, and reply."""
         shared = _Round(request["settings"], lambda: cancelled_name(number) in self._exchange.names())
         epochs = request["epochs"]
         model.begin_training()
         try:
             for index in range(epochs):
                 yield Epoch((request["round"] - 1) * epochs + index, request["round"], shared)
-        except GeneratorExit:
+        except GeneratorExit:  # The script has left its loop, by a break or an exception.
             with suppress(OSError):
                 self._reply(number, {"left": True})
             raise
+
         with refusals(self._exchange):
             steps, digest = model.end_training()
             self._send(Tensors.TRAINED, model, model.sent)
@@ -371,22 +378,23 @@ def _report_crash(exchange: Exchange) -> None:
 def _end_with_learner(exchange: Exchange) -> None:
     """End this process when the learner shows no more sign of life. This is for processes that the learner cannot
     signal, such as those on other machines, whose clocks may differ."""
-    touched = 0
-    since = time.monotonic()
-    while time.monotonic() - since < ORPHAN_SECONDS:
+    last_modified = 0
+    last_seen_alive = time.monotonic()
+    while time.monotonic() - last_seen_alive < ORPHAN_SECONDS:
         try:
             with exchange.alive.open("rb") as file:
                 modified = os.fstat(file.fileno()).st_mtime_ns
-            if modified != touched:
-                touched = modified
-                since = time.monotonic()
+            if modified != last_modified:
+                last_modified = modified
+                last_seen_alive = time.monotonic()
         except FileNotFoundError:
             break
         except OSError:
             pass  # A network file system may recover.
         time.sleep(1)
+
     with suppress(OSError, ValueError):
         print("metisfl: the learner has ended, so its script ends", file=sys.stderr, flush=True)
     os.kill(os.getpid(), signal.SIGTERM)
-    time.sleep(10)
+    time.sleep(_SHUTDOWN_SECONDS)
     os._exit(1)

@@ -120,14 +120,20 @@ class Arrays:
                 "several modules into a torch.nn.ModuleDict"
             )
         self._arrays = arrays
-        given = [not_trainable] if isinstance(not_trainable, str) else list(not_trainable)
-        statistics = {id(arrays[name]) for name in buffers(arrays, given)}
+
+        declared = [not_trainable] if isinstance(not_trainable, str) else list(not_trainable)
+        statistic_ids = {id(arrays[name]) for name in buffers(arrays, declared)}
+
+        def is_statistic(name: str) -> bool:
+            return id(arrays[name]) in statistic_ids
+
+        # The earlier layout sends all writable arrays, even those with integers that a mean could change.
         writable = [name for name, array in arrays.items() if array.flags.writeable]
-        exact = [name for name in writable if id(arrays[name]) in statistics or not has_large_integers(arrays[name])]
-        self.sent: Sequence[str] = writable if settings.earlier_layout else exact
+        averageable = [name for name in writable if is_statistic(name) or not has_large_integers(arrays[name])]
+        self.sent: Sequence[str] = writable if settings.earlier_layout else averageable
         self.frozen: Sequence[str] = [name for name in arrays if name not in self.sent]
-        self.not_trainable: Sequence[str] = [name for name in self.sent if id(arrays[name]) in statistics]
-        self.has_earlier_layout = exact != writable or bool(self.not_trainable)
+        self.not_trainable: Sequence[str] = [name for name in self.sent if is_statistic(name)]
+        self.has_earlier_layout = averageable != writable or bool(self.not_trainable)
         if settings.earlier_layout or settings.all_trainable:
             self.not_trainable = []
         self.ties: Mapping[str, str] = _ties(arrays)
@@ -176,6 +182,16 @@ class Arrays:
         pass
 
     def end_training(self) -> tuple[int, str]:
+        self._require_same_arrays()
+        self._require_same_ties()
+
+        # Like the buffers of a module, statistics are those of rank 0.
+        statistics = buffers({name: self._arrays[name] for name in self.sent}, self.not_trainable)
+        checksums = self._checksums([name for name in self.sent if name not in statistics])
+        return 0, str(hash(tuple(checksums.values())))
+
+    def _require_same_arrays(self) -> None:
+        """Raise ValueError if the script has added or removed an array, or has changed a frozen one."""
         if other := self._arrays.keys() ^ {*self.sent, *self.frozen}:
             raise ValueError(f"array '{min(other)}' was added or removed in the loop; build the model before the loop")
         for name, checksum in self._checksums(self.frozen).items():
@@ -184,6 +200,9 @@ class Arrays:
                     f"the script has changed array '{name}', which is frozen and not sent, because it was read-only or "
                     "had integers of 2^40 or more; pass a copy from np.array(), and name such integers in not_trainable"
                 )
+
+    def _require_same_ties(self) -> None:
+        """Raise ValueError if two names that shared an array when the loop began now have different values."""
         for name, first in self.ties.items():
             if self._arrays[name] is self._arrays[first]:
                 continue
@@ -192,10 +211,6 @@ class Arrays:
                     f"'{name}' and '{first}' were one array when the loop began, so only one is sent, but now they "
                     "differ; give each name an array of its own"
                 )
-        # Like the buffers of a module, statistics are those of rank 0.
-        statistics = buffers({name: self._arrays[name] for name in self.sent}, self.not_trainable)
-        checksums = self._checksums([name for name in self.sent if name not in statistics])
-        return 0, str(hash(tuple(checksums.values())))
 
     def process_group(self) -> None:
         return None

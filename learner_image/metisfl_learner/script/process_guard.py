@@ -142,13 +142,18 @@ def _descendants() -> list[int]:
     children: dict[int, list[int]] = {}
     for entry in Path("/proc").glob("[0-9]*"):
         with suppress(OSError, ValueError):
-            state, parent = (entry / "stat").read_bytes().rpartition(b")")[2].split()[:2]
-            if state != b"Z":
+            # The file reads "pid (name) state parent …", and the name may contain spaces and parentheses.
+            after_name = (entry / "stat").read_bytes().rpartition(b")")[2]
+            state, parent = after_name.split()[:2]
+            is_zombie = state == b"Z"
+            if not is_zombie:
                 children.setdefault(int(parent), []).append(int(entry.name))
-    found = [os.getpid()]
-    for pid in found:
-        found.extend(children.get(pid, ()))
-    return found[1:]
+
+    # Search breadth first: the list grows while the loop reads it.
+    family = [os.getpid()]
+    for pid in family:
+        family.extend(children.get(pid, ()))
+    return family[1:]
 
 
 if __name__ == "__main__":

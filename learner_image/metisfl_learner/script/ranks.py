@@ -28,28 +28,35 @@ def site_evaluation(replies: Sequence[Message], test_examples: int, warn: Warn) 
     If the ranks' examples add up to the site's, each has evaluated a part, and their metrics are averaged. Otherwise,
     rank 0's reply is used, with a warning if the others differ: it may cover only its own part, or already the total.
     """
-    first = replies[0]
     parts = [reply for reply in replies if "examples" in reply]
     # A DistributedSampler repeats examples to give all ranks equally many.
-    repeated = sum(part["examples"] for part in parts) - test_examples
-    if len(parts) > 1 and 0 <= repeated < len(replies):
+    repeated_examples = sum(part["examples"] for part in parts) - test_examples
+    are_parts_of_site = len(parts) > 1 and 0 <= repeated_examples < len(replies)
+    if are_parts_of_site:
         return _combined(parts)
-    differing = []
-    for name, value in first["metrics"].items():
-        values = [reply.get("metrics", {}).get(name, value) for reply in replies]
-        if not np.allclose(values, value, rtol=1e-3, equal_nan=True):
-            differing.append(name)
-    if differing:
+
+    if differing := _differing_metrics(replies):
         warn(
             "RanksDisagree",
             f"the ranks of the script return different values of {listed(differing)}, and only those of rank 0 are "
             "reported; if each rank evaluates a part, return Evaluation(examples of this rank, metrics), and if rank 0 "
             "has the site's metrics, return None in the others",
         )
-    return first
+    return replies[0]
+
+
+def _differing_metrics(replies: Sequence[Message]) -> list[str]:
+    """Return the names of rank 0's metrics for which another rank reports a different value."""
+    differing = []
+    for name, value in replies[0]["metrics"].items():
+        values = [reply.get("metrics", {}).get(name, value) for reply in replies]
+        if not np.allclose(values, value, rtol=1e-3, equal_nan=True):
+            differing.append(name)
+    return differing
 
 
 def _combined(parts: Sequence[Message]) -> Message:
+    """Merge the evaluations of several ranks: average their metrics by examples, and add up their pooled sums."""
     means = ExampleMeans()
     counts = Counter[str]()
     sums: Message = {}
@@ -61,8 +68,10 @@ def _combined(parts: Sequence[Message]) -> Message:
                 counts[name] += count
         for name, values in part["sums"].items():
             add = POOLED_METRICS[name].add if name in POOLED_METRICS else np.add
-            own = np.array(values, np.float64)
-            sums[name] = add(sums[name], own) if name in sums else own
+            part_sums = np.array(values, np.float64)
+            sums[name] = add(sums[name], part_sums) if name in sums else part_sums
+
     examples = sum(part["examples"] for part in parts)
-    partial = {name: count for name, count in counts.items() if count != examples}
-    return {"examples": examples, "metrics": means.result(), "metric_examples": partial, "sums": sums}
+    # Only metrics that do not cover all examples need a count of their own.
+    metric_examples = {name: count for name, count in counts.items() if count != examples}
+    return {"examples": examples, "metrics": means.result(), "metric_examples": metric_examples, "sums": sums}

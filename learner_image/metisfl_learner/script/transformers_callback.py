@@ -50,26 +50,32 @@ class Rounds(TrainerCallback):
 
     def on_train_begin(self, args: Any, state: Any, control: Any, **given: Any) -> None:
         trainer = self._trainer
-        accumulated = args.gradient_accumulation_steps
         train = _as_read(trainer.train_dataset, args)
         test = _as_read(trainer.eval_dataset or [], args)
-        examples = count_examples(train)
-        held_out = count_examples(test)
+        train_examples = count_examples(train)
+        test_examples = count_examples(test)
+
+        # Find the sizes of a full step and of the smallest step, and the number of steps in an epoch.
         loader = given["train_dataloader"]
-        size, smallest = step_sizes(loader, examples, len(loader), accumulated)
+        batches_per_step = args.gradient_accumulation_steps
+        size, smallest = step_sizes(loader, train_examples, len(loader), batches_per_step)
         if size and smallest:  # Some trainers of TRL divide a loader's batch into several steps.
-            most = args.train_batch_size * args.world_size * accumulated
-            size = min(size, most)
-            smallest = min(smallest, most)
-        self._epoch_steps = math.ceil(len(loader) / accumulated)
+            configured_size = args.train_batch_size * args.world_size * batches_per_step
+            size = min(size, configured_size)
+            smallest = min(smallest, configured_size)
+        self._epoch_steps = math.ceil(len(loader) / batches_per_step)
+
+        # Join the federation, and wait for the first round.
         kept = _KeptTrainer(trainer, loader, self._settings) if self._keeps else None
         names = ScriptNames(self._input_names, _tokenizer(trainer))
-        self._loop = Loop(self._exchange, self._evaluate if held_out else None, kept, names)
+        self._loop = Loop(self._exchange, self._evaluate if test_examples else None, kept, names)
         self._epochs = self._loop.run(trainer.model, self._send, train, test, size, smallest)
         self._advance(state, control)
-        if kept and self._settings.current_state and state.global_step and self._last_step is not None:
+        is_resumed = kept and self._settings.current_state and state.global_step
+        if is_resumed and self._last_step is not None:
             self._continue(args, state, loader)
-        # Other callbacks may still change the weights at the end of a round.
+
+        # Move this callback to the end, because others may still change the weights at the end of a round.
         handler = trainer.callback_handler
         others = [each for each in handler.callbacks if each is not self]
         handler.callbacks = [*others, self]
@@ -117,17 +123,22 @@ class Rounds(TrainerCallback):
             )
 
     def _advance(self, state: Any, control: Any) -> None:
+        """Wait for the next epoch of the rounds, and set the step at which it ends. After the last round, stop the
+        Trainer. Raises ValueError if the epoch would end after the Trainer's last step."""
         # Evaluating resets these flags, which would lose this step's log line and checkpoint.
         flags = dict(vars(control))
         epoch = next(self._epochs, None)
         vars(control).update(flags)
+
         if epoch is None:
-            if self._last_step is None:
+            has_had_no_round = self._last_step is None
+            if has_had_no_round:
                 # A Trainer takes one step before it looks at the flag, which would change the final model.
                 self._trainer.optimizer.step = lambda *_, **__: None
             self._last_step = None
             control.should_training_stop = True
             return
+
         self._last_step = state.global_step + (epoch.steps or self._epoch_steps)
         if self._last_step > state.max_steps:
             with refusals(self._exchange):

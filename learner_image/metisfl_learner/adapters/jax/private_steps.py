@@ -89,38 +89,43 @@ class PrivateSteps:
         others are padding.
         """
 
-        def gradient(rows: Examples, row: Any, own_seed: Any) -> Tree:
-            alone = current._replace(state=reseeded(current.state, own_seed))
-            _, gradients = self._steps.gradients(
-                alone, jax.tree.map(lambda column: column[row][None], rows), jax.random.key(own_seed)
-            )
+        def row_gradient(rows: Examples, row: Any, row_seed: Any) -> Tree:
+            row_state = current._replace(state=reseeded(current.state, row_seed))
+            batch_of_one = jax.tree.map(lambda column: column[row][None], rows)
+            _, gradients = self._steps.gradients(row_state, batch_of_one, jax.random.key(row_seed))
             return jax.tree.map(lambda leaf, like: leaf.astype(like.dtype), gradients, total)
 
-        def clipped(rows: Examples, count: Any, seeds: Any) -> Tree:
-            def add_row(row: Any, before: Tree) -> Tree:
-                own = gradient(rows, row, seeds[row])
-                return jax.tree.map(lambda a, b: jax.numpy.where(row < count, a + b, a), before, own)
+        def clipped_unit_gradient(rows: Examples, count: Any, seeds: Any) -> Tree:
+            """Return the clipped mean gradient of one unit, whose first `count` rows are real."""
 
-            summed = gradient(rows, 0, seeds[0])
+            def add_row(row: Any, row_sum: Tree) -> Tree:
+                gradient = row_gradient(rows, row, seeds[row])
+                return jax.tree.map(lambda a, b: jax.numpy.where(row < count, a + b, a), row_sum, gradient)
+
+            unit_gradient = row_gradient(rows, 0, seeds[0])
             if len(seeds) > 1:
-                summed = jax.lax.fori_loop(1, len(seeds), add_row, summed)
-                summed = jax.tree.map(lambda leaf: leaf / jax.numpy.maximum(count, 1), summed)
-            return _clipped(summed, clip_norm, count > 0)
+                unit_sum = jax.lax.fori_loop(1, len(seeds), add_row, unit_gradient)
+                unit_gradient = jax.tree.map(lambda leaf: leaf / jax.numpy.maximum(count, 1), unit_sum)
+            return _clipped(unit_gradient, clip_norm, count > 0)
 
-        shape = jax.tree.leaves(batch)[0].shape[:2]
-        each = jax.vmap(clipped)(batch, counts, jax.random.bits(jax.random.key(seed), shape, np.uint32))
-        return jax.tree.map(lambda before, rows: before + rows.sum(axis=0).astype(before.dtype), total, each)
+        units_by_rows = jax.tree.leaves(batch)[0].shape[:2]
+        row_seeds = jax.random.bits(jax.random.key(seed), units_by_rows, np.uint32)
+        unit_gradients = jax.vmap(clipped_unit_gradient)(batch, counts, row_seeds)
+        return jax.tree.map(lambda leaf, units: leaf + units.sum(axis=0).astype(leaf.dtype), total, unit_gradients)
 
     def _update_with_sum(
         self, current: TrainState, total: Tree, flat_noise: Any, factor: float, settings: Settings
     ) -> TrainState:
+        """Return the state after a step with the gradient (`total` + noise) * `factor`. `flat_noise` has the noise of
+        all leaves in one vector."""
+
+        def noisy_mean(leaf_sum: Any, leaf_noise: Any, parameter: Any) -> Any:
+            return ((leaf_sum + leaf_noise.reshape(leaf_sum.shape)) * factor).astype(parameter.dtype)
+
         leaves, structure = jax.tree.flatten(total)
-        noise = structure.unflatten(
-            jax.numpy.split(flat_noise, np.cumsum([leaf.size for leaf in leaves[:-1]], dtype=int))
-        )
-        mean = jax.tree.map(
-            lambda t, n, p: ((t + n.reshape(t.shape)) * factor).astype(p.dtype), total, noise, current.params
-        )
+        boundaries = np.cumsum([leaf.size for leaf in leaves[:-1]], dtype=int)
+        noise = structure.unflatten(jax.numpy.split(flat_noise, boundaries))
+        mean = jax.tree.map(noisy_mean, total, noise, current.params)
         return self._steps.update(current, mean, settings)
 
 
@@ -159,13 +164,16 @@ def _parts(rows: Array, sizes: Array, units: int) -> Iterator[tuple[Array, Array
     similar size share a part, which needs less padding.
     """
     starts = np.cumsum(sizes) - sizes
-    order = np.argsort(sizes)
-    for first in range(0, len(order), units):
-        part = order[first : first + units]
-        padded = np.resize(part, units)
+    units_by_size = np.argsort(sizes)
+    for offset in range(0, len(units_by_size), units):
+        part = units_by_size[offset : offset + units]
         width = _next_power_of_two(int(sizes[part].max()))
+
+        # A short part is padded by repeating its units, and a short unit by repeating its rows.
+        padded = np.resize(part, units)
         positions = starts[padded, None] + np.arange(width) % sizes[padded, None]
-        yield rows[positions], np.where(np.arange(units) < len(part), sizes[padded], 0)
+        is_real_unit = np.arange(units) < len(part)
+        yield rows[positions], np.where(is_real_unit, sizes[padded], 0)
 
 
 def _next_power_of_two(number: int) -> int:

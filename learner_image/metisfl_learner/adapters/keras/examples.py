@@ -90,14 +90,17 @@ def _sizes_of_tf_dataset(dataset: Any) -> list[int]:
     if batches <= _SAMPLED_BATCHES:  # An unknown length is negative.
         return []
     size = _batch_size(next(iter(dataset)))
+
+    # Go back through the pipeline until the length changes, which is before `batch`.
     source = dataset
     while int(source.cardinality()) == batches and len(source._inputs()) == 1:
         (source,) = source._inputs()
-    rest = int(source.cardinality()) - size * (batches - 1)
+
+    remaining_examples = int(source.cardinality()) - size * (batches - 1)
     # With drop_remainder, the source has up to one batch more.
-    if not 0 < rest < 2 * size:
+    if not 0 < remaining_examples < 2 * size:
         return []
-    return [size] * (batches - 1) + [min(rest, size)]
+    return [size] * (batches - 1) + [min(remaining_examples, size)]
 
 
 def _sampled_batches(examples: Any) -> Iterator[Any]:

@@ -53,6 +53,7 @@ class Fitting:
             self._model.optimizer.learning_rate = rate
         if task.usage is not None:
             self._data = self._data.without_short_batches(task.usage.min_batch_size)
+
         epoch_batches = self._data.epoch_batches(task)
         counter = _Counter(task, epoch_batches)
         order = self._data.order(task)
@@ -69,21 +70,30 @@ class Fitting:
             )
             if self._model.stop_training:
                 break
+
+        # Record which rows were used, for the site's policy.
         self._data.count(task, counter.steps)
         self.logged_examples = None
         if task.usage is not None and 0 < counter.steps_in_epoch < epoch_batches:
             self.logged_examples = counter.steps_in_epoch * task.usage.smallest_step
         task.report(1.0)
+
+        # Keep the position and the learning rate for the next task.
         if learning_rate is None:
             # The next task begins an unfinished epoch again, and a scheduler must not lower the rate a second time.
             rate = counter.rate_before_epoch if counter.position.batch else _rate(self._model)
         self._kept.save([np.array(counter.position), np.array([self.compiled_rate, rate])])
-        return counter.steps, {name: values[-1] for name, values in self._model.history.history.items()}
+
+        last_logs = {name: values[-1] for name, values in self._model.history.history.items()}
+        return counter.steps, last_logs
 
     def _restore(self) -> tuple[Position, float]:
-        position, (compiled, rate) = self._kept.load([np.array(Position()), np.full(2, self.compiled_rate)])
+        """Return the position and the learning rate at which the last task ended."""
+        defaults = [np.array(Position()), np.full(2, self.compiled_rate)]
+        position, (earlier_compiled_rate, kept_rate) = self._kept.load(defaults)
         # The user may have compiled the model with another rate since.
-        return Position(*position.tolist()), float(rate) if compiled == self.compiled_rate else self.compiled_rate
+        rate = float(kept_rate) if earlier_compiled_rate == self.compiled_rate else self.compiled_rate
+        return Position(*position.tolist()), rate
 
 
 class _Counter(keras.callbacks.Callback):

@@ -22,6 +22,9 @@ from metisfl_learner.state.checkpoints import Checkpoints
 
 _SCALER_SETTINGS = ("growth_factor", "backoff_factor", "growth_interval")
 
+_OPTIMIZER_DEFAULTS = 1
+"""The position of the optimisers' defaults in the list that `_kinds` returns."""
+
 
 class KeptProgress:
     """A Trainer's progress, kept in the learner's state directory, or in memory without one."""
@@ -59,18 +62,23 @@ class KeptProgress:
         stored = self._store.load(None)
         if stored is None:
             return
+
+        # The stored state only fits a Trainer with the same setup.
         saved = torch.load(io.BytesIO(stored.tobytes()), map_location="cpu", weights_only=True)
         kinds = _kinds(trainer)
         if "settings" in saved:
             # Ignore the optimisers' defaults here. They are compared below, as part of the settings.
-            kinds[1] = saved["kinds"][1]
+            kinds[_OPTIMIZER_DEFAULTS] = saved["kinds"][_OPTIMIZER_DEFAULTS]
         if saved["kinds"] != kinds:
             self._warn("OptimizerChanged", "the optimisers, schedulers or precision have changed, and start anew")
             return
+
         states = {id(part): state for part, state in zip(_stateful(trainer), saved["states"], strict=True)}
-        earlier = saved.get("settings", self._settings)
-        for optimizer, before, now in zip(trainer.optimizers, earlier, self._settings, strict=True):
+        saved_settings = saved.get("settings", self._settings)
+        for optimizer, before, now in zip(trainer.optimizers, saved_settings, self._settings, strict=True):
             self._restore_optimizer(optimizer, _schedulers(trainer, optimizer), states, changed=before != now)
+
+        # Restore the loss scale, but keep the scaler's current settings.
         precision = trainer.precision_plugin
         loss_scale = {name: value for name, value in states[id(precision)].items() if name not in _SCALER_SETTINGS}
         self._loss_scale |= loss_scale
@@ -80,25 +88,33 @@ class KeptProgress:
         self, optimizer: Any, schedulers: list[Any], states: Mapping[int, Any], *, changed: bool
     ) -> None:
         """Restore one optimiser and its schedulers. `states` maps the id of each to its stored state."""
-        own = states[id(optimizer)]
-        stored = [states[id(scheduler)] for scheduler in schedulers]
+        optimizer_state = states[id(optimizer)]
+        scheduler_states = [states[id(scheduler)] for scheduler in schedulers]
         if not self._keep_optimizer:
-            own["state"] = {}
-        if not changed and not any(map(contradicts, schedulers, stored)):
-            for part, state in zip([optimizer, *schedulers], [own, *stored], strict=True):
-                part.load_state_dict(state)
+            optimizer_state["state"] = {}
+
+        if not changed and not any(map(contradicts, schedulers, scheduler_states)):
+            optimizer.load_state_dict(optimizer_state)
+            for scheduler, state in zip(schedulers, scheduler_states, strict=True):
+                scheduler.load_state_dict(state)
             return
-        optimizer.load_state_dict(optimizer.state_dict() | {"state": own["state"]})
-        if left := advance(schedulers, stored):
-            name = type(left[0]).__name__
+
+        # Keep the new settings. Restore only the state of each parameter, and advance the schedulers.
+        optimizer.load_state_dict(optimizer.state_dict() | {"state": optimizer_state["state"]})
+        if not_advanced := advance(schedulers, scheduler_states):
+            name = type(not_advanced[0]).__name__
             self._warn("OptimizerChanged", f"the scheduler {name} starts anew, as it or its optimiser has new settings")
 
     def keep(self, trainer: Any, metrics: Mapping[str, float]) -> None:
         """Keep the progress, unless training diverged: its NaN would spoil all later tasks."""
         state = self.state_of(trainer)
-        if has_collapsed(state["states"][-1].get("scale", 1), metrics):
-            state["states"][-1] = self._loss_scale
-        if all(tensor.isfinite().all() for tensor in tensors_in(state["states"][: len(trainer.optimizers)])):
+        # The states are in the order of `_stateful`: optimisers, schedulers, and last the precision plug-in.
+        states = state["states"]
+        if has_collapsed(states[-1].get("scale", 1), metrics):
+            states[-1] = self._loss_scale
+
+        optimizer_states = states[: len(trainer.optimizers)]
+        if all(tensor.isfinite().all() for tensor in tensors_in(optimizer_states)):
             file = io.BytesIO()
             torch.save(state, file)
             self._store.save(np.frombuffer(file.getbuffer(), np.uint8))

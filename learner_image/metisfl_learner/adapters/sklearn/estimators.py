@@ -100,15 +100,18 @@ def starts_from_data(model: Any) -> bool:
 
 def read(model: Any) -> dict[str, Array]:
     """Return copies of the arrays of a prepared model, by the names of its steps and their attributes."""
-    found: dict[str, Array] = {}
+    arrays: dict[str, Array] = {}
     for prefix, step in _steps(model):
-        found |= {f"{prefix}{name}": np.array(holder[key]) for name, holder, key in _places(step)}
-        for name, count in _means(step):
+        for name, holder, key in _places(step):
+            arrays[f"{prefix}{name}"] = np.array(holder[key])
+
+        # Means are sent as sums, and variances as sums of squares.
+        for name, count_name in _means(step):
             means = getattr(step, name).astype(np.float64)
             if name == "var_":
-                means += step.theta_.astype(np.float64) ** 2
-            found[f"{prefix}{name}"] = means * getattr(step, count)[:, None]
-    return found
+                means += step.theta_.astype(np.float64) ** 2  # E[x²] = Var[x] + E[x]²
+            arrays[f"{prefix}{name}"] = means * getattr(step, count_name)[:, None]
+    return arrays
 
 
 def write(model: Any, weights: Weights) -> None:
@@ -120,17 +123,22 @@ def write(model: Any, weights: Weights) -> None:
             # Classes that are floats travel with the other arrays, and their mean is not exact.
             if name != "classes_":
                 _replace(holder, key, value)
-        for name, count in _means(step):
-            # A class that no learner has is never predicted; its rows only have to be finite.
-            examples = np.maximum(weights[f"{prefix}{count}"], _TINY)[:, None]
-            means = weights[f"{prefix}{name}"] / examples
-            if name == "var_":
-                variances = means - (weights[f"{prefix}theta_"] / examples) ** 2
-                means = np.maximum(variances, _least_variance(step, weights, prefix))
-            getattr(step, name)[...] = means
+        _write_means(step, weights, prefix)
         if hasattr(step, "class_count_"):
             # Computes what follows from the counts. The example's weight is too small to change them.
             step.partial_fit(np.zeros((1, step.n_features_in_)), step.classes_[:1], sample_weight=np.full(1, _TINY))
+
+
+def _write_means(step: Any, weights: Weights, prefix: str) -> None:
+    """Set the means and variances of a counting estimator from the sums and sums of squares in `weights`."""
+    for name, count_name in _means(step):
+        # A class that no learner has is never predicted; its rows only have to be finite.
+        examples = np.maximum(weights[f"{prefix}{count_name}"], _TINY)[:, None]
+        means = weights[f"{prefix}{name}"] / examples
+        if name == "var_":
+            variances = means - (weights[f"{prefix}theta_"] / examples) ** 2  # Var[x] = E[x²] - E[x]²
+            means = np.maximum(variances, _least_variance(step, weights, prefix))
+        getattr(step, name)[...] = means
 
 
 def trainable(model: Any) -> set[str]:
@@ -149,11 +157,17 @@ def scaling(model: Any) -> list[str]:
 
 def outputs(weights: Weights) -> int | None:
     """Return the number of targets of a regressor with these arrays; None if its targets are a vector."""
-    layers = {int(name.rpartition(".")[2]): array for name, array in weights.items() if "intercepts_." in name}
-    if layers:
-        size = len(layers[max(layers)])
-        return size if size > 1 else None
-    return next((len(array) for name, array in weights.items() if name.endswith("coef_") and array.ndim == 2), None)
+    # A neural network has the arrays "intercepts_.0", "intercepts_.1" and so on. The last has a value for each target.
+    biases = {int(name.rpartition(".")[2]): array for name, array in weights.items() if "intercepts_." in name}
+    if biases:
+        targets = len(biases[max(biases)])
+        return targets if targets > 1 else None
+
+    # A linear model has a row of coefficients for each target.
+    for name, array in weights.items():
+        if name.endswith("coef_") and array.ndim == 2:
+            return len(array)
+    return None
 
 
 def as_rows(x: Any) -> Any:
@@ -170,6 +184,8 @@ def _untrained(estimator: Any, x: Any, y: Any, classes: Array | None) -> Any:
     parameters = model.get_params()
     if parameters.get("average"):
         raise ValueError(f"{name}: set average=False; the federation averages models itself")
+
+    # Fit the copy briefly. Rows are repeated if there are too few.
     labels = {} if classes is None else {"classes": classes}
     with warnings.catch_warnings():
         warnings.simplefilter("ignore", ConvergenceWarning)
@@ -185,11 +201,14 @@ def _untrained(estimator: Any, x: Any, y: Any, classes: Array | None) -> Any:
             # Use one example of each class.
             targets = classes if y.ndim == 1 else np.eye(len(classes), dtype=np.int64)
             _allocate(model, x[np.arange(len(classes)) % x.shape[0]], targets, labels)
-    if not any(hasattr(model, name) for name in _WEIGHTS):
+
+    if not any(hasattr(model, attribute) for attribute in _WEIGHTS):
         raise ValueError(
             f"{name} cannot be trained in a federation: it needs weights that can be averaged, and partial_fit or "
             "warm_start to continue from them"
         )
+
+    # Reset the statistics that a counting estimator has taken from the examples.
     if hasattr(model, "class_count_"):
         first_statistics.forget_examples(model)
     elif counts(model):

@@ -44,12 +44,19 @@ def coarsen_centres(model: Any, x: Any) -> None:
         return
     labels = model.predict(x)
     random = check_random_state(model.random_state)
-    large = np.flatnonzero(np.bincount(labels) >= MIN_ROWS).tolist()
-    moments = {cluster: StandardScaler(with_mean=False).fit(x[labels == cluster]) for cluster in large}
-    sources = list(moments.values()) or [StandardScaler(with_mean=False).fit(x)]
+    large_clusters = np.flatnonzero(np.bincount(labels) >= MIN_ROWS).tolist()
+    moments = {cluster: _moments(x[labels == cluster]) for cluster in large_clusters}
+    # Without a large cluster, centres are drawn around the mean of all rows.
+    sources = list(moments.values()) or [_moments(x)]
+
     for cluster, centre in enumerate(model.cluster_centers_):
         if cluster in moments:
             centre[...] = moments[cluster].mean_
         else:
             source = sources[random.randint(len(sources))]
             centre[...] = random.normal(source.mean_, np.sqrt(source.var_) / 2)
+
+
+def _moments(x: Any) -> Any:
+    """Return an object with the `mean_` and `var_` of each column, also for a sparse matrix."""
+    return StandardScaler(with_mean=False).fit(x)

@@ -138,10 +138,13 @@ class SklearnLearner(Learner):
         self._classes = _known_classes(estimator, classes, [y for _, y in self._data.values() if len(y)])
         self._multi_label = self._classes is not None and y.ndim == 2
         self._model = estimators.prepare(estimator, x, y, self._classes)
-        found = names.input_names(self._model, x, self._classes)
-        declare(self, "input_names", found)
-        if self.test_examples and found.get(COLUMNS) == columns_of(x):
-            self._data["test"] = names.in_order_of(x, self._data["test"][0]), self._data["test"][1]
+
+        input_names = names.input_names(self._model, x, self._classes)
+        declare(self, "input_names", input_names)
+        if self.test_examples and input_names.get(COLUMNS) == columns_of(x):
+            test_x, test_y = self._data["test"]
+            self._data["test"] = names.in_order_of(x, test_x), test_y
+
         trainable = private_steps.trained(self._model) if context.shared_noise else estimators.trainable(self._model)
         self.not_trainable = [name for name in self.initial_weights() if name not in trainable]
         self._transformed: dict[str, _Transformed] = {}
@@ -234,20 +237,23 @@ class SklearnLearner(Learner):
             return task.privacy.steps
         rates = [getattr(estimator, name) for name in ("learning_rate_init", "eta0") if hasattr(estimator, name)]
         warn_if_given(self.context, task, "learning_rate", "the estimator has its own settings", rates)
-        counts = estimators.counts(estimator)
-        at_once = not hasattr(estimator, "partial_fit") or (counts and is_classifier(estimator))
-        if at_once and task.usage is not None:
+
+        is_counting = estimators.counts(estimator)
+        needs_warm_start = not hasattr(estimator, "partial_fit")
+        fits_all_at_once = needs_warm_start or (is_counting and is_classifier(estimator))
+        if not fits_all_at_once:
+            return self._fit_in_batches(estimator, x, y, task, weight if is_counting else 1)
+
+        if task.usage is not None:
             task.usage.add_next(len(y), len(y))
-        if not hasattr(estimator, "partial_fit"):
+        if needs_warm_start:
             # Each iteration looks at all examples, and so is both an epoch and a step.
             iterations = task.steps or task.epochs
             warm_start.iterate(self.context, estimator, x, y, iterations)
             return iterations
-        if at_once:
-            # One look at all examples tells naive Bayes everything.
-            estimator.partial_fit(x, y, sample_weight=None if weight == 1 else np.full(len(y), weight))
-            return 1
-        return self._fit_in_batches(estimator, x, y, task, weight if counts else 1)
+        # Naive Bayes needs only one pass over all examples.
+        estimator.partial_fit(x, y, sample_weight=None if weight == 1 else np.full(len(y), weight))
+        return 1
 
     def _fit_in_batches(self, estimator: Any, x: Any, y: Any, task: TrainingTask, weight: float) -> int:
         """Call `partial_fit` for the task's batches, with this weight for each example. Returns the number of steps."""
@@ -299,11 +305,11 @@ class SklearnLearner(Learner):
 
     def _transform(self, transformers: Any, scaled_by: list[bytes], part: str) -> Any:
         """Return the transformed inputs of "train" or "test". Nothing is transformed again while the scalers stay the
-        same."""
+        same; `scaled_by` has the bytes of their arrays. Warns if the scalers do not fit the site's columns."""
         if part not in self._transformed or self._transformed[part].scaled_by != scaled_by:
             x = self._data[part][0]
-            checked = scaled_by and (part == "train" or self.context.evaluator)
-            unfitting = scalers.unfitting_columns(transformers, x) if checked else []
+            checks_scalers = scaled_by and (part == "train" or self.context.evaluator)
+            unfitting = scalers.unfitting_columns(transformers, x) if checks_scalers else []
             self._transformed[part] = _Transformed(scaled_by, transformers.transform(x), unfitting)
         if unfitting := self._transformed[part].unfitting_columns:
             self.context.warn(

@@ -172,13 +172,16 @@ def _errors(estimator: Any, scores: Array, y: Array) -> Array:
     if type(estimator) is linear.LogisticRegression and outputs > 1:
         loss = "multinomial"
     # Of two classes, only the second has a score.
-    errors = _DERIVATIVES[loss](scores, np.where(is_class[:, -outputs:], 1.0, -1.0), epsilon)
+    signs = np.where(is_class[:, -outputs:], 1.0, -1.0)
+    errors = _DERIVATIVES[loss](scores, signs, epsilon)
     if not estimator.class_weight:
         return errors
-    weights = np.array([estimator.class_weight.get(each, 1.0) for each in classes.tolist()])
-    # In one class against the rest, scikit-learn weights only the rows of that class.
-    against_rest = outputs > 1 and loss != "multinomial"
-    weighted: Array = errors * (np.where(is_class, weights, 1.0) if against_rest else (is_class @ weights)[:, None])
+
+    class_weights = np.array([estimator.class_weight.get(label, 1.0) for label in classes.tolist()])
+    is_one_against_rest = outputs > 1 and loss != "multinomial"
+    # Each row has the weight of its class. In one class against the rest, that applies only to this class's score.
+    factors = np.where(is_class, class_weights, 1.0) if is_one_against_rest else (is_class @ class_weights)[:, None]
+    weighted: Array = errors * factors
     return weighted
 
 
@@ -187,11 +190,15 @@ def _clipped_sum(errors: Array, rows: Any, privacy: PrivateTraining) -> Array:
     shape = errors.shape[1], rows.shape[1]
     if privacy.persons is not None:
         # The closed form of the norm of a sum would be imprecise if a person's rows cancel each other.
-        means = ((errors[own].T @ rows[own]).ravel() / len(own) for own in privacy.units(np.arange(len(errors))))
-        return privacy.clipped_sum_of_units(means, shape[0] * shape[1]).reshape(shape)
+        persons = privacy.units(np.arange(len(errors)))
+        mean_gradients = ((errors[indices].T @ rows[indices]).ravel() / len(indices) for indices in persons)
+        return privacy.clipped_sum_of_units(mean_gradients, shape[0] * shape[1]).reshape(shape)
+
+    # A row's gradient is the outer product of its errors and its values, so dividing the errors clips the gradient.
     norms = _norms(errors) * _norms(rows)
     finite = np.flatnonzero(np.isfinite(norms))
-    total: Array = (errors[finite] / np.maximum(norms[finite], privacy.clip_norm)[:, None]).T @ rows[finite]
+    divisors = np.maximum(norms[finite], privacy.clip_norm)
+    total: Array = (errors[finite] / divisors[:, None]).T @ rows[finite]
     return total
 
 

@@ -215,17 +215,19 @@ class LoaderBatches:
         """Yield the loader's batches endlessly, without those that are too short for the site's policy. If all are too
         short, they are yielded, and the policy refuses the training."""
         batches = _from_batch(start, self._loader)
-        least = _least_rows(usage)
+        min_rows = _least_rows(usage)
         while True:
-            empty = True
-            allowed = batches if usage is None else _counted(batches, self.examples, usage, least)
+            has_yielded = False
+            allowed = batches if usage is None else _counted(batches, self.examples, usage, min_rows)
             for batch in allowed:
-                empty = False
+                has_yielded = True
                 yield batch
-            if empty and batches is self._loader:
-                if not least:
+
+            was_whole_pass = batches is self._loader
+            if was_whole_pass and not has_yielded:
+                if not min_rows:
                     raise ValueError("the train DataLoader gives no batch")
-                least = 0
+                min_rows = 0  # All batches are too short, so the next pass yields them.
             batches = self._loader
 
     def for_evaluation(self, size: Callable[[], int]) -> Iterable[Any]:
@@ -239,7 +241,8 @@ class LoaderBatches:
         batches = len(self._loader)
         last_size = self.examples - (batches - 1) * size
         # The last batch is skipped if it is the only one that is too short for the site's policy.
-        if 0 < last_size < _least_rows(task.usage) <= size < self.examples:
+        is_only_last_short = 0 < last_size < _least_rows(task.usage) <= size
+        if is_only_last_short and size < self.examples:
             return batches - 1
         return batches
 
@@ -292,15 +295,17 @@ def _with_rows(loader: Any) -> Iterator[tuple[Any, Array | None, int]]:
     if indices is None or not isinstance(loader.dataset, Sized) or not getattr(loader, "in_order", True):
         yield from ((batch, None, 0) for batch in loader)
         return
-    drawn: deque[Any] = deque()  # workers read ahead
 
-    def watched() -> Iterator[Any]:
-        for each in indices:
-            drawn.append(list(each))
-            yield each
+    # Workers read ahead, so the indices of each batch wait in a queue until the batch arrives.
+    pending: deque[Any] = deque()
 
-    for batch in _with_indices(loader, watched()):
-        keys = drawn.popleft()
+    def recorded_indices() -> Iterator[Any]:
+        for batch_indices in indices:
+            pending.append(list(batch_indices))
+            yield batch_indices
+
+    for batch in _with_indices(loader, recorded_indices()):
+        keys = pending.popleft()
         length = len(loader.dataset)
         are_rows = all(isinstance(key, int | np.integer) and 0 <= key < length for key in keys)
         rows = np.unique(np.array(keys, np.int64)) if are_rows else None

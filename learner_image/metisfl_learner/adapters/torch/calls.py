@@ -61,21 +61,25 @@ def _joined_crops(crops: Any) -> dict[str, Tensor]:
 
 def _with_names(model: nn.Module, batch: Mapping[str, Any]) -> tuple[Any, Any]:
     """Call the model with a dictionary's tensors as keyword arguments, and return its outputs and the targets."""
-    label = next((name for name in TARGETS if name in batch), None)
-    targets = None if label is None else batch[label]
-    inputs = {name: value for name, value in batch.items() if name != label and isinstance(value, Tensor)}
+    target_name = next((name for name in TARGETS if name in batch), None)
+    targets = None if target_name is None else batch[target_name]
+    inputs = {name: value for name, value in batch.items() if name != target_name and isinstance(value, Tensor)}
+
     accepted = _arguments(model)
-    taken = {name: value for name, value in inputs.items() if accepted is None or name in accepted}
-    if not taken:
+    keywords = {name: value for name, value in inputs.items() if accepted is None or name in accepted}
+    if not keywords:
+        # No name fits the model, but a single input can be passed by position.
         if len(inputs) != 1:
             raise TypeError(
                 f"the data have {', '.join(map(str, batch))}, and the model's forward() takes "
                 f"{', '.join(accepted or ())}: give the columns the names of its arguments"
             )
         return model(*inputs.values()), targets
-    if targets is not None and (accepted is None or "labels" in accepted):
-        taken = {**taken, "labels": targets}
-    return model(**taken), targets
+
+    accepts_labels = accepted is None or "labels" in accepted
+    if targets is not None and accepts_labels:
+        keywords = {**keywords, "labels": targets}
+    return model(**keywords), targets
 
 
 def _arguments(model: nn.Module) -> set[str] | None:

@@ -43,12 +43,16 @@ class ClassificationCall:
         if self.function in THRESHOLDS:
             return self.targets.numel()
         if self.targets.is_floating_point():
-            return self.targets.numel() // self.targets.shape[min(1, self.targets.ndim - 1)]
+            # The targets are probabilities, with the classes on axis 1, or on axis 0 for a single example.
+            classes = self.targets.shape[min(1, self.targets.ndim - 1)]
+            return self.targets.numel() // classes
+
         counted = self.targets != self.ignored_label
-        weight = self.options.get("weight")
-        if weight is None:
+        class_weights = self.options.get("weight")
+        if class_weights is None:
             return counted.sum()
-        return (weight[self.targets.long() * counted] * counted).sum(dtype=torch.float32)
+        labels = self.targets.long() * counted  # Ignored labels become 0, which is a valid index.
+        return (class_weights[labels] * counted).sum(dtype=torch.float32)
 
     def accuracy(self) -> Mean | None:
         """Return the batch's accuracy: NaN for soft targets, and None where weights may mask some of the targets."""

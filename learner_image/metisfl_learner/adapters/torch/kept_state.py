@@ -79,8 +79,13 @@ def _decode(stored: Flat) -> Any:
     """Decode what `_encode` has produced. The tensors in the result share the memory of `stored`."""
     if stored[: len(_ZIP)].tobytes() == _ZIP:
         return _load(stored)  # Earlier releases stored only a document, with the tensors in it.
-    end = _ALIGNMENT + int.from_bytes(stored[:8].tobytes(), "big")
+
+    # The first aligned block has the document's size, as 8 bytes. The document follows.
+    document_size = int.from_bytes(stored[:8].tobytes(), "big")
+    end = _ALIGNMENT + document_size
     saved = _load(stored[_ALIGNMENT:end])
+
+    # Replace each placeholder by the next tensor's bytes.
     for values in saved["state"].values():
         for name, value in values.items():
             if isinstance(value, torch.Tensor) and value.is_meta:

@@ -76,6 +76,10 @@ _TRIAL_RATE = 0.01
 _TRIED_EXAMPLES = 256
 """The most examples that are read to find out whether the loss compares them. Usually the first few show it."""
 
+_MIN_COMPARED_EXAMPLES = 2
+_MAX_COMPARED_EXAMPLES = 4
+"""The most examples that are used to find out whether a model's own loss is a mean over examples."""
+
 
 class TorchLearner(ModuleLearner):
     """This learner trains a torch module. The module is moved to `context.device`.
@@ -320,7 +324,10 @@ class TorchLearner(ModuleLearner):
 
     def _loss_weight(self, batch: Any, default: int) -> int:
         """Return the weight of a batch's loss. `default` is for batches of a custom type, whose size is not known."""
-        return documented(self).loss_terms(batch) or (0 if batch_size(batch) else default)
+        if terms := documented(self).loss_terms(batch):
+            return terms
+        is_size_known = batch_size(batch) > 0
+        return 0 if is_size_known else default
 
     @property
     def _has_own_measure(self) -> bool:
@@ -485,32 +492,36 @@ class TorchLearner(ModuleLearner):
         return PrivateGradients(gradients, examples, self._micro_batch_size, self.context.warn)
 
     def _losses(self, batch: Any) -> Iterator[Mean]:
-        """Return the losses of a batch's parts."""
+        """Return a loss for each micro-batch of a batch. Until it is known whether the loss makes examples depend on
+        each other, this also tests that, and keeps the answer in `_coupling`."""
         parts = parts_of(batch, self._micro_batch_size)
-        if len(parts) > 1 and self._needs_whole(batch, parts):
-            return whole_batch_losses(self.model, parts, self._autocast_forward, self._autocast_loss)
-        return map(self._mean_loss, parts)
+        if len(parts) <= 1:
+            return map(self._mean_loss, parts)
+
+        if self._coupling is None:
+            self._coupling = self._coupling_in(parts)
+            self._warn_if_model_loss_is_no_mean(batch, micro_batch=parts[0])
+        if self._coupling is Coupling.NONE:
+            return map(self._mean_loss, parts)
+        # The loss of the whole batch is not known to be the mean of the micro-batches' losses.
+        return whole_batch_losses(self.model, parts, self._autocast_forward, self._autocast_loss)
 
     def _mean_loss(self, batch: Any) -> Mean:
         with describing(batch), self._autocast():
             loss = self._loss(*self._forward(batch))
         return loss.mean().or_weight(self._loss_weight(batch, 1))
 
-    def _needs_whole(self, batch: Any, parts: list[Any]) -> bool:
-        """Return whether the loss must be computed on the whole batch, because it is not the mean of the micro-batches'
-        losses.
-        """
-        if self._coupling is None:
-            self._coupling = self._coupling_in(parts)
-            few_examples = min(max(2, batch_size(parts[0])), 4)
-            few = parts_of(batch, few_examples)[0]
-            if not self._loss.is_given and differs_in_parts(self.model, few, self._mean_loss):
-                self.context.warn(
-                    "LossInMicroBatches",
-                    "the loss that the model returns is not a mean over examples, so micro_batch_size changes the "
-                    "steps. To avoid that, compute it in a function that you pass as loss=…, or raise micro_batch_size",
-                )
-        return self._coupling is not Coupling.NONE
+    def _warn_if_model_loss_is_no_mean(self, batch: Any, micro_batch: Any) -> None:
+        """Warn if the model computes its own loss, and the first examples of `batch` show that this loss is not a mean
+        over examples."""
+        sample_size = min(max(_MIN_COMPARED_EXAMPLES, batch_size(micro_batch)), _MAX_COMPARED_EXAMPLES)
+        sample = parts_of(batch, sample_size)[0]
+        if not self._loss.is_given and differs_in_parts(self.model, sample, self._mean_loss):
+            self.context.warn(
+                "LossInMicroBatches",
+                "the loss that the model returns is not a mean over examples, so micro_batch_size changes the "
+                "steps. To avoid that, compute it in a function that you pass as loss=…, or raise micro_batch_size",
+            )
 
     def _coupling_in(self, batches: Iterable[Any]) -> Coupling | None:
         """Test on these batches how a custom loss makes examples depend on each other. The model stays unchanged."""
@@ -551,9 +562,11 @@ def _sgd(parameters: Iterable[nn.Parameter], learning_rate: float) -> Any:
 
 
 def _is_plain_sgd(optimizer: Any, parameters: Iterable[nn.Parameter]) -> bool:
+    """Return whether the optimiser trains exactly these parameters by SGD, without any settings of its own."""
     if type(optimizer) is not torch.optim.SGD:
         return isinstance(optimizer, GradientDescent)
-    if {id(each) for group in optimizer.param_groups for each in group["params"]} != set(map(id, parameters)):
+    optimized_ids = {id(parameter) for group in optimizer.param_groups for parameter in group["params"]}
+    if optimized_ids != set(map(id, parameters)):
         return False
     return all(map(_is_plain_group, optimizer.param_groups))
 

@@ -161,12 +161,12 @@ def _two_examples(like: Tensor, first: float, second: float) -> Tensor:
 def _mixes_examples(loss: LossFunction, outputs: Tensor, targets: Tensor) -> bool:
     """Return whether the loss of a batch is neither the mean nor the sum of its examples' losses, but would be if
     outputs had the shape of targets."""
-    total = sum(loss(outputs[i : i + 1], targets[i : i + 1]) for i in range(len(outputs)))
+    summed_loss = sum(loss(outputs[i : i + 1], targets[i : i + 1]) for i in range(len(outputs)))
 
-    def consists_of_examples(batch: Tensor) -> bool:
-        return any(torch.allclose(batch, total / count) for count in (1, len(outputs)))
+    def is_sum_or_mean(batch_loss: Tensor) -> bool:
+        return any(torch.allclose(batch_loss, summed_loss / divisor) for divisor in (1, len(outputs)))
 
-    found = loss(outputs, targets)
-    if outputs.numel() != targets.numel() or consists_of_examples(found):
+    loss_as_given = loss(outputs, targets)
+    if outputs.numel() != targets.numel() or is_sum_or_mean(loss_as_given):
         return False
-    return consists_of_examples(loss(outputs.reshape(targets.shape), targets))
+    return is_sum_or_mean(loss(outputs.reshape(targets.shape), targets))

@@ -51,30 +51,37 @@ class ScriptModule:
         self._module = module = unwrapped(model)
         self._names = names = SentNames(plain_names(module))
         quantized.keep_format(module)
+
+        # Decide which tensors are sent, frozen or personal.
         send = send if isinstance(send, str) else own_patterns(send, module)
         current = roles(module, send)
         earlier = roles(module, send, earlier_layout=True)
-        self._roles = found = earlier if earlier_layout else current
-        if evaluator and found.personal:
+        self._roles = chosen = earlier if earlier_layout else current
+        if evaluator and chosen.personal:
             raise ValueError(
-                f"'{found.personal[0]}' is trained and not sent, so an evaluator has no values for it: send it, or use "
-                "no evaluators"
+                f"'{chosen.personal[0]}' is trained and not sent, so an evaluator has no values for it: send it, or "
+                "use no evaluators"
             )
         self.has_earlier_layout = current != earlier
         self.can_mix_layouts = self.has_earlier_layout and trains_in_earlier_release(module)
-        self.sent: Sequence[str] = [names.of(name) for name in found.sent]
-        self.frozen: Sequence[str] = [names.of(name) for name in found.frozen]
-        self.personal: Sequence[str] = [names.of(name) for name in found.personal]
-        self.not_trainable: Sequence[str] = [names.of(name) for name in found.not_trainable]
-        self.ties: Mapping[str, str] = {names.of(name): names.of(first) for name, first in found.ties.items()}
+
+        # Describe the tensors by their names in the federation.
+        self.sent: Sequence[str] = [names.of(name) for name in chosen.sent]
+        self.frozen: Sequence[str] = [names.of(name) for name in chosen.frozen]
+        self.personal: Sequence[str] = [names.of(name) for name in chosen.personal]
+        self.not_trainable: Sequence[str] = [names.of(name) for name in chosen.not_trainable]
+        self.ties: Mapping[str, str] = {names.of(name): names.of(first) for name, first in chosen.ties.items()}
         self.labels: Sequence[str] = label_names(module)
         self.sharded = bool(self._sharded_tensors())
         self.warnings: dict[str, str] = {}
         warn_of_missing_parameters(module, self.warnings.setdefault)
-        self._constants = checksums(constant_tensors(module, found))
+
+        # Remember what `end_training` compares with.
+        self._constants = checksums(constant_tensors(module, chosen))
         self._known = {name: parameter.requires_grad for name, parameter in module.named_parameters()}
         """Whether each parameter needed a gradient when the loop began."""
         self._before: dict[str, int] = {}
+        """The checksums of the trainable parameters at the start of the round."""
         self._steps: Counter[Any] = Counter()
         self._hook: Any = None
         """The hook that counts the optimisers' steps during a round. It is None between rounds."""
@@ -156,19 +163,23 @@ class ScriptModule:
             )
         parameters = dict(self._module.named_parameters())
         self._require_same_roles(parameters)
-        after = checksums(self._trained())
-        own = {id(parameter) for parameter in parameters.values()}
-        held = {optimizer: _parameter_ids(optimizer) for optimizer in self._steps}
-        stepped: set[int] = set().union(*held.values())
-        copied = [name for name in changed(self._before, after) if id(parameters[name]) not in stepped]
-        if copied and stepped - own:
+        trained_checksums = checksums(self._trained())
+
+        # Refuse parameters that have changed only as copies of other tensors that an optimiser trains.
+        model_ids = {id(parameter) for parameter in parameters.values()}
+        ids_by_optimizer = {optimizer: _parameter_ids(optimizer) for optimizer in self._steps}
+        stepped_ids: set[int] = set().union(*ids_by_optimizer.values())
+        copied = [name for name in changed(self._before, trained_checksums) if id(parameters[name]) not in stepped_ids]
+        if copied and stepped_ids - model_ids:
             raise ValueError(
                 f"the optimiser does not update parameter '{min(copied)}' but other tensors, such as float32 master "
                 "weights, which would ignore the global model; give it the model's parameters, and use torch.autocast"
             )
         warn_of_unsent(self.trained_outside(self._steps), self.warnings.setdefault)
-        steps = max((count for each, count in self._steps.items() if held[each] & own), default=0)
-        return steps, self._digest(after, parameters)
+
+        # Only optimisers that train a parameter of the model count.
+        step_counts = [count for optimizer, count in self._steps.items() if ids_by_optimizer[optimizer] & model_ids]
+        return max(step_counts, default=0), self._digest(trained_checksums, parameters)
 
     def _digest(self, trained: Mapping[str, int], parameters: Mapping[str, nn.Parameter]) -> str:
         """Combine the checksums of the trained parameters that must be equal in all ranks."""

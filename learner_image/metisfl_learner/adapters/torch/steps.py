@@ -68,15 +68,16 @@ class Steps:
     def _accumulate(self, losses: Iterable[Mean]) -> None:
         """Compute the gradients of the weighted mean of the losses. Only one part is in memory at a time, and its
         weight is known only after its forward pass. The gradients are therefore a running mean."""
-        weight: Any = 0
+        total_weight: Any = 0
         for index, loss in enumerate(losses):
             value: Tensor = loss.value
             if index == 0:
-                weight = loss.weight
+                total_weight = loss.weight
             else:
-                weight = weight + loss.weight
-                # The share is 0 as long as all labels so far were ignored.
-                share = loss.weight / (weight + (weight == 0))
+                total_weight = total_weight + loss.weight
+                # While all labels so far were ignored, the total is 0. Dividing by 1 instead gives a share of 0.
+                divisor = total_weight + (total_weight == 0)
+                share = loss.weight / divisor
                 self._scale_gradients(1 - share)
                 value = value * share
             if self._scaler is not None:

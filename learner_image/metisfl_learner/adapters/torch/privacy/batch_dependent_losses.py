@@ -31,6 +31,10 @@ _TRIED_VALUES = 1 << 22
 """A trial has fewer rows if they have more values than this."""
 
 _TOLERANCE = 1e-3
+"""The relative difference up to which two gradients count as equal."""
+
+_LOSS_TOLERANCE = 0.05
+"""The relative difference up to which two losses count as equal."""
 
 
 class Coupling(enum.IntEnum):
@@ -49,24 +53,33 @@ def coupling_of(loss: Loss, pairs: Iterable[Pair]) -> Coupling | None:
     `pairs` are read only until they give an answer. The result is None if the loss never had a gradient, like the Cox
     loss without an event. It is `Coupling.NONE` if the loss cannot be computed for random outputs.
     """
-    result: Coupling | None = Coupling.NONE
+    fallback: Coupling | None = Coupling.NONE
     for outputs, targets in _trials(pairs):
-        found: list[Coupling] = []
-        # Probabilities first, and then values that are far enough apart for margins.
-        for draw in (lambda like: 0.1 + 0.8 * torch.rand(like.shape), lambda like: 3 * torch.randn(like.shape)):
+        couplings: list[Coupling] = []
+        for draw in (_random_probabilities, _random_scores):
             with suppress(Exception), seeded(0):  # a loss can fail in any way for values that it does not expect
-                found += list(_couplings(loss, outputs, targets, draw))
-                result = None
-        if found:
-            return max(found)
-    return result
+                couplings += list(_couplings(loss, outputs, targets, draw))
+                fallback = None  # The loss can be computed, so a lack of results means that it had no gradient.
+        if couplings:
+            return max(couplings)
+    return fallback
+
+
+def _random_probabilities(like: Tensor) -> Tensor:
+    """Return values between 0.1 and 0.9, in the shape of `like`."""
+    return 0.1 + 0.8 * torch.rand(like.shape)
+
+
+def _random_scores(like: Tensor) -> Tensor:
+    """Return values that are far enough apart for losses with a margin, in the shape of `like`."""
+    return 3 * torch.randn(like.shape)
 
 
 def differs_in_parts(model: nn.Module, batch: Any, loss: Callable[[Any], Mean]) -> bool:
     """Return whether the loss that a model computes itself for a batch differs from the mean of its examples'
     losses."""
 
-    def mean(parts: Iterable[Any], seed: int) -> float:
+    def mean_loss(parts: Iterable[Any], seed: int) -> float:
         means = Means()
         with seeded(seed, model.parameters()):
             for part in parts:
@@ -77,10 +90,11 @@ def differs_in_parts(model: nn.Module, batch: Any, loss: Callable[[Any], Mean]) 
     try:
         model.eval()
         with torch.no_grad():
-            whole = mean([batch], 0)
-            if mean([batch], 1) != whole:
+            batch_loss = mean_loss([batch], seed=0)
+            if mean_loss([batch], seed=1) != batch_loss:
                 return False  # The loss is random, so a difference would show nothing.
-            return abs(mean(parts_of(batch, 1), 0) - whole) > 0.05 * abs(whole)
+            mean_of_examples = mean_loss(parts_of(batch, 1), seed=0)
+            return abs(mean_of_examples - batch_loss) > _LOSS_TOLERANCE * abs(batch_loss)
     except Exception:  # noqa: BLE001 - a model may only return a loss in training
         return False
     finally:
@@ -103,16 +117,25 @@ def whole_batch_losses(
         with seeded(seeds[index], model.parameters()):  # the same dropout in both passes
             return forward(parts[index])
 
+    # The first pass computes the whole batch's loss, and its gradient with respect to the model's outputs.
     with torch.no_grad(), restored_buffers(model):
-        pairs = [_with_tensors(pair, map(_as_leaf, tensors_in(pair))) for pair in map(run, range(len(parts)))]
-    leaves = [each.requires_grad_() for outputs, _ in pairs for each in _floats(outputs)]
-    value = loss(*_concatenated(pairs))
-    gradients = iter(torch.autograd.grad(value, leaves, retain_graph=True, materialize_grads=True))
+        pairs = [_detached(run(index)) for index in range(len(parts))]
+    leaves = [output.requires_grad_() for outputs, _ in pairs for output in _floats(outputs)]
+    batch_loss = loss(*_concatenated(pairs))
+    output_gradients = iter(torch.autograd.grad(batch_loss, leaves, retain_graph=True, materialize_grads=True))
+
+    # The second pass continues the chain rule: the gradient of `surrogate` is one part's share of the whole gradient.
     for index in range(len(parts)):
-        term: Any = sum((each * next(gradients)).sum() for each in _floats(run(index)[0]))
+        surrogate: Any = sum((output * next(output_gradients)).sum() for output in _floats(run(index)[0]))
         if index == 0:
-            term = term + value  # for parameters of the loss itself, such as a temperature
-        yield Mean(value.detach() + len(parts) * (term - term.detach()), 1)
+            surrogate = surrogate + batch_loss  # for parameters of the loss itself, such as a temperature
+        # The difference is zero, and only carries the gradient. The factor undoes the caller's mean over the parts.
+        yield Mean(batch_loss.detach() + len(parts) * (surrogate - surrogate.detach()), 1)
+
+
+def _detached(pair: Pair) -> Any:
+    """Return a copy of the pair in which `_as_leaf` has been applied to each tensor."""
+    return _with_tensors(pair, map(_as_leaf, tensors_in(pair)))
 
 
 def _trials(pairs: Iterable[Pair]) -> Iterator[Pair]:
@@ -124,18 +147,22 @@ def _trials(pairs: Iterable[Pair]) -> Iterator[Pair]:
     for pair in pairs:
         if not batch_size(pair[0]):
             return
-        form = tuple(each.shape[1:] for each in tensors_in(pair))
-        group = waiting.setdefault(form, [])
+        row_shapes = tuple(tensor.shape[1:] for tensor in tensors_in(pair))
+        group = waiting.setdefault(row_shapes, [])
         group.append(pair)
-        rows = sum(batch_size(outputs) for outputs, _ in group)
-        values = sum(each.numel() for each in tensors_in(list(waiting.values())))
-        if rows >= _TRIED_ROWS or values >= _TRIED_VALUES:
-            yield from _trial(waiting.pop(form))
+
+        group_rows = sum(batch_size(outputs) for outputs, _ in group)
+        waiting_values = sum(tensor.numel() for tensor in tensors_in(list(waiting.values())))
+        if group_rows >= _TRIED_ROWS or waiting_values >= _TRIED_VALUES:
+            yield from _trial(waiting.pop(row_shapes))
+
+    # The incomplete groups come last, the largest first.
     for group in sorted(waiting.values(), key=len, reverse=True):
         yield from _trial(group)
 
 
 def _trial(group: list[Pair]) -> Iterator[Pair]:
+    """Yield the group as one batch, or nothing if its pairs cannot be joined."""
     with suppress(ValueError):
         first_outputs, _ = group[0]
         is_one_row = len(group) == 1 and batch_size(first_outputs) == 1
@@ -150,36 +177,56 @@ def _couplings(loss: Loss, outputs: Any, targets: Any, draw: Callable[[Tensor], 
     least once.
     """
     rows = batch_size(outputs)
-    like = list(filter(_has_float_rows, tensors_in(outputs)))
-    first = [draw(each).to(_as_leaf(each)) for each in like]
-    second = [draw(each).to(_as_leaf(each)) for each in like]
+    float_outputs = list(filter(_has_float_rows, tensors_in(outputs)))
+    originals = [draw(output).to(_as_leaf(output)) for output in float_outputs]
+    replacements = [draw(output).to(_as_leaf(output)) for output in float_outputs]
 
-    def gradient(values: Sequence[Tensor]) -> Tensor:
-        leaves = [each.clone().requires_grad_() for each in values]
-        remaining = iter(leaves)
-        with torch.enable_grad(), seeded(0, leaves):
-            tensors = (next(remaining) if _has_float_rows(each) else each for each in tensors_in(outputs))
-            value = loss(_with_tensors(outputs, tensors), targets)
-            found = torch.autograd.grad(value, leaves, materialize_grads=True)
-        return torch.cat([each.reshape(rows, -1) for each in found], dim=1).cpu().double()
+    original_gradients = _row_gradients(loss, outputs, targets, originals)
+    for kept in _halves(rows):
+        mixed = [_mixed_rows(kept, *tensors) for tensors in zip(originals, replacements, strict=True)]
+        mixed_gradients = _row_gradients(loss, outputs, targets, mixed)
+        old = original_gradients[kept].ravel()
+        new = mixed_gradients[kept].ravel()
+        is_informative = old.any() and old.isfinite().all() and new.isfinite().all()
+        if is_informative:
+            yield _coupling(old, new)
 
-    before = gradient(first)
+
+def _halves(rows: int) -> Iterator[Tensor]:
+    """Yield two masks for each bit of the row index: the rows in which the bit is set, and the other rows."""
     for bit in range((rows - 1).bit_length()):
-        half = (torch.arange(rows) >> bit) & 1 == 1
-        for kept in (half, ~half):
-            masks = (kept.to(each.device).reshape(-1, *[1] * (each.ndim - 1)) for each in first)
-            after = gradient([a.where(mask, b) for a, b, mask in zip(first, second, masks, strict=True)])
-            old = before[kept].ravel()
-            new = after[kept].ravel()
-            if old.any() and old.isfinite().all() and new.isfinite().all():
-                yield _coupling(old, new)
+        has_bit = (torch.arange(rows) >> bit) & 1 == 1
+        yield has_bit
+        yield ~has_bit
+
+
+def _mixed_rows(kept: Tensor, original: Tensor, replacement: Tensor) -> Tensor:
+    """Return the rows of `original` where the mask `kept` is true, and those of `replacement` elsewhere."""
+    other_axes = [1] * (original.ndim - 1)
+    mask = kept.to(original.device).reshape(-1, *other_axes)
+    return original.where(mask, replacement)
+
+
+def _row_gradients(loss: Loss, outputs: Any, targets: Any, values: Sequence[Tensor]) -> Tensor:
+    """Return the gradient of the loss with respect to `values`, which take the place of the floating-point outputs.
+
+    The result has one flat row for each example, in float64 on the CPU.
+    """
+    rows = batch_size(outputs)
+    leaves = [value.clone().requires_grad_() for value in values]
+    remaining = iter(leaves)
+    with torch.enable_grad(), seeded(0, leaves):
+        tensors = (next(remaining) if _has_float_rows(output) else output for output in tensors_in(outputs))
+        batch_loss = loss(_with_tensors(outputs, tensors), targets)
+        gradients = torch.autograd.grad(batch_loss, leaves, materialize_grads=True)
+    return torch.cat([gradient.reshape(rows, -1) for gradient in gradients], dim=1).cpu().double()
 
 
 def _coupling(old: Tensor, new: Tensor) -> Coupling:
     """Classify the change of some rows' gradients after the other rows changed: none, a common factor, or more."""
     if (new - old).norm() <= _TOLERANCE * old.norm():
         return Coupling.NONE
-    factor = (new @ old) / (old @ old)
+    factor = (new @ old) / (old @ old)  # the least-squares fit of new = factor * old
     is_multiple = factor > 0 and (new - factor * old).norm() <= _TOLERANCE * new.norm()
     return Coupling.FACTOR if is_multiple else Coupling.COMPARES
 

@@ -30,22 +30,26 @@ def add_clipped(sums: Sequence[Tensor], gradients: Sequence[Tensor], clip_norm: 
     """
     rows = [each.reshape(len(each), -1).to(total.dtype) for each, total in zip(gradients, sums, strict=True)]
     divisors = _norms(rows).clamp(min=clip_norm)
-    if not (divisors.isfinite() & (divisors >= _SMALLEST_DIVISOR)).all():
+    are_norms_reliable = (divisors.isfinite() & (divisors >= _SMALLEST_DIVISOR)).all()
+    if not are_norms_reliable:
+        # Dividing a gradient and the clipping norm by the same scale does not change the result.
         rows, scales = _rescaled(rows)
         divisors = _norms(rows).maximum(clip_norm / scales).clamp(min=_SMALLEST_DIVISOR)
-    for total, each in zip(sums, rows, strict=True):
-        total.add_(_like(total, 1 / divisors) @ each)
+
+    for total, parameter_rows in zip(sums, rows, strict=True):
+        total.add_(_like(total, 1 / divisors) @ parameter_rows)
 
 
 def _norms(rows: Sequence[Tensor]) -> Tensor:
     """Return the norm of each example's gradient over all parameters, in float64 on the CPU."""
-    blocks = []
-    for each in rows:
-        whole = each.shape[1] // _BLOCK * _BLOCK
-        if whole:
-            blocks.append(vector_norm(each[:, :whole].unflatten(1, (-1, _BLOCK)), dim=2))
-        blocks.append(vector_norm(each[:, whole:], dim=1, keepdim=True))
-    norms: Tensor = vector_norm(_on_cpu(blocks), dim=1)
+    block_norms = []
+    for parameter_rows in rows:
+        full_blocks_end = parameter_rows.shape[1] // _BLOCK * _BLOCK
+        if full_blocks_end:
+            full_blocks = parameter_rows[:, :full_blocks_end].unflatten(1, (-1, _BLOCK))
+            block_norms.append(vector_norm(full_blocks, dim=2))
+        block_norms.append(vector_norm(parameter_rows[:, full_blocks_end:], dim=1, keepdim=True))
+    norms: Tensor = vector_norm(_on_cpu(block_norms), dim=1)
     return norms
 
 
@@ -55,7 +59,12 @@ def _rescaled(rows: Sequence[Tensor]) -> tuple[list[Tensor], Tensor]:
     peaks = _on_cpu([each.abs().amax(dim=1, keepdim=True) for each in rows if each.numel()]).amax(dim=1)
     finite = peaks.isfinite()
     scales = peaks.where(finite, 1.0).clamp(min=torch.finfo(torch.float32).tiny)
-    return [(each / _like(each, scales)[:, None]).where(finite.to(each.device)[:, None], 0.0) for each in rows], scales
+
+    rescaled = []
+    for parameter_rows in rows:
+        divided = parameter_rows / _like(parameter_rows, scales)[:, None]
+        rescaled.append(divided.where(finite.to(parameter_rows.device)[:, None], 0.0))
+    return rescaled, scales
 
 
 def _on_cpu(columns: Sequence[Tensor]) -> Tensor:

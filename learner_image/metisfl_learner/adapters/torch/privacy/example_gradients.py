@@ -32,6 +32,10 @@ Losses: TypeAlias = Callable[[Loss, Any, Any], Tensor]
 _TOLERANCE = 1e-3
 _TOLERANCE_16_BITS = 0.05
 
+_NORM_FLOOR = 0.01
+"""In a comparison, each gradient's norm counts as at least this share of the largest norm. Some gradients are zero
+except for rounding, such as that of the bias of attention's keys."""
+
 
 def _vectorised(loss: Loss, outputs: Any, targets: Any) -> Tensor:
     return torch.vmap(lambda scores, target: loss(scores[None], target[None]))(scores_of(outputs), targets)
@@ -81,8 +85,9 @@ class ExampleGradients:
         for parameter in self.parameters:
             parameter.grad_sample = None
         with self.autocast():
-            each = losses(self.loss, *self.forward(batch))
-        self._backward(each.sum())
+            example_losses = losses(self.loss, *self.forward(batch))
+        self._backward(example_losses.sum())
+
         gradients = []
         for parameter in self.parameters:
             if parameter.grad_sample is None:
@@ -99,14 +104,16 @@ class ExampleGradients:
         from opacus.grad_sample import GradSampleHooks
 
         # The hooks do not allow changing a layer's output in place.
-        in_place = [module for module in self.model.modules() if getattr(module, "inplace", False) is True]
-        attributes = [(module, set(vars(module))) for module in self.model.modules()]
-        # In two steps, because a constructor that fails at some layer leaves hooks in those before it.
+        in_place_layers = [module for module in self.model.modules() if getattr(module, "inplace", False) is True]
+        original_attributes = [(module, set(vars(module))) for module in self.model.modules()]
+
+        # Create the observer before initialising it, so that it can be cleaned up even if the constructor fails at some
+        # layer, which leaves hooks in the layers before it.
         observer = GradSampleHooks.__new__(GradSampleHooks)
         try:
             observer.__init__(self.model, loss_reduction="sum", strict=False)
             self._observers.append(observer)
-            for module in in_place:
+            for module in in_place_layers:
                 module.inplace = False
             with warnings.catch_warnings():
                 warnings.filterwarnings("ignore", "Full backward hook is firing")
@@ -114,10 +121,11 @@ class ExampleGradients:
         finally:
             self._observers.clear()
             observer.cleanup()
-            for module in in_place:
+            for module in in_place_layers:
                 module.inplace = True
-            for module, before in attributes:  # Opacus leaves these behind if a pass fails
-                for name in {"activations", "max_batch_len"} - before:
+            # Opacus leaves these attributes behind if a pass fails.
+            for module, original_names in original_attributes:
+                for name in {"activations", "max_batch_len"} - original_names:
                     vars(module).pop(name, None)
 
     @contextmanager
@@ -154,34 +162,42 @@ class ExampleGradients:
                 expected = [torch.cat(parts) for parts in zip(*map(self.of_one, singles), strict=True)]
             for losses in (_vectorised, _next_tokens, _in_turn):
                 try:
-                    with self.hooks():
-                        with _without_dropout(self.model):
-                            found = self.of_batch(batch, len(singles), losses)
-                        if self._agree(found, expected) and self._keeps_apart(batch, len(singles), losses):
-                            return losses
+                    if self._gives_expected(batch, len(singles), losses, expected):
+                        return losses
                 except Exception:  # noqa: BLE001 - models and losses can fail in any way with hooks or vmap
                     continue
         return None
 
+    def _gives_expected(self, batch: Any, examples: int, losses: Losses, expected: Gradients) -> bool:
+        """Return whether `of_batch` gives the expected gradients with `losses`, and keeps the examples apart."""
+        with self.hooks():
+            with _without_dropout(self.model):
+                actual = self.of_batch(batch, examples, losses)
+            return self._agree(actual, expected) and self._keeps_apart(batch, examples, losses)
+
     def _keeps_apart(self, batch: Any, examples: int, losses: Losses) -> bool:
         """Return whether the first example's gradient is independent of the others in the mode for training, too."""
-        copies = mapped(lambda value: value[[0] * examples] if isinstance(value, Tensor) else value, batch)
-        firsts = []
-        for each in (batch, copies):
-            with seeded(0, self.parameters):
-                firsts.append([gradient[:1] for gradient in self.of_batch(each, examples, losses)])
-        return self._agree(*firsts)
+        first_row_repeated = [0] * examples
+        copies = mapped(lambda value: value[first_row_repeated] if isinstance(value, Tensor) else value, batch)
 
-    def _agree(self, found: Gradients, expected: Gradients) -> bool:
+        def gradients_of_first(trial: Any) -> Gradients:
+            with seeded(0, self.parameters):
+                return [gradient[:1] for gradient in self.of_batch(trial, examples, losses)]
+
+        return self._agree(gradients_of_first(batch), gradients_of_first(copies))
+
+    def _agree(self, actual: Gradients, expected: Gradients) -> bool:
+        """Return whether the gradients are equal except for rounding, and the expected ones are not all zero."""
         with self.autocast():
-            narrow = torch.is_autocast_enabled(expected[0].device.type)
-        narrow |= any(parameter.element_size() < 4 for parameter in self.model.parameters())
-        tolerance = _TOLERANCE_16_BITS if narrow else _TOLERANCE
-        norms = [float(each.float().norm()) for each in expected]
-        # Some gradients are zero except for rounding, such as that of the bias of attention's keys.
-        limits = (tolerance * max(norm, 0.01 * max(norms)) for norm in norms)
-        errors = (float((a.float() - b.float()).norm()) for a, b in zip(found, expected, strict=True))
-        return max(norms) > 0 and all(error <= limit for error, limit in zip(errors, limits, strict=True))
+            uses_16_bits = torch.is_autocast_enabled(expected[0].device.type)
+        uses_16_bits |= any(parameter.element_size() < 4 for parameter in self.model.parameters())
+        tolerance = _TOLERANCE_16_BITS if uses_16_bits else _TOLERANCE
+
+        norms = [float(gradient.float().norm()) for gradient in expected]
+        largest_norm = max(norms)
+        limits = (tolerance * max(norm, _NORM_FLOOR * largest_norm) for norm in norms)
+        errors = (float((a.float() - b.float()).norm()) for a, b in zip(actual, expected, strict=True))
+        return largest_norm > 0 and all(error <= limit for error, limit in zip(errors, limits, strict=True))
 
     def _backward(self, loss: Tensor) -> None:
         for parameter in self.parameters:

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, nullcontext
+from typing import Any
 
 import torch
 from torch import Tensor, nn
@@ -47,15 +48,18 @@ class PrivateGradients:
         self._gradients = gradients
         self._examples = examples
         self._sizes = [parameter.numel() for parameter in gradients.parameters]
-        self._part_size = min(part_size or len(examples), max(1, _GRADIENT_BYTES // (4 * sum(self._sizes))))
+        bytes_per_example = 4 * sum(self._sizes)  # in float32
+        fitting_examples = max(1, _GRADIENT_BYTES // bytes_per_example)
+        self._part_size = min(part_size or len(examples), fitting_examples)
+
         with seeded(0, gradients.parameters), _constant_buffers(gradients.model):
-            alike = groups(examples.spread(_SEARCHED_EXAMPLES), _TRIED_EXAMPLES)
-            singles = next((group for _, group in alike if len(group) > 1), None) or [examples.alone(0)]
+            singles = _trial_examples(examples)
             gradients.of_one(singles[0])  # Run one example in training mode, to see whether a buffer changes.
-            if len(singles) > 1 and gradients.needs_several(joined(singles), singles):
-                raise ValueError(COMPARING_LOSS)
             # A single example cannot show whether the model keeps examples apart.
-            self._losses = gradients.batched_losses(joined(singles), singles) if len(singles) > 1 else None
+            has_several = len(singles) > 1
+            if has_several and gradients.needs_several(joined(singles), singles):
+                raise ValueError(COMPARING_LOSS)
+            self._losses = gradients.batched_losses(joined(singles), singles) if has_several else None
         if self._losses is None:
             warn(
                 "ExamplesOneAtATime",
@@ -104,17 +108,19 @@ class PrivateGradients:
     def _of_persons(self, indices: Sequence[int], sizes: Sequence[int]) -> Iterator[Gradients]:
         """Yield the mean gradient of each person. `sizes` says how many of `indices` each person has."""
         end = 0
-        for first in range(0, len(sizes), self._part_size):
-            counts = torch.tensor(sizes[first : first + self._part_size])
+        for first_person in range(0, len(sizes), self._part_size):
+            # The examples of this part's persons are `indices[start:end]`.
+            counts = torch.tensor(sizes[first_person : first_person + self._part_size])
             start = end
             end = start + int(counts.sum())
-            owners = torch.arange(len(counts)).repeat_interleave(counts)
+            person_of_example = torch.arange(len(counts)).repeat_interleave(counts)
+
             totals = self._zeros(len(counts))
             for positions, gradients in self._parts(indices[start:end]):
                 # Add by index. In a product with a matrix of weights, one person's NaN would reach the other persons.
-                for total, each in zip(totals, gradients, strict=True):
-                    rows = each.reshape(len(each), -1).to(total.dtype)
-                    total.index_add_(0, owners[list(positions)].to(total.device), rows)
+                for total, gradient in zip(totals, gradients, strict=True):
+                    rows = gradient.reshape(len(gradient), -1).to(total.dtype)
+                    total.index_add_(0, person_of_example[list(positions)].to(total.device), rows)
             yield [total.div_(counts.to(total.device)[:, None]) for total in totals]
 
     def _zeros(self, count: int) -> Gradients:
@@ -129,6 +135,14 @@ class PrivateGradients:
                 yield positions, self._gradients.of_one(batch)
             else:
                 yield positions, self._gradients.of_batch(batch, rows, self._losses)
+
+
+def _trial_examples(examples: SingleExamples) -> list[Any]:
+    """Return a few examples that can be joined, each as a batch of one. If none can, return only the first example."""
+    for _, group in groups(examples.spread(_SEARCHED_EXAMPLES), _TRIED_EXAMPLES):
+        if len(group) > 1:
+            return group
+    return [examples.alone(0)]
 
 
 def _noise(privacy: PrivateTraining, count: int, device: torch.device) -> Tensor:

@@ -132,14 +132,13 @@ def _is_one_value(column: Sequence[Any]) -> bool:
 
 
 def _require_plain(loader: DataLoader[Any]) -> None:
+    """Raise ValueError unless the loader takes each example once, with PyTorch's default samplers."""
     sampler = loader.sampler
-    plain = type(sampler) is SequentialSampler or (type(sampler) is RandomSampler and not sampler.replacement)
-    if not (
-        plain
-        and type(loader.batch_sampler) is BatchSampler
-        and loader.batch_size
-        and len(sampler) == len(loader.dataset)
-    ):
+    is_sequential = type(sampler) is SequentialSampler
+    is_shuffled = type(sampler) is RandomSampler and not sampler.replacement
+    has_default_batches = type(loader.batch_sampler) is BatchSampler and loader.batch_size
+    is_plain = (is_sequential or is_shuffled) and has_default_batches and len(sampler) == len(loader.dataset)
+    if not is_plain:
         raise ValueError(
             "with differential privacy, the learner draws the batches itself, so the train DataLoader cannot have a "
             "sampler of its own: pass the data set, or a Subset of it"

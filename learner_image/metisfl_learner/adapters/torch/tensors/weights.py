@@ -69,17 +69,28 @@ def _load_through_module(module: nn.Module, weights: Weights) -> list[str]:
     only_copies = all(map(_only_copies, module.modules()))
     prepare = _writable if only_copies else np.copy
     tensors = {name: _tensor(prepare(np.asarray(array))) for name, array in weights.items()}
+
+    # Quantisation scales and expanded buffers are loaded separately from the other tensors.
     load_scales(module, {name: tensors.pop(name) for name in scale_names(module, tensors)})
     expanded = _expanded_buffers(module, tensors)
-    for name, own in expanded.items():
-        unexpanded(own).copy_(unexpanded(tensors[name], like=own))
+    for name, buffer in expanded.items():
+        unexpanded(buffer).copy_(unexpanded(tensors[name], like=buffer))
+
     others = {name: tensor for name, tensor in tensors.items() if name not in expanded}
-    unexpected = getattr(module.load_state_dict(others, strict=False), "unexpected_keys", ())
-    if only_copies and not unexpected and not expanded:
+    refused_names = getattr(module.load_state_dict(others, strict=False), "unexpected_keys", ())
+    if only_copies and not refused_names and not expanded:
         return []
+
+    # The module's own loading code may have changed `tensors`, so compare with the original arrays.
     given = {name: tensor_of(weights[name]) for name in tensors}
-    if not unexpected:
+    if not refused_names:
         return _differing(module, given)
+    _copy_into_state(module, given)
+    return []
+
+
+def _copy_into_state(module: nn.Module, given: Mapping[str, Tensor]) -> None:
+    """Write directly into the tensors that `state_dict()` returns. Raises ValueError if that misses the module."""
     # state_dict() renames its keys, as in many LoRA scripts. Its tensors still share the memory of the module's.
     with torch.no_grad():
         for name, target in module.state_dict().items():
@@ -90,7 +101,6 @@ def _load_through_module(module: nn.Module, weights: Weights) -> list[str]:
             f"the global model cannot be loaded into '{missed[0]}': load_state_dict() does not accept this name, and "
             "state_dict() returns a copy; change state_dict() only when you save the model"
         )
-    return []
 
 
 def accepts_own_names(module: nn.Module) -> bool:
