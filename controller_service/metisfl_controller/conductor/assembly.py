@@ -159,9 +159,25 @@ def assemble_conductor(
     # The state machine, and the parts that execute its commands.
     this_incarnation = incarnation(committed.incarnation, clock())
     first_plan = plan or specs.latest_plan(committed.members)
-    machine: Machine = Machine(first_plan, uid, this_incarnation, resumed, clock(), privacy.plan_round, training)
+    machine: Machine = Machine(
+        plan=first_plan,
+        federation=uid,
+        incarnation=this_incarnation,
+        resumed=resumed,
+        now=clock(),
+        affords=privacy.plan_round,
+        training=training,
+    )
     active_time = ActiveTime(machine, committed)
-    requests = RoundRequests(requested, machine, versions, handle, background, clock, log)
+    requests = RoundRequests(
+        current=requested,
+        machine=machine,
+        versions=versions,
+        handle=handle,
+        background=background,
+        clock=clock,
+        log=log,
+    )
     tables = TableWork.of(spec, Services(lambda: machine.plan, connections, background, log), privacy, handle)
     dispatcher = Dispatcher(
         specs=specs,
@@ -240,9 +256,15 @@ def _create_rule(
 ) -> Rule:
     """Create the rule that aggregates uploads with this encoding."""
     aggregation = effective_aggregation(spec)
-    context = RuleContext(aggregation, encoding, committed.allocate, committed.store.directory, monitor.warn_of_rule)
+    context = RuleContext(
+        spec=aggregation,
+        encoding=encoding,
+        allocate=committed.allocate,
+        directory=committed.store.directory,
+        warn=monitor.warn_of_rule,
+    )
     rule = summation.rule_of(context)
-    # Versions of this protocol are a mixture with the previous version, so that one is needed.
+    # With protocol Asynchronous, each version is mixed with the previous one, so the rule needs that as its base.
     rule.needs_base |= spec.protocol.type is ProtocolType.ASYNCHRONOUS
     return rule
 

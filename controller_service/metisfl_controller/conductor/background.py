@@ -14,19 +14,19 @@ class Background:
 
     def __init__(self) -> None:
         self._tasks: set[asyncio.Task[Any]] = set()
-        self._dispensable: set[asyncio.Task[Any]] = set()
+        self._cancellable: set[asyncio.Task[Any]] = set()
         self._failure: asyncio.Future[None] = asyncio.get_running_loop().create_future()
 
     def start(self, work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
         task = asyncio.get_running_loop().create_task(work)
         self._tasks.add(task)
-        task.add_done_callback(self._done)
+        task.add_done_callback(self._on_task_done)
         return task
 
     def start_cancellable(self, work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
         """Start a task that `finish` cancels instead of waiting for it."""
         task = self.start(work)
-        self._dispensable.add(task)
+        self._cancellable.add(task)
         return task
 
     async def watch(self, seconds: float) -> None:
@@ -44,13 +44,15 @@ class Background:
 
     async def finish(self, seconds: float) -> None:
         """Wait for running tasks, but not longer than `seconds`."""
-        for task in self._dispensable:
+        for task in self._cancellable:
             task.cancel()
         if self._tasks:
             await asyncio.wait(self._tasks, timeout=seconds)
 
-    def _done(self, task: asyncio.Task[Any]) -> None:
+    def _on_task_done(self, task: asyncio.Task[Any]) -> None:
+        """Forget a task that has ended, and keep its error if it is the first one."""
         self._tasks.discard(task)
-        self._dispensable.discard(task)
-        if not task.cancelled() and task.exception() is not None and not self._failure.done():
+        self._cancellable.discard(task)
+        has_failed = not task.cancelled() and task.exception() is not None
+        if has_failed and not self._failure.done():
             self._failure.set_exception(task.exception() or RuntimeError())

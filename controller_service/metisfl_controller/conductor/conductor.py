@@ -134,9 +134,11 @@ class Conductor:
         self.monitor.observe(event)
         if isinstance(event, m.LearnerReady | m.LearnerLost) and self.machine.phase is not Phase.ENDED:
             self._note_member(event)
+
         before = (self.machine.phase, self.machine.version)
         for command in self.machine.handle(event, self.clock()):
             self._execute(command)
+
         # Updates that have waited for a version may already fill the next one, in the same phase.
         if (self.machine.phase, self.machine.version) != before:
             self.validator.phase_changed()
@@ -210,8 +212,8 @@ class Conductor:
         update_learner_metrics(self.metrics, command.reports)
         await self.committed.record_metrics(command)
         update_model_metrics(self.metrics, self.committed)
-        shown = {name: round(mean.value, 6) for name, mean in command.means.items()}
-        self.log.info("evaluated", extra={"version": command.version, "by": command.source, **shown})
+        rounded_means = {name: round(mean.value, 6) for name, mean in command.means.items()}
+        self.log.info("evaluated", extra={"version": command.version, "by": command.source, **rounded_means})
 
     def _report_missed_versions(self, missed: m.VersionsMissed) -> None:
         span = f"version {missed.first}" if missed.first == missed.last else f"versions {missed.first} to {missed.last}"
@@ -252,12 +254,16 @@ class Conductor:
 
     def evaluated(self, learner: Learner, evaluation: pb.Evaluation) -> None:
         """Pass a learner's or an evaluator's metrics of a version to the state machine."""
-        is_last = self.machine.phase is Phase.EVALUATING
-        if is_last and self.committed.transport.holds and f"/{Kind.TRAIN}/" in evaluation.task_id:
+        is_final_evaluation = self.machine.phase is Phase.EVALUATING
+        is_from_training_task = f"/{Kind.TRAIN}/" in evaluation.task_id
+        if is_final_evaluation and self.committed.transport.holds and is_from_training_task:
             return  # These metrics are those of the held model, and the learner was asked for the version's own.
-        if not evaluation.only_for_means and evaluation.task_id != learner.evaluated_task:
+
+        is_repeated = evaluation.task_id == learner.evaluated_task
+        if not evaluation.only_for_means and not is_repeated:
             self.metrics.undefined.inc(len(evaluation.undefined_metrics))
         learner.evaluated_task = evaluation.task_id
+
         report = evaluation_report(evaluation)
         if learner.evaluator:
             learner.message = ""
@@ -271,6 +277,7 @@ class Conductor:
             self.requests.budget_spent()
             self.handle(m.BudgetSpent(learner.id))
             return
+
         learner.fails(failure.message)
         self.log.error("task failed: %s", failure.message, extra={"learner": learner.id, "task": failure.task_id})
         try:
@@ -317,8 +324,10 @@ class Conductor:
         self.handle(m.Stopped())
 
     def amend(self, configuration: Configuration) -> None:
-        """Take a changed configuration. Which learners may take part changes immediately, and everything else from the
-        next round on."""
+        """Apply a changed configuration.
+
+        Changes to which learners may take part apply immediately. All others apply from the next round on.
+        """
         if self.committed.store.has_earlier_defaults:
             configuration = configuration.with_earlier_defaults()
         self.specs.configuration = configuration
@@ -335,6 +344,7 @@ class Conductor:
         if self.specs.federation is not latest.federation:
             self.log.info("the changed spec is now in effect", extra={"configuration": latest.digest})
         self.specs.federation = latest.federation
+
         spec = latest.federation.spec
         self.committed.store.keep_versions = spec.controller.keep_versions
         self.committed.store.best_by = spec.best

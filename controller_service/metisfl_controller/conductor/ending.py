@@ -69,14 +69,24 @@ class Ending:
             self.tables.sums.end()
 
     async def _outcome(self, command: m.End) -> Outcome:
-        """Choose the version to publish, make the learners' weights describe it, and complete the message."""
+        """Return the run's outcome, with the version to publish and the message for users.
+
+        This also updates the learners' weights, so that they describe the published version.
+        """
         published, message = await self.committed.publishable(command.published, command.message)
-        names_learners = not command.complete and not self.hides_participants
-        if names_learners and (causes := self.connections.registry.causes(message)):
+        may_name_learners = not command.complete and not self.hides_participants
+        if may_name_learners and (causes := self.connections.registry.causes(message)):
             message = f"{message}; {causes}"
+
         await self.committed.weigh_up_to(published)
         if command.reason is RunReason.MAX_ROUNDS_REACHED and self.specs.in_effect().balances_steps:
             # A limit that was chosen for rounds allows far less training if it counts versions.
             message += f"; the training is worth about {self.committed.weights.total_steps:,.1f} synchronous rounds"
-        state = FederationState.COMPLETE if command.complete else FederationState.FAILED
-        return Outcome(state, command.reason, message, self.clock(), published)
+
+        return Outcome(
+            state=FederationState.COMPLETE if command.complete else FederationState.FAILED,
+            reason=command.reason,
+            message=message,
+            completed_at=self.clock(),
+            published_version=published,
+        )

@@ -71,9 +71,9 @@ class Handover:
         """Return the STOP task, which tells a learner the run's outcome and which models it may download."""
         assert self.committed.outcome is not None
         task = stop_message(self.committed.outcome)
-        for announced, version in zip((task.published, task.best), self.offered, strict=False):
+        for announcement, version in zip((task.published, task.best), self.offered, strict=False):
             file = version.published
-            announced.CopyFrom(pb.PublishedModel(version=version.version, sha256=file.sha256, size=file.bytes))
+            announcement.CopyFrom(pb.PublishedModel(version=version.version, sha256=file.sha256, size=file.bytes))
         return task
 
     async def finish(self, send: Callable[[str, pb.Task], None]) -> None:
@@ -83,16 +83,16 @@ class Handover:
         for name in self.awaited:
             send(name, self.stop())
 
-        size = sum(version.published.bytes for version in self.offered)
-        deadline = time.monotonic() + BASE_SECONDS + size / SLOWEST_BYTES_PER_SECOND
+        total_bytes = sum(version.published.bytes for version in self.offered)
+        deadline = time.monotonic() + BASE_SECONDS + total_bytes / SLOWEST_BYTES_PER_SECOND
         while self.awaited and not self._closed and time.monotonic() < deadline:  # noqa: ASYNC110 - leases also expire
             await asyncio.sleep(_POLL_SECONDS)
 
         departed = self.committed.members.departed
-        learners = [learner for learner in self.registry.learners.values() if learner.id not in departed]
-        missing = sorted(learner.id for learner in learners if learner.wants_model and not learner.has_model)
-        if missing:
-            message = f"the final model has not reached {', '.join(missing)}: send them the file"
+        members = [learner for learner in self.registry.learners.values() if learner.id not in departed]
+        without_model = sorted(learner.id for learner in members if learner.wants_model and not learner.has_model)
+        if without_model:
+            message = f"the final model has not reached {', '.join(without_model)}: send them the file"
             self.committed.warnings.add(WarningReason.MODEL_NOT_RECEIVED, message)
             await self.committed.save_warnings()
 
@@ -102,7 +102,7 @@ class Handover:
 
     async def download(self, sha256: str) -> Download | None:
         """Return the file with this digest, or None unless sites may download it. Raises OSError and ValueError."""
-        version = next((each for each in self.offered if each.published.sha256 == sha256), None)
+        version = next((candidate for candidate in self.offered if candidate.published.sha256 == sha256), None)
         if version is None:
             return None
 

@@ -59,6 +59,7 @@ class InitialModel:
         without_ties = self.connections.ties_are_known(learner.id)
         layout, unsent = learner.unsent.agreed(learner.layout, without_ties=without_ties)
         self.connections.take_input_names(learner.id)
+
         file = await self.given
         if file is None:
             return
@@ -69,6 +70,7 @@ class InitialModel:
             self._report(await self.versions.adopt_given(file, layout, unsent, ties))
 
     async def _fetch(self, opening: Awaitable[BinaryIO]) -> BinaryIO | None:
+        """Return the opened file. If it cannot be loaded, tell the state machine and return None."""
         try:
             return await opening
         except GivenModelError as error:

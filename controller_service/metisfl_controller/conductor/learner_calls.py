@@ -107,13 +107,17 @@ class LearnerCalls:
 
     def join(self, request: pb.JoinRequest) -> Learner:
         """Give a learner its lease. Raises JoinRefusedError."""
-        given = self._conductor.tables.given_preparation
-        if given is not None and not given.for_join and not request.only_to_leave:
+        preparation = self._conductor.tables.given_preparation
+        is_model_unusable = preparation is not None and not preparation.for_join
+        if is_model_unusable and not request.only_to_leave:
             self._conductor.registry.refuse(request.group, request.ordinal, "spec.initialModel cannot be used")
+
         learner = self._conductor.connections.join(request)
         if self._conductor.tables.statistics is not None and not request.only_to_leave:
             self._conductor.tables.statistics.splits.joined(learner)
-        if not (learner.evaluator or request.only_to_leave):
+
+        joins_to_train = not learner.evaluator and not request.only_to_leave
+        if joins_to_train:
             spec = self._conductor.federation.spec
             self._conductor.privacy.joined(learner.id, spec)
             warn_of_release(learner.id, request.capabilities, spec, self._conductor.committed.warnings)
@@ -132,6 +136,7 @@ class LearnerCalls:
             all_trainable = plain_mean
         else:
             all_trainable = all(tensor.trainable for tensor in committed.layout.tensors)
+
         terms = pb.JoinResponse(
             learner_id=learner.id,
             lease=pb.Lease(
@@ -140,8 +145,8 @@ class LearnerCalls:
             parameters=learner.parameters,
             partition=pb.Partition(index=learner.partition, count=learner.partitions),
             source_partitions={
-                name: pb.Partition(index=each.index, count=each.count)
-                for name, each in learner.source_partitions.items()
+                source: pb.Partition(index=partition.index, count=partition.count)
+                for source, partition in learner.source_partitions.items()
             },
             possibly_shared=registry.sources.possibly_shared(learner.group),
             federation=conductor.federation.metadata.name,
@@ -162,6 +167,7 @@ class LearnerCalls:
             differential_privacy=differential_privacy_of(spec.differential_privacy),
             encryption=encryption_of(spec, committed.key_fingerprint),
         )
+
         conductor.committed.transport.tell(terms)
         terms.sends_model = conductor.handover.allowed
         if conductor.tables.statistics is not None:
@@ -199,8 +205,9 @@ class LearnerCalls:
         if message.has_personal_tensors:
             learner.wants_model = True
             conductor.registry.has_personal_tensors = True
-        for each in message.delayed[-MAX_DELAYED_HEARTBEATS:]:
-            conductor.connections.heartbeat(learner, each.heartbeat, each.age_milliseconds / 1000)
+        for delayed in message.delayed[-MAX_DELAYED_HEARTBEATS:]:
+            conductor.connections.heartbeat(learner, delayed.heartbeat, delayed.age_milliseconds / 1000)
+
         match message.WhichOneof("message"):
             case "heartbeat":
                 conductor.connections.heartbeat(learner, message.heartbeat)
@@ -244,8 +251,8 @@ class LearnerCalls:
         `checksum` identifies the model that the learner holds, if any. Returns None if the learner has to download the
         version itself.
         """
-        held = self._conductor.served.held
-        return None if held is None else held.step(number, checksum)
+        held_models = self._conductor.served.held
+        return None if held_models is None else held_models.step(number, checksum)
 
     # ---- uploads
 
@@ -260,6 +267,8 @@ class LearnerCalls:
         machine = conductor.machine
         committed = conductor.committed
         attempt.learner.uploaded_task = str(task)
+
+        # Refuse a result that is a duplicate, too early or too late.
         if task in conductor.validator.accepted or committed.counted.get(task.learner) == str(task):
             raise NotTakenError(pb.OUTCOME_DUPLICATE, "this task was already accepted")
         if self.comes_too_early(task):
@@ -268,15 +277,18 @@ class LearnerCalls:
             self._take_evaluation(attempt.learner, header.report.evaluation)  # may end the federation
         if not machine.expects(task):
             raise NotTakenError(pb.OUTCOME_LATE, machine.why_late(task))
+
         try:
             if header.kind == pb.UPLOAD_KIND_FROZEN:
-                if (frozen := conductor.frozen.begin(task, announced(task, header), attempt)) is None:
+                frozen_upload = conductor.frozen.begin(task, announced(task, header), attempt)
+                if frozen_upload is None:
                     raise NotTakenError(pb.OUTCOME_DUPLICATE, "these frozen tensors are there already")
-                return frozen
+                return frozen_upload
             upload = conductor.uploads.begin(task, header, committed.uploads, attempt, committed.layout)
         except UploadError as error:
             conductor.validator.reject(task, str(error))
             raise NotTakenError(pb.OUTCOME_REJECTED, str(error)) from error
+
         if not conductor.frozen.has(upload.unsent.frozen):
             # The frozen tensors were sent to an earlier controller, and this one does not have them.
             conductor.uploads.drop(upload)
@@ -298,15 +310,17 @@ class LearnerCalls:
             return True
         if upload.validation is not None:
             return False
+
         uploads = self._conductor.uploads
-        admitted = upload.slot.admitted
+        admission = upload.slot.admitted
         self.continue_upload(attempt, upload)
-        while not admitted.done():
-            await asyncio.wait({admitted}, timeout=POLL_SECONDS)
+        while not admission.done():
+            await asyncio.wait({admission}, timeout=POLL_SECONDS)
             self.continue_upload(attempt, upload)
             if uploads.failure is not None:
                 raise uploads.failure
-        admitted.result()
+        admission.result()  # This raises if the upload could not get a slot.
+
         await attempt.settled(upload)
         uploads.end_grant(str(upload.task))
         return True

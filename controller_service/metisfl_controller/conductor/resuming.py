@@ -10,7 +10,7 @@ from metisfl_controller.state.committed import CommittedState
 
 
 async def load(committed: CommittedState, protocol: ProtocolSpec) -> Resumed:
-    """Read the stored state into `committed`. Raises StateError."""
+    """Read the stored state into `committed`, and return what the state machine continues from. Raises StateError."""
     snapshot = await committed.load()
     version = snapshot.latest.version if snapshot.latest else None
     return Resumed(
@@ -21,15 +21,18 @@ async def load(committed: CommittedState, protocol: ProtocolSpec) -> Resumed:
         observed=committed.observed,
         learners=committed.learners,
         summation=None if snapshot.outcome else await stored_progress(committed),
-        counted=await _counted(committed, protocol, version),
+        counted=await _counted_tasks(committed, protocol, version),
     )
 
 
-async def _counted(committed: CommittedState, protocol: ProtocolSpec, version: int | None) -> frozenset[TaskId]:
-    """Tasks whose results are in the versions up to this one, and which a learner may still hold."""
+async def _counted_tasks(committed: CommittedState, protocol: ProtocolSpec, version: int | None) -> frozenset[TaskId]:
+    """Return the tasks whose results are already in a version up to `version`, and which a learner may offer again.
+
+    The result is empty unless the protocol is Asynchronous.
+    """
     if protocol.type is not ProtocolType.ASYNCHRONOUS or version is None:
         return frozenset()
-    limit = protocol.asynchronous_or_default.max_staleness
-    since = 0 if limit is None else version - limit
-    ids = await committed.in_store(lambda: committed.store.history.tasks_after(since))
-    return frozenset(map(TaskId.parse, ids))
+    max_staleness = protocol.asynchronous_or_default.max_staleness
+    after_version = 0 if max_staleness is None else version - max_staleness
+    task_ids = await committed.in_store(lambda: committed.store.history.tasks_after(after_version))
+    return frozenset(map(TaskId.parse, task_ids))

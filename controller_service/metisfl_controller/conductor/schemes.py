@@ -32,15 +32,15 @@ def training_and_summation(
 
     If the spec's kind of noise has an entry in the table, that takes precedence over the entry of its scheme.
     """
-    shared = privacy.shared
+    shared_steps = privacy.shared
     table: dict[Scheme | Noise, tuple[type[RoundTraining], Callable[[], Summation]]] = {
         Scheme.CLEAR: (RoundTraining, ClearSummation),
-        Scheme.MASKS: (MaskedTraining, lambda: MaskedSummation(spec, versions, connections, background, shared)),
+        Scheme.MASKS: (MaskedTraining, lambda: MaskedSummation(spec, versions, connections, background, shared_steps)),
         Scheme.SWARM: (SwarmTraining, lambda: SwarmSummation(versions, connections)),
         Scheme.CKKS: (RoundTraining, CkksSummation),
         Noise.CONTROLLER: (SampledTraining, lambda: NoisySummation(privacy)),
     }
-    if shared is not None:  # Only simulations share the noise without masks.
-        table[Scheme.CLEAR] = RestartedTraining, lambda: RestartedSummation(versions, shared)
-    training, summation = table.get(spec.noise) or table[spec.scheme]
-    return training, summation()
+    if shared_steps is not None:  # Only simulations share the noise without masks.
+        table[Scheme.CLEAR] = RestartedTraining, lambda: RestartedSummation(versions, shared_steps)
+    training_class, create_summation = table.get(spec.noise) or table[spec.scheme]
+    return training_class, create_summation()

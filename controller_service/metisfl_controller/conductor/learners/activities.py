@@ -22,22 +22,24 @@ class Activities:
 
     def __init__(self) -> None:
         self._changes: deque[Activity] = deque(maxlen=MAX_ACTIVITIES)
-        self._present: dict[str, Activity] = {}
+        self._current: dict[str, Activity] = {}
         self.newest = 0
         """Number of the last change."""
 
     def note(self, learner: str, activity: str, at: float) -> None:
         """Record the learner's activity at time `at`, if it has changed. It never starts before the previous one."""
-        before = self._present.get(learner)
-        if before is None or before.activity != activity:
+        previous = self._current.get(learner)
+        if previous is None or previous.activity != activity:
             self.newest += 1
-            started_at = at if before is None else max(at, before.started_at)
+            started_at = at if previous is None else max(at, previous.started_at)
             change = Activity(self.newest, learner, activity, started_at)
-            self._present[learner] = change
+            self._current[learner] = change
             self._changes.append(change)
 
     def after(self, number: int, limit: int | None = None) -> Iterator[Activity]:
-        """Recorded changes with numbers above `number`, in the order in which they were reported."""
-        forgotten = self.newest - len(self._changes)
-        first = max(0, number - forgotten)
-        return islice(self._changes, first, None if limit is None else first + limit)
+        """Return up to `limit` changes with numbers above `number`, in the order in which they were reported."""
+        # Changes are numbered from 1, and the oldest ones may have been dropped from the queue.
+        dropped_count = self.newest - len(self._changes)
+        start = max(0, number - dropped_count)
+        stop = None if limit is None else start + limit
+        return islice(self._changes, start, stop)

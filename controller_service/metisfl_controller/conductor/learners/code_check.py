@@ -34,8 +34,8 @@ class CodeCheck:
     registry: Registry
     expected: str = ""
     folders: Sequence[Path] = ()
-    _at_start: CoordinatorCode = field(default_factory=CoordinatorCode, init=False)
-    _edited: CoordinatorCode = field(default_factory=CoordinatorCode, init=False)
+    _code_at_start: CoordinatorCode = field(default_factory=CoordinatorCode, init=False)
+    _edited_code: CoordinatorCode = field(default_factory=CoordinatorCode, init=False)
     """The coordinator's copy of the code, as it was last read. It can be edited without a restart."""
 
     _divides_since: dict[str, int] = field(default_factory=dict, init=False)
@@ -43,8 +43,8 @@ class CodeCheck:
 
     def __post_init__(self) -> None:
         if self.folders:
-            self._at_start = CoordinatorCode.read(self.spec().learner.entrypoint, self.folders)
-            self.expected = self.expected or self._at_start.sha256
+            self._code_at_start = CoordinatorCode.read(self.spec().learner.entrypoint, self.folders)
+            self.expected = self.expected or self._code_at_start.sha256
 
     def needs_whole_partition(self, request: pb.JoinRequest) -> bool:
         """Return whether a joining learner must get partition 0 of 1, so that it uses all of its site's table.
@@ -54,8 +54,8 @@ class CodeCheck:
         """
         if request.reads_source_partitions or request.framework == AGGREGATOR or not self._is_external(request.group):
             return False
-        known = (self._at_start, self._edited)
-        return any(code.sha256 == request.code_sha256 and code.only_divides_tables for code in known)
+        known_editions = (self._code_at_start, self._edited_code)
+        return any(code.sha256 == request.code_sha256 and code.only_divides_tables for code in known_editions)
 
     def check_partition(self, learner: str, request: pb.JoinRequest, partitions: int) -> None:
         """Warn if a site of an earlier release will use only a part of its own table, because it was told that there
@@ -88,8 +88,8 @@ class CodeCheck:
         spec = self.spec()
         if spec.table is None or not spec.kind.facts.has_model:
             return False
-        latest = self._edited if self._edited.sha256 else self._at_start
-        return latest.divides_tables or not latest.sha256
+        latest_code = self._edited_code if self._edited_code.sha256 else self._code_at_start
+        return latest_code.divides_tables or not latest_code.sha256
 
     def refusal(self, request: pb.JoinRequest) -> str | None:
         """Return why a learner may not join with its code, or None if it may."""
@@ -105,7 +105,7 @@ class CodeCheck:
                 "later, and an entrypoint in a Python file"
             )
 
-        required = self._required(f"{request.group}-{request.ordinal}")
+        required = self._required_digest(f"{request.group}-{request.ordinal}")
         if required in ("", request.code_sha256):
             return None
         return (
@@ -113,7 +113,7 @@ class CodeCheck:
             f"{required[:SHOWN_DIGITS]}: use the same files and entrypoint as the federation"
         )
 
-    def _required(self, learner: str) -> str:
+    def _required_digest(self, learner: str) -> str:
         """Return the digest that this learner must have, or an empty text if any will do. Until there is a model, the
         code may still change."""
         record = self.committed.code
@@ -129,11 +129,11 @@ class CodeCheck:
         from its earlier code."""
         if not request.code_sha256:
             return
-        before = self.committed.code.latest(learner)
-        if request.code_sha256 != before:
+        previous_digest = self.committed.code.latest(learner)
+        if request.code_sha256 != previous_digest:
             self._record(learner, request)
         if not request.only_to_leave:
-            self._compare(request.code_sha256, before)
+            self._compare(request.code_sha256, previous_digest)
 
     def _record(self, learner: str, request: pb.JoinRequest) -> None:
         """Record from which round a learner uses its new code, and warn if the code has changed during the run."""
@@ -144,9 +144,10 @@ class CodeCheck:
         record.add(LearnerCode(learner, first_round, request.code_sha256), replace=latest is None)
 
         # An edit of learner.sourceRef has one warning for all pods.
-        replaced = warnings.get(WarningReason.CODE_CHANGED, "") is not None and not self._is_external(request.group)
+        has_shared_warning = warnings.get(WarningReason.CODE_CHANGED, "") is not None
+        is_already_reported = has_shared_warning and not self._is_external(request.group)
         entries = record.of(learner)
-        if len(entries) > 1 and not replaced:
+        if len(entries) > 1 and not is_already_reported:
             editions = ", ".join(f"{entry.sha256[:SHOWN_DIGITS]} from round {entry.first_round}" for entry in entries)
             warnings.add(
                 WarningReason.CODE_CHANGED, f"its code has changed during the run: {editions}", learner=learner
@@ -157,7 +158,7 @@ class CodeCheck:
         previous code, or empty if it has had none."""
         record = self.committed.code
         warnings = self.committed.warnings
-        coordinator_digest = self._coordinators(sha256)
+        coordinator_digest = self._coordinator_digest(sha256)
         digests = {*record.digests, coordinator_digest or sha256}
         if len(digests) == 1:
             warnings.withdraw(WarningReason.CODE_DIFFERS, "")
@@ -165,33 +166,35 @@ class CodeCheck:
 
         # An absent site may be about to approve the new code, and is compared when it returns. Without the
         # coordinator's code, absent sites are all that a new learner can be compared with.
-        counts_absent = not coordinator_digest and not before
-        users: defaultdict[str, set[str]] = defaultdict(set)
+        includes_absent_sites = not coordinator_digest and not before
+        users_by_digest: defaultdict[str, set[str]] = defaultdict(set)
         for name, digest in record.latest_of_all().items():
-            if counts_absent or self.registry.is_present(name):
-                users[digest].add(name)
+            if includes_absent_sites or self.registry.is_present(name):
+                users_by_digest[digest].add(name)
         if coordinator_digest:
-            users[coordinator_digest].add(_COORDINATOR)
+            users_by_digest[coordinator_digest].add(_COORDINATOR)
 
-        if len(users) > 1:
+        if len(users_by_digest) > 1:
             advice = "unless that is intended, let all sites join with the same files"
-            warnings.add(WarningReason.CODE_DIFFERS, f"the code differs: {_described(users)}; {advice}")
+            warnings.add(
+                WarningReason.CODE_DIFFERS, f"the code differs: {_describe_digests(users_by_digest)}; {advice}"
+            )
         elif digests == {sha256, before}:
             # Only absent sites still have the code that this learner has replaced. If it trained, CodeChanged says so.
             warnings.withdraw(WarningReason.CODE_DIFFERS, "")
 
-    def _coordinators(self, sha256: str) -> str:
+    def _coordinator_digest(self, sha256: str) -> str:
         """Return the digest of the coordinator's code with which a learner's `sha256` is compared, or an empty text if
         it is unknown. An edit of the coordinator's files counts as soon as a learner joins with it."""
-        if self.folders and sha256 not in (self.expected, self._edited.sha256):
-            self._edited = CoordinatorCode.read(self.spec().learner.entrypoint, self.folders)
-        return sha256 if sha256 == self._edited.sha256 else self.expected
+        if self.folders and sha256 not in (self.expected, self._edited_code.sha256):
+            self._edited_code = CoordinatorCode.read(self.spec().learner.entrypoint, self.folders)
+        return sha256 if sha256 == self._edited_code.sha256 else self.expected
 
     def _is_external(self, name: str) -> bool:
         return any(group.external and group.name == name for group in self.spec().learner_groups)
 
 
-def _described(users: Mapping[str, Set[str]]) -> str:
-    """Return who has which digest, the rarest first."""
+def _describe_digests(users: Mapping[str, Set[str]]) -> str:
+    """Return a text that lists each digest with its `users`, beginning with the digest that has the fewest."""
     digests = sorted(users, key=lambda digest: (len(users[digest]), min(users[digest])))
     return "; ".join(f"{digest[:SHOWN_DIGITS]} at {listed(sorted(users[digest]), _MAX_NAMES)}" for digest in digests)

@@ -49,7 +49,7 @@ _DEPARTURES: dict[int, LearnerState] = {
     pb.LEAVE_REASON_DECLINED: LearnerState.DECLINED,
     pb.LEAVE_REASON_PREPARING: LearnerState.PREPARING,
 }
-_WORK = frozenset(
+_TASK_ACTIVITIES = frozenset(
     {
         pb.ACTIVITY_INITIALISING,
         pb.ACTIVITY_DOWNLOADING,
@@ -64,7 +64,7 @@ _WRAPPERS_REMEDY = (
 )
 _OTHER_LAYOUT = "this learner's model has another layout than the federation's: "
 """Learners recognise these words."""
-_USE_TORCH = ("torch", "lightning", "transformers", "script")
+_TORCH_FRAMEWORKS = ("torch", "lightning", "transformers", "script")
 _EARLIER_REMEDY = (
     "release 0.3 takes parameters in a checkpoint wrapper or with renamed keys for buffers; if this learner has that "
     "release, upgrade it"
@@ -134,13 +134,13 @@ class Connections:
 
     def _refuse_if_unsuitable(self, request: pb.JoinRequest) -> None:
         """Raise JoinRefusedError if a learner lacks a capability or the key, or is an aggregator and must not be."""
-        missing = self.committed.transport.unsupported_by(request)
-        if missing is not None:
+        unsupported_feature = self.committed.transport.unsupported_by(request)
+        if unsupported_feature is not None:
             self.registry.refuse(
                 request.group,
                 request.ordinal,
-                f"this federation sends models with {missing}, which this learner's release does not support: use a "
-                "learner image of the controller's release, or change spec.transport",
+                f"this federation sends models with {unsupported_feature}, which this learner's release does not "
+                "support: use a learner image of the controller's release, or change spec.transport",
             )
 
         if request.framework == AGGREGATOR and self.no_aggregators is not None:
@@ -212,7 +212,10 @@ class Connections:
         return stream
 
     def _accept_model(self, learner: Learner) -> None:
-        """Take note of a learner's model that matches the federation's. Does nothing until there is a layout."""
+        """Record the declaration and input names of a learner whose model matches the federation's.
+
+        If that adds input names, evaluators with other names are refused. Does nothing until there is a layout.
+        """
         if self.committed.layout is None:
             return
         self._note_declared(learner)
@@ -242,11 +245,11 @@ class Connections:
             newer = arriving if arriving.offers_earlier_layout else other
             older = other if arriving.offers_earlier_layout else arriving
             if _is_same_model(newer, older):
-                refused = StreamRefusedError(f"{_OTHER_LAYOUT}another learner declares that of release 0.3")
-                self._end_stream(newer, refused)
+                error = StreamRefusedError(f"{_OTHER_LAYOUT}another learner declares that of release 0.3")
+                self._end_stream(newer, error)
                 self._end_lease(newer, "", "Lost")
                 if newer is arriving:
-                    raise refused
+                    raise error
 
     # ---- connected learners
 
@@ -275,7 +278,7 @@ class Connections:
         elif was_unresponsive and not learner.unresponsive:
             learner.message = ""
             self.log.info("responds again", extra={"learner": learner.id})
-            self.handle(_ready_event(learner, beat.task_id if beat.activity in _WORK else ""))
+            self.handle(_ready_event(learner, beat.task_id if beat.activity in _TASK_ACTIVITIES else ""))
         self._note_activity(learner, age)
 
     def _note_activity(self, learner: Learner, age: float = 0.0) -> None:
@@ -350,9 +353,9 @@ class Connections:
     def require_capabilities(self, needs: Sequence[Need]) -> None:
         """Set the capabilities that learners must have. If there are new ones, all learners must join again, and those
         without them are refused."""
-        more = {need.capability for need in needs} - {need.capability for need in self.needs}
+        new_capabilities = {need.capability for need in needs} - {need.capability for need in self.needs}
         self.needs = needs
-        if more:
+        if new_capabilities:
             self.renew_all("the features that learners must support have changed")
 
     def renew_all(self, why: str) -> None:
@@ -368,7 +371,8 @@ class Connections:
 
     def end_revoked(self, revoked: Collection[str]) -> None:
         """End the leases of revoked learners. They cannot join again."""
-        for learner in [self.registry.learners[name] for name in revoked if name in self.registry.learners]:
+        known_learners = [self.registry.learners[name] for name in revoked if name in self.registry.learners]
+        for learner in known_learners:
             if learner.lease:
                 self._end_stream(learner, StreamRefusedError(f"{learner.id} is listed in spec.security.revoked"))
                 self._mark_lost(learner, "listed in spec.security.revoked")
@@ -376,9 +380,9 @@ class Connections:
     def end_removed(self) -> None:
         """End the leases of learners whose group was removed, or has become too small for them."""
         for learner in self.registry.removed():
-            words = f"{learner.id} is no longer a member of the federation"
-            self._end_stream(learner, StreamRefusedError(words))
-            self._mark_lost(learner, words)
+            message = f"{learner.id} is no longer a member of the federation"
+            self._end_stream(learner, StreamRefusedError(message))
+            self._mark_lost(learner, message)
 
     def take_input_names(self, learner: str) -> None:
         """Make the input names of this learner the federation's, because version 0 is made from its model."""
@@ -394,6 +398,7 @@ class Connections:
         )
 
     def _refuse_mismatched(self, learners: Iterable[Learner]) -> None:
+        """Refuse the learners whose model differs from the federation's, and record the input names of the others."""
         for learner in learners:
             if message := self._mismatch(learner):
                 learner.departure = LearnerState.REFUSED
@@ -404,8 +409,11 @@ class Connections:
                 self._add_input_names(learner)
 
     def _add_input_names(self, learner: Learner) -> bool:
-        """Add the kinds of input names that the federation lacks, from an accepted learner that trains, and return
-        whether there were any. Version 0 may come from a learner or a file without names."""
+        """Extend the federation's input names by those of an accepted learner, and return whether any were added.
+
+        The federation may lack names, because version 0 can come from a learner or a file without them. Evaluators add
+        no names.
+        """
         before = self.committed.input_names
         if not learner.evaluator:
             self.committed.input_names = before.extended_by(learner.input_names)
@@ -414,6 +422,7 @@ class Connections:
         return self.committed.input_names is not before
 
     def _note_declared(self, learner: Learner) -> None:
+        """Keep the learner's description of the model in `declared`, unless there already is one."""
         if self.declared is None and learner.layout is not None:
             self.declared = learner.layout, learner.unsent
 
@@ -437,7 +446,8 @@ class Connections:
             return None
         layout, own_unsent = learner.unsent.agreed(learner.layout, without_ties=self.committed.without_ties)
         learner.own_names = {}
-        if layout.digest == expected.digest and not (unsent or own_unsent):
+        all_tensors_are_sent = not unsent and not own_unsent
+        if layout.digest == expected.digest and all_tensors_are_sent:
             return None
 
         # Wrappers such as torch.compile rename tensors. This maps the learner's names to the federation's.
@@ -459,7 +469,7 @@ class Connections:
         # Add a remedy if the differences look like those that an earlier release causes.
         if learner.framework == "flower" and _only_flags_differ(expected, layout):
             differences = [differences[0], _BUFFERS_REMEDY]
-        elif learner.framework in _USE_TORCH and _sizes(layout, own_unsent) == _sizes(expected, unsent):
+        elif learner.framework in _TORCH_FRAMEWORKS and _shapes(layout, own_unsent) == _shapes(expected, unsent):
             differences = [*differences, _EARLIER_REMEDY]
         return _OTHER_LAYOUT + "; ".join(differences)
 
@@ -475,6 +485,7 @@ class Connections:
         self._end_lease(learner, why, "Lost")
 
     def _end_lease(self, learner: Learner, message: str, activity: str) -> None:
+        """End a learner's lease and its stream, and tell the state machine that the learner is lost."""
         self.registry.end(learner, message, activity)
         self._note_activity(learner)
         self._end_stream(learner, LeaseEndedError(message))
@@ -502,6 +513,7 @@ def _note_capabilities(learner: Learner, request: pb.JoinRequest) -> None:
 
 def _only_flags_differ(one: Layout, other: Layout) -> bool:
     """Whether the layouts have the same tensors, but not the same trainable ones."""
+    # Marking every tensor as trainable leaves the flags out of the comparison.
     first = [replace(tensor, trainable=True) for tensor in one.tensors]
     second = [replace(tensor, trainable=True) for tensor in other.tensors]
     return one != other and first == second
@@ -514,11 +526,11 @@ def _is_same_model(one: Learner, other: Learner) -> bool:
     """
     assert one.layout is not None
     assert other.layout is not None
-    return one.layout != other.layout and _sizes(one.layout, one.unsent) == _sizes(other.layout, other.unsent)
+    return one.layout != other.layout and _shapes(one.layout, one.unsent) == _shapes(other.layout, other.unsent)
 
 
-def _sizes(layout: Layout, unsent: UnsentTensors) -> dict[str, tuple[str, tuple[int, ...]]]:
-    """The dtypes and shapes of a model's tensors, whether they are sent or frozen."""
+def _shapes(layout: Layout, unsent: UnsentTensors) -> dict[str, tuple[str, tuple[int, ...]]]:
+    """Return the dtype and shape of each sent or frozen tensor by name, leaving out the duplicates of tied tensors."""
     tensors = list(layout.tensors)
     if unsent.frozen:
         tensors += unsent.frozen.layout.tensors

@@ -37,6 +37,8 @@ class CoordinatorCode:
                 text = b"\n".join(file.read_bytes() for file in code.files.values())
         except (OSError, zipfile.BadZipFile):
             return cls()
+
+        # The first pattern matches an argument `divide=` with any value but False.
         divides = re.search(rb"\bdivide\s*=(?!\s*False\b)", text) is not None
         reads_partition = re.search(rb"\.partition\b", text) is not None
         return cls(code.sha256, divides_tables=divides, reads_partition=reads_partition)

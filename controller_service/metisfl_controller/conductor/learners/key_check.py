@@ -14,21 +14,23 @@ _HOW = "pass it with `metisfl join --key FILE`, or in METISFL_MODEL_KEY_FILE"
 
 
 def key_refusal(request: pb.JoinRequest, committed: CommittedState, registry: Registry) -> str | None:
-    """Why a learner cannot join with its key, or without one; None if it can."""
+    """Return why a learner cannot join with its key, or without one, or None if it can."""
     if not committed.transport.scheme.facts.encrypted:
         return None
-    offered = request.key_fingerprint[:64]
-    needed = committed.key_fingerprint
+    learner_key = request.key_fingerprint[:64]
+    federation_key = committed.key_fingerprint
     name = f"{request.group}-{request.ordinal}"
     if committed.layout is None and not registry.has_others_than(name):
-        needed = ""
-    if not offered:
-        key = f"the model key {needed}" if needed else "its model key"
-        return f"models are encrypted, and this learner has no key: get {key} from another site, and {_HOW}"
-    if needed and offered != needed:
+        # Before version 0, a key is only binding while another learner is present.
+        federation_key = ""
+
+    if not learner_key:
+        key_in_words = f"the model key {federation_key}" if federation_key else "its model key"
+        return f"models are encrypted, and this learner has no key: get {key_in_words} from another site, and {_HOW}"
+    if federation_key and learner_key != federation_key:
         return (
-            f"this learner has the model key {offered}, and the federation's is {needed}: get that one from another "
-            f"site, and {_HOW}"
+            f"this learner has the model key {learner_key}, and the federation's is {federation_key}: get that one "
+            f"from another site, and {_HOW}"
         )
     return None
 

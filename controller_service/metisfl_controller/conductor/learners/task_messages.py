@@ -25,8 +25,10 @@ def task_message(dispatch: Dispatch, spec: FederationSpec, now: float) -> pb.Tas
     training = training_of(spec.training, seed=dispatch.round if dispatch.seed is None else dispatch.seed)
     if dispatch.steps:
         training = replace(training, steps=dispatch.steps)
-    overlaps = task.kind is Kind.TRAIN and spec.protocol.synchronous_or_default.overlap
-    announces = overlaps and dispatch.round < spec.termination.max_rounds
+
+    # With overlapping rounds, a task also carries the training settings of the next round.
+    overlaps_rounds = task.kind is Kind.TRAIN and spec.protocol.synchronous_or_default.overlap
+    announces_next_round = overlaps_rounds and dispatch.round < spec.termination.max_rounds
     return pb.Task(
         task_id=str(task),
         kind=pb.TASK_KIND_RESEND if dispatch.resend else _KINDS[task.kind],
@@ -34,7 +36,7 @@ def task_message(dispatch: Dispatch, spec: FederationSpec, now: float) -> pb.Tas
         model_version=task.base_version,
         evaluate=dispatch.evaluate,
         training=training.message() if task.kind is Kind.TRAIN else None,
-        next_training=training_of(spec.training, seed=dispatch.round + 1).message() if announces else None,
+        next_training=training_of(spec.training, seed=dispatch.round + 1).message() if announces_next_round else None,
         deadline_seconds=0.0 if dispatch.deadline is None else max(0.001, dispatch.deadline - now),
         local_baseline=spec.evaluation.local_baseline,
         continues=dispatch.continues,

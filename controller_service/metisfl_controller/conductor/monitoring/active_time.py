@@ -13,6 +13,7 @@ SAVE_SECONDS = 30.0
 """The active time is stored at this interval, so at most this much is lost if the controller is killed."""
 
 _NOTABLE_FRACTION = 0.1
+"""Inactive time causes a warning if it exceeds this fraction of the limit."""
 
 
 @dataclass
@@ -21,30 +22,31 @@ class ActiveTime:
 
     machine: Machine
     committed: CommittedState
-    _saved: float = field(init=False)
+    _saved_seconds: float = field(init=False)
 
     def __post_init__(self) -> None:
-        self._saved = self.machine.active_seconds
+        self._saved_seconds = self.machine.active_seconds
         if self.committed.outcome is None:
             # This warning belongs to an earlier end, after which the run continues.
             self.committed.warnings.withdraw(WarningReason.INACTIVE_TIME_COUNTED, "")
 
     @property
     def is_due(self) -> bool:
-        return self.machine.active_seconds - self._saved >= SAVE_SECONDS
+        return self.machine.active_seconds - self._saved_seconds >= SAVE_SECONDS
 
     async def save(self) -> None:
         """Store the active time if it has changed. Raises StateError."""
         seconds = self.machine.active_seconds
-        if seconds != self._saved:
-            self._saved = seconds
+        if seconds != self._saved_seconds:
+            self._saved_seconds = seconds
             await self.committed.in_store(lambda: self.committed.store.record_active_seconds(seconds))
 
     async def before_end(self, reason: str) -> None:
         """Store the active time, and warn if inactive time has used up the run's limit. Raises StateError."""
         limit = self.machine.plan.max_duration
         active = self.machine.active_seconds
-        if reason == RunReason.MAX_DURATION_REACHED and limit and active < (1 - _NOTABLE_FRACTION) * limit:
+        was_notably_inactive = limit and active < (1 - _NOTABLE_FRACTION) * limit
+        if reason == RunReason.MAX_DURATION_REACHED and was_notably_inactive:
             self.committed.warnings.add(
                 WarningReason.INACTIVE_TIME_COUNTED,
                 f"the run was only active for {active:.0f} of the {limit:g} seconds of termination.maxDurationSeconds, "

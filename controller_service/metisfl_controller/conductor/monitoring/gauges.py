@@ -21,18 +21,20 @@ def update_gauges(metrics: ControllerMetrics, machine: Machine, connections: Con
     newest = machine.version or 0
     metrics.round.set(machine.round.number if machine.round else newest)
     metrics.round_deadline.set(_first_deadline(machine))
-    awaited = Counter(group_of(learner) for learner in machine.awaited)
-    metrics.awaited_sites({group: awaited[group] for group in machine.plan.external_groups})
+    awaited_by_group = Counter(group_of(learner) for learner in machine.awaited)
+    metrics.awaited_sites({group: awaited_by_group[group] for group in machine.plan.external_groups})
     metrics.model_version.set(newest)
     metrics.end_series_of_others(registry.learners)
+
     metrics.learners("desired", 0 if ended else registry.desired)
     metrics.learners("connected", connections.connected(evaluators=False))
     metrics.learners("ready", 0 if ended else len(machine.ready))
     metrics.learners("participating", machine.round.participants if machine.round else 0)
+
     metrics.evaluators("desired", 0 if ended else registry.desired_evaluators)
     metrics.evaluators("connected", connections.connected(evaluators=True))
-    working = sum(each.task is not None for each in machine.evaluators.present.values())
-    metrics.evaluators("working", 0 if ended else working)
+    working_evaluators = sum(evaluator.task is not None for evaluator in machine.evaluators.present.values())
+    metrics.evaluators("working", 0 if ended else working_evaluators)
 
 
 def _first_deadline(machine: Machine) -> float:
@@ -47,13 +49,17 @@ def _first_deadline(machine: Machine) -> float:
 
 
 def update_model_metrics(metrics: ControllerMetrics, committed: CommittedState) -> None:
-    """Show the newest evaluated version, also after a restart, or after a late report about an earlier one."""
+    """Set the gauges of model metrics to those of each source's newest evaluated version.
+
+    They come from the committed state, so they are also right after a restart, or a late report of an earlier version.
+    """
     for source, (version, _) in committed.totals.items():
         means = committed.metrics_of(source).get(version, {})
         metrics.model_metrics({name: mean.value for name, mean in means.items()}, source)
 
 
 def update_learner_metrics(metrics: ControllerMetrics, reports: Mapping[str, EvaluationReport]) -> None:
+    """Set the gauges of each learner's own metrics, unless it does not share them. Undefined metrics become NaN."""
     for learner, report in reports.items():
         if not report.only_for_means:
             metrics.learner_metrics(learner, dict.fromkeys(report.undefined, math.nan) | report.own_metrics)

@@ -34,7 +34,7 @@ from metisfl_controller.state.registry import Registry
 MISSED_ROUNDS = 3
 """Number of rounds after which a learner without a contribution is reported. With a quorum, a few are normal."""
 
-_MEMBER = r"[a-z0-9/-]{0,200}"
+_MEMBER_PATTERN = r"[a-z0-9/-]{0,200}"
 _NOT_SHARED = "see this site's log; the text is only sent with --share-errors"
 _DEFAULT_MESSAGES: dict[str, str] = {
     WarningReason.TASK_REPEATED: "its code crashed, and succeeded in a second attempt; the site's log has the error",
@@ -97,31 +97,32 @@ class Monitor:
     def reported(self, learner: str, warnings: Sequence[pb.LearnerWarning], training: TrainingSpec) -> None:
         """Add or withdraw the warnings that a learner has sent. Malformed ones are ignored."""
         for warning in warnings[:MAX_WARNINGS_PER_LEARNER]:
-            if not (re.fullmatch(WARNING_REASON, warning.reason) and re.fullmatch(_MEMBER, warning.member)):
+            if not (re.fullmatch(WARNING_REASON, warning.reason) and re.fullmatch(_MEMBER_PATTERN, warning.member)):
                 continue
 
             # A warning about a round must not reveal who has taken part in it, if that is secret.
             subject = f"{learner}/{warning.member}" if warning.member else learner
-            number = warning.round
-            if self._hides_participants and number:
+            round_number = warning.round
+            if self._hides_participants and round_number:
                 subject = ""
-                number = 0
+                round_number = 0
 
             message = warning.message or _DEFAULT_MESSAGES.get(warning.reason, _NOT_SHARED)
             if warning.withdrawn:
                 self._withdraw(learner, warning, subject)
             elif warning.member:
-                self._warnings.add(warning.reason, message, learner=subject, round=number, rounds=warning.rounds)
+                self._warnings.add(warning.reason, message, learner=subject, round=round_number, rounds=warning.rounds)
             elif warning.reason == WarningReason.PARAMETER_NOT_READ:
-                held = m.Warn(WarningReason.PARAMETER_NOT_READ, message, subject, number)
-                self._unread_parameters.report(learner, warning.settings, held)
+                pending_warning = m.Warn(WarningReason.PARAMETER_NOT_READ, message, subject, round_number)
+                self._unread_parameters.report(learner, warning.settings, pending_warning)
             elif warning.reason == WarningReason.APP_SETTINGS_USED:
                 if replaces_written_value(training, warning.settings):
-                    self._warnings.add(warning.reason, message, learner=subject, round=number)
+                    self._warnings.add(warning.reason, message, learner=subject, round=round_number)
             else:
-                self._warnings.add(warning.reason, message, learner=subject, round=number)
+                self._warnings.add(warning.reason, message, learner=subject, round=round_number)
 
     def _withdraw(self, learner: str, warning: pb.LearnerWarning, subject: str) -> None:
+        """Withdraw a learner's warning if it is about a member of its group, or is ParameterNotRead."""
         if warning.member:
             self._warnings.withdraw(warning.reason, subject)
         elif warning.reason == WarningReason.PARAMETER_NOT_READ:
@@ -132,12 +133,12 @@ class Monitor:
         """Note lost learners, and warn of undefined metrics and failed tasks. It gets every event of the machine."""
         match event:
             case m.LearnerLost(name):
-                known = self._registry.learners.get(name)
-                if known is not None and known.activity != "Left":
-                    self._lost[name] = known.message
+                learner = self._registry.learners.get(name)
+                if learner is not None and learner.activity != "Left":
+                    self._lost[name] = learner.message
             case m.Evaluated(name, version, report) | m.EvaluatorReported(name, version, report):
                 undefined = [metric for metric in report.undefined if metric not in report.sums]
-                self._left_out(name, version, report, undefined, "NaN or infinite")
+                self._warn_of_left_out_metrics(name, version, report, undefined, "NaN or infinite")
             case m.UpdateVerified(task, _, names) if names:
                 message = f"NaN or infinite in training, and not in the round's mean: {', '.join(names)}"
                 self._warn_of_task(task, WarningReason.TRAINING_METRIC_LEFT_OUT, message, task.base_version + 1)
@@ -165,7 +166,9 @@ class Monitor:
         latest = self._committed.latest
         return latest.version + 1 if latest else 0
 
-    def _left_out(self, learner: str, version: int, report: EvaluationReport, names: list[str], why: str) -> None:
+    def _warn_of_left_out_metrics(
+        self, learner: str, version: int, report: EvaluationReport, names: list[str], why: str
+    ) -> None:
         """Warn that the federation's metrics `names` do not cover a learner's examples, if there are any."""
         if not names or not report.examples:
             return
@@ -192,15 +195,15 @@ class Monitor:
             self._warnings.add(WarningReason.VERSIONS_SKIPPED, message, learner=missed.evaluator, round=missed.last)
 
     def after_initial_model(self, spec: FederationSpec, layout: Layout) -> None:
-        """Warns of tied tensors that are sent twice, unless every value is aggregated on its own."""
+        """Warn of tied tensors that are sent twice, if they would count twice in a norm or for the codec TopK."""
         uses_norms = spec.aggregation.clip_norm or getattr(rule_classes()[spec.aggregation.rule], "compares", False)
-        tied = {name for learner in self._registry.present() for name in learner.unsent.ties}
-        twice = [tensor.name for tensor in layout.tensors if tensor.name in tied]
-        if twice and (uses_norms or spec.transport.codec is CodecName.TOPK):
+        tied_names = {name for learner in self._registry.present() for name in learner.unsent.ties}
+        names_sent_twice = [tensor.name for tensor in layout.tensors if tensor.name in tied_names]
+        if names_sent_twice and (uses_norms or spec.transport.codec is CodecName.TOPK):
             self._warnings.add(
                 WarningReason.TIED_TENSORS_SENT_TWICE,
-                f"tied tensors such as '{twice[0]}' are sent twice, and count twice in norms and for TopK; to avoid "
-                "that, all learners and evaluators must be connected at the start, with a release after 0.1.0",
+                f"tied tensors such as '{names_sent_twice[0]}' are sent twice, and count twice in norms and for TopK; "
+                "to avoid that, all learners and evaluators must be connected at the start, with a release after 0.1.0",
             )
 
     def after_round(self, commit: m.CommitRound) -> None:
@@ -211,11 +214,13 @@ class Monitor:
         for learner in commit.contributors:
             if learner in self._committed.contributions:
                 self._warnings.withdraw(WarningReason.NEVER_CONTRIBUTED, learner)
+
         for learner in commit.lost:
             history = self._committed.learners.get(learner)
             # A group ends after its parent, which would never see what the group reports at its end.
             if history is not None and (history.rounds >= MISSED_ROUNDS or self._is_group):
                 self._check_contribution(learner)
+
         self._check_lost(commit)
         self._unread_parameters.review(self._committed.contributions)
 
@@ -224,16 +229,16 @@ class Monitor:
         has not changed the model."""
         for name, why in list(self._lost.items()):
             learner = self._registry.learners.get(name)
-            away = learner is not None and (learner.unresponsive or not learner.ready)
-            if not away:
+            is_away = learner is not None and (learner.unresponsive or not learner.ready)
+            if not is_away:
                 del self._lost[name]
 
             if self._hides_participants:
-                if away:
+                if is_away:
                     self.warn(m.Warn(WarningReason.LEARNER_LOST, "training went on without a lost learner"))
                 continue
 
-            missed_round = (away or name in commit.lost) and name not in commit.contributors
+            missed_round = (is_away or name in commit.lost) and name not in commit.contributors
             if missed_round and name in self._committed.contributions:
                 message = f"training went on without it: {why or 'its connection was lost'}"
                 self.warn(m.Warn(WarningReason.LEARNER_LOST, message, name, commit.number))
@@ -265,20 +270,23 @@ class Monitor:
             has_evaluated = bool(report.metrics) or report.examples > 1
             if has_evaluated and not has_all_metrics:
                 missing = sorted(names.difference(report.metrics, report.sums, report.undefined))
-                self._left_out(learner, known.version, report, missing, "undefined, withheld or not reported")
+                self._warn_of_left_out_metrics(
+                    learner, known.version, report, missing, "undefined, withheld or not reported"
+                )
 
     def _check_sums(self, known: m.RecordMetrics) -> None:
         """Warn of pooled metrics for which a learner sent no sums, or whose sums cannot be added up."""
         reason = WarningReason.POOLED_METRICS_INCOMPLETE
         reports = {learner: report for learner, report in known.reports.items() if report.examples > 0}
-        pooled = {name for report in reports.values() for name in report.sums}
+        pooled_names = {name for report in reports.values() for name in report.sums}
         for learner, report in reports.items():
-            if missing := sorted(pooled - report.sums.keys()):
-                message = f"its examples are not in {', '.join(missing)}: it sent no sums for them"
+            if missing_names := sorted(pooled_names - report.sums.keys()):
+                message = f"its examples are not in {', '.join(missing_names)}: it sent no sums for them"
                 self._warnings.add(reason, message, learner=learner, round=known.version)
 
-        if unequal := sorted(pooled - totals(reports.values()).keys()):
-            message = f"{', '.join(unequal)} cannot be computed: learners have different numbers of classes or outputs"
+        if names_without_total := sorted(pooled_names - totals(reports.values()).keys()):
+            names = ", ".join(names_without_total)
+            message = f"{names} cannot be computed: learners have different numbers of classes or outputs"
             self._warnings.add(reason, message, round=known.version)
 
     def _check_noise(self, known: m.RecordMetrics) -> None:
@@ -289,9 +297,11 @@ class Monitor:
         counts = noisy_counts(totals(known.reports.values()))
         if counts is None:
             return
-        hidden = [f"{name} (± {each.error:.2g})" for name, each in counts.estimates().items() if not each.is_shown]
-        if hidden:
-            message = f"too few rows for {' and '.join(hidden)}; hold out more rows, or evaluate fewer versions"
+        hidden_metrics = [
+            f"{name} (± {estimate.error:.2g})" for name, estimate in counts.estimates().items() if not estimate.is_shown
+        ]
+        if hidden_metrics:
+            message = f"too few rows for {' and '.join(hidden_metrics)}; hold out more rows, or evaluate fewer versions"
             self._warnings.add(WarningReason.TOO_FEW_ROWS, message, round=known.version)
 
     async def before_end(self, plan: Plan, final: int | None) -> None:
@@ -322,6 +332,7 @@ class Monitor:
         return {name for name in names if group_of(name) not in registry.evaluators}
 
     def _check_contribution(self, learner: str) -> None:
+        """Add the warning NeverContributed if no update of this learner is in the model."""
         if self.population.is_known and learner not in self._committed.contributions:
             history = self._committed.learners.get(learner)
             self._warnings.add(
@@ -338,5 +349,5 @@ class Monitor:
             if warning := self._warnings.get(reason, name):
                 return warning.message
         learner = self._registry.learners.get(name)
-        known = (learner.failure or learner.message) if learner else self._registry.refusals.get(name)
-        return known or "none arrived in time"
+        known_cause = (learner.failure or learner.message) if learner else self._registry.refusals.get(name)
+        return known_cause or "none arrived in time"

@@ -20,9 +20,10 @@ _APP_DEFAULTS = {"epochs": 1, "batch_size": 32, "learning_rate": 0.05, "proximal
 
 
 def replaces_written_value(training: TrainingSpec, replaced: Collection[str]) -> bool:
-    """Whether the Federation spells out a default that a Flower app has replaced.
+    """Return whether a Flower app has replaced a default value that the user has written explicitly in the Federation.
 
-    In a cluster, this is known only of `epochs`: Kubernetes fills in the others, and the operator leaves them out.
+    `replaced` names the settings that the app has replaced. If it is empty, all settings are checked. In a cluster,
+    only an explicit `epochs` is recognised: Kubernetes fills in the others, and the operator leaves them out.
     """
     written = training.model_dump(include=set(_APP_DEFAULTS), exclude_unset=True, exclude_none=True)
     names = written.keys() & replaced if replaced else written.keys()
@@ -45,37 +46,44 @@ class UnreadParameters:
 
     def report(self, learner: str, names: Collection[str], warning: Warn) -> None:
         """Keep a learner's warning for the next `review`."""
-        if known := self._registry.learners.get(learner):
-            self._reports[learner] = _Report(frozenset(names or known.parameters), warning)
+        if registered_learner := self._registry.learners.get(learner):
+            self._reports[learner] = _Report(frozenset(names or registered_learner.parameters), warning)
 
     def forget(self, learner: str) -> None:
         """Forget the warning of a learner that has now read all of its parameters."""
         self._reports.pop(learner, None)
 
     def review(self, trained: Container[str]) -> None:
-        """Update the federation's list. `trained`: the learners that have contributed, and so could have reported."""
+        """Add or withdraw the federation's ParameterNotRead warnings, according to the learners' reports.
+
+        `trained` holds the learners that have contributed, and so could have sent a report.
+        """
         if not self._reports:
             return
 
         # A learner's warning is shown unless others read all of its unread parameters, with the same values.
-        read = self._read_parameters(trained)
-        shown = {}
+        read_parameters = self._read_parameters(trained)
+        warnings_by_subject = {}
         for name, report in self._reports.items():
             learner = self._registry.learners.get(name)
             if learner is None or learner.evaluator:
                 continue  # An evaluator also gets the parameters for training.
             read_by_others = {
-                parameter for parameter in report.unread if (parameter, learner.parameters.get(parameter)) in read
+                parameter
+                for parameter in report.unread
+                if (parameter, learner.parameters.get(parameter)) in read_parameters
             }
             if read_by_others == report.unread:
                 continue
             remark = f"; other learners may need {', '.join(sorted(read_by_others))}" if read_by_others else ""
-            shown[report.warning.learner] = replace(report.warning, message=report.warning.message + remark)
+            warnings_by_subject[report.warning.learner] = replace(
+                report.warning, message=report.warning.message + remark
+            )
 
         subjects = {report.warning.learner for report in self._reports.values()}
-        for subject in subjects - shown.keys():
+        for subject in subjects - warnings_by_subject.keys():
             self._warnings.withdraw(WarningReason.PARAMETER_NOT_READ, subject)
-        for warning in shown.values():
+        for warning in warnings_by_subject.values():
             self._warnings.add(warning.reason, warning.message, learner=warning.learner, round=warning.round)
 
     def _read_parameters(self, trained: Container[str]) -> set[tuple[str, str | None]]:

@@ -35,7 +35,10 @@ class SharedSteps:
         self.planned_examples = 0
         """The number of examples for which the latest step was planned."""
         self._cost = committed.store.shared_cost
-        if spec.table is not None and spec.table.is_private and not self._cost.with_masks.any():
+
+        # If no cost is stored yet, the total begins with the cost of the private statistics.
+        has_private_statistics = spec.table is not None and spec.table.is_private
+        if has_private_statistics and not self._cost.with_masks.any():
             with suppress(BudgetSpentError):
                 cost = statistics_cost(float(spec.differential_privacy.epsilon), self._delta)
                 self._cost = SharedCost(cost, cost)
@@ -61,7 +64,7 @@ class SharedSteps:
                 if base_version == task.base_version
             }
             self._steps[key] = step
-            self._count(step, 1)
+            self._add_cost(step, 1)
         return self._steps[key]
 
     def reported(self, spent: Spent) -> None:
@@ -80,9 +83,9 @@ class SharedSteps:
         if step_cost > 0:
             unknown_steps = (spent.divergences[0] - known_cost) / step_cost
             if unknown_steps > _ROUNDING:
-                self._count(step, unknown_steps)
+                self._add_cost(step, unknown_steps)
 
-    def _count(self, step: SharedStep, times: float) -> None:
+    def _add_cost(self, step: SharedStep, times: float) -> None:
         """Add the cost of taking a step so many `times`, with and without masks, and begin to store the total."""
         self._cost = cost = SharedCost(
             self._cost.with_masks + times * divergences(step.sampling_rate, step.noise_multiplier, 1),
@@ -94,7 +97,7 @@ class SharedSteps:
 
 def shared_sum(reports: Collection[TrainingReport], planned_examples: int) -> SharedSum:
     """Describe the sum of these contributors. Raises SecureAggregationError if they have taken different steps."""
-    step_size, *others = {report.step_size for report in reports}
-    if others:
+    step_size, *other_step_sizes = {report.step_size for report in reports}
+    if other_step_sizes:
         raise SecureAggregationError("its contributors report different steps with shared noise")
     return SharedSum(step_size, max(planned_examples, sum(report.examples for report in reports)))

@@ -42,7 +42,7 @@ class Spenders:
         self._known |= await committed.in_store(committed.store.spenders.read)
         self._groups = set(map(group_of, self._known))
         # Nothing is stored of the tasks that the earlier controller has sent.
-        self._interrupted = {name for name, each in self._known.items() if each.epsilon or each.is_late}
+        self._interrupted = {name for name, spender in self._known.items() if spender.epsilon or spender.is_late}
         self.has_begun = bool(self._known) and committed.latest is not None
 
     def __getitem__(self, learner: str) -> Spender:
@@ -71,6 +71,7 @@ class Spenders:
         return is_late
 
     def trains(self, learner: str) -> None:
+        """Record that a learner is sent a training task, whose cost it has yet to report."""
         self.has_begun = True
         self._unreported[learner] += 1
 
@@ -96,12 +97,14 @@ class Spenders:
         return self[learner].is_late or self[learner].epsilon > 0 or learner in self._committed.contributions
 
     def _set(self, learner: str, spender: Spender) -> None:
+        """Replace a learner's record, and begin to store it."""
         self._known[learner] = self._unsaved[learner] = spender
         self._groups.add(group_of(learner))
         self._background.start(self._committed.in_store(self._save))
 
     def _save(self) -> None:
         """Store all changes so far in one transaction. This runs in the store's thread."""
+        # Entries are popped one by one, because the event loop may add more at the same time.
         changed = dict(self._unsaved.popitem() for _ in range(len(self._unsaved)))
         if changed:
             self._committed.store.spenders.write(changed)

@@ -52,7 +52,7 @@ class PrivacyAccount:
         self._guarantee = guarantee_of(spec)
         self._holds_models = spec.transport.codec is CodecName.INT4
         """Learners may then evaluate several models for one version, so all evaluations count from the first on."""
-        self._evaluated = set(committed.version_metrics)
+        self._evaluated_versions = set(committed.version_metrics)
         """The versions that learners were asked to evaluate."""
         self._committed = committed
         self._metrics = metrics
@@ -65,16 +65,16 @@ class PrivacyAccount:
         self._planned: PlannedRound | None = None
         self._saving = False
         self.spent = committed.store.spent_before
-        self._show()
+        self._update_gauges()
 
     @property
     def document(self) -> PrivacyDocument | None:
         if self._guarantee is None:
             return None
-        spent = {"epsilon": self._epsilon, "unknown": self._committed.unknown_privacy}
+        spent_fields = {"epsilon": self._epsilon, "unknown": self._committed.unknown_privacy}
         if self.shared is not None:
-            spent["epsilon_without_masks"] = max(self._epsilon, self.shared.epsilon_without_masks)
-        return self._guarantee.model_copy(update=spent)
+            spent_fields["epsilon_without_masks"] = max(self._epsilon, self.shared.epsilon_without_masks)
+        return self._guarantee.model_copy(update=spent_fields)
 
     @property
     def _epsilon(self) -> float:
@@ -83,44 +83,52 @@ class PrivacyAccount:
         The two are not added, because a row is either trained on or held out.
         """
         assert self._spec is not None
-        held_out = 0.0
+        evaluation_epsilon = 0.0
         delta = float(self._spec.delta)
-        if versions := self._spec.private_evaluations:
+        if allowed_versions := self._spec.private_evaluations:
             with suppress(BudgetSpentError):
-                planned = 1 if self._holds_models else versions
-                share = min(len(self._evaluated) / planned, 1)
-                held_out = epsilon_of(metrics_cost(float(self._spec.epsilon), delta, share), delta)
-        return max(self.spent.epsilon, held_out)
+                # With held models, the first evaluated version is charged the whole budget for metrics.
+                planned_versions = 1 if self._holds_models else allowed_versions
+                used_share = min(len(self._evaluated_versions) / planned_versions, 1)
+                evaluation_epsilon = epsilon_of(metrics_cost(float(self._spec.epsilon), delta, used_share), delta)
+        return max(self.spent.epsilon, evaluation_epsilon)
 
     async def start(self, sources: Sources, *, is_group: bool) -> None:
-        """Warn of what the stored state does not say about the learners' rows. Raises StateError."""
+        """Load the learners' privacy records, and warn if their rows may have cost more than these say.
+
+        This also records how the data is divided. Raises StateError.
+        """
         committed = self._committed
         if self.noise.facts.at_learners:
             await self._spenders.start()
-        # The parent of a group continues in the same way, and reports it.
-        if committed.store.earlier_uids and not is_group and not committed.unknown_privacy:
-            if committed.latest is not None and committed.latest.version > 0 and not self.spent.divergences.any():
+
+        # A group does not warn, because its parent also continues an earlier federation, and reports that.
+        continues_earlier_federation = bool(committed.store.earlier_uids)
+        if continues_earlier_federation and not is_group and not committed.unknown_privacy:
+            has_trained_version = committed.latest is not None and committed.latest.version > 0
+            if has_trained_version and not self.spent.divergences.any():
                 self.cannot_know("the versions before this federation were trained without differential privacy")
             else:
                 self.cannot_know("learners may have spent more than the continued archive or claim records")
+
         await self.divide(sources)
 
     async def divide(self, sources: Sources) -> None:
         """Record how the data is divided, and warn if that moves rows that learners have trained on. Raises
         StateError."""
         committed = self._committed
-        plan = await committed.in_store(committed.store.partitions.plan)
-        division = await committed.in_store(committed.store.partitions.division)
-        has_changed = plan != sources.plan or division != sources.division
-        if plan is not None and has_changed:
-            have_moved = sources.moves(committed.learners, plan, division)
+        stored_plan = await committed.in_store(committed.store.partitions.plan)
+        stored_division = await committed.in_store(committed.store.partitions.division)
+        has_changed = stored_plan != sources.plan or stored_division != sources.division
+        if stored_plan is not None and has_changed:
+            have_moved = sources.moves(committed.learners, stored_plan, stored_division)
             if have_moved:
                 committed.warnings.add(
                     WarningReason.PARTITIONS_CHANGED,
                     "learners have other partitions than in earlier rounds, so held-out rows may have been trained on",
                 )
             # A budget must also hold for code that takes its rows by context.partition from data that it finds itself.
-            if have_moved or plan.moves(committed.learners, sources.plan):
+            if have_moved or stored_plan.moves(committed.learners, sources.plan):
                 self.cannot_know("rows have moved to learners whose budgets do not include what these rows have cost")
 
         await committed.save_warnings()
@@ -131,24 +139,24 @@ class PrivacyAccount:
         """Record why more may have been spent than is reported. The list of warnings stores all reasons."""
         if self._spec is None:
             return
-        known = self._committed.unknown_privacy
-        if why not in known:
-            reasons = f"{known}; {why}" if known else why
+        earlier_reasons = self._committed.unknown_privacy
+        if why not in earlier_reasons:
+            reasons = f"{earlier_reasons}; {why}" if earlier_reasons else why
             self._committed.warnings.add(WarningReason.EARLIER_PRIVACY_UNKNOWN, reasons)
-            self._show()
+            self._update_gauges()
 
     async def charge_statistics(self) -> None:
         """Record the cost of private statistics before learners pay it, because they only report it with their first
         update. Raises BudgetSpentError and StateError."""
         assert self._spec is not None
         cost = statistics_cost(float(self._spec.epsilon), float(self._spec.delta))
-        self._set(self.spent.at_least(Spent(epsilon_of(cost, float(self._spec.delta)), cost)))
+        self._set_spent(self.spent.at_least(Spent(epsilon_of(cost, float(self._spec.delta)), cost)))
         await self._committed.in_store(self._save)
 
     def joined(self, learner: str, spec: FederationSpec) -> None:
         """Note that a learner that trains has joined. `spec` is the one in effect."""
         if self.noise.facts.at_learners and self._spenders.joined(learner, spec):
-            self._evaluated_before[learner] = max(self._evaluated, default=-1)
+            self._evaluated_before[learner] = max(self._evaluated_versions, default=-1)
 
     def evaluates(self, version: int, learner: str) -> None:
         """Count the cost of asking a learner for the metrics of this version."""
@@ -157,13 +165,13 @@ class PrivacyAccount:
         allowed_versions = self._spec.private_evaluations
         if not allowed_versions:
             return
-        if version not in self._evaluated:
-            self._evaluated.add(version)
-            self._show()
+        if version not in self._evaluated_versions:
+            self._evaluated_versions.add(version)
+            self._update_gauges()
 
         # Each version counts once, and only a learner's own record keeps it from evaluating too many.
         is_repeated = version <= self._evaluated_before.get(learner, -1)
-        may_exceed_budget = is_repeated or self._holds_models or len(self._evaluated) > allowed_versions
+        may_exceed_budget = is_repeated or self._holds_models or len(self._evaluated_versions) > allowed_versions
         if self._spenders[learner].is_late and may_exceed_budget:
             self.cannot_know("if a learner that joined late had another name before, its held-out rows have paid twice")
 
@@ -191,23 +199,26 @@ class PrivacyAccount:
         task.privacy.rounds = rounds
         task.privacy.reported_epsilon = self._spenders[learner].epsilon
         task.privacy.has_unreported = self._spenders.has_unreported(learner)
-        if (known := self._known_of(learner)).any():
-            task.privacy.divergences.extend(known)
+        max_divergences = self._max_divergences_of(learner)
+        if max_divergences.any():
+            task.privacy.divergences.extend(max_divergences)
 
-    def _known_of(self, learner: str) -> Divergences:
+    def _max_divergences_of(self, learner: str) -> Divergences:
         """Return the most that a learner's rows can have cost, in case it has no record of its own."""
         assert self._spec is not None
         if self._spenders.may_have_spent(learner):
             return self.spent.divergences
         store = self._committed.store
-        known = as_divergences()
+        divergences = as_divergences()
         if store.earlier_uids:
             # It may have taken part in the earlier federation under another name.
-            known = store.spent_before.divergences
+            divergences = store.spent_before.divergences
         if self._private_statistics:
             with suppress(BudgetSpentError):
-                known = np.maximum(known, statistics_cost(float(self._spec.epsilon), float(self._spec.delta)))
-        return known
+                divergences = np.maximum(
+                    divergences, statistics_cost(float(self._spec.epsilon), float(self._spec.delta))
+                )
+        return divergences
 
     def reported(self, learner: str, report: pb.TrainingReport) -> None:
         """Record what a learner reports to have spent with an update, whether or not the update counts. The store
@@ -218,8 +229,9 @@ class PrivacyAccount:
         spent = Spent(report.privacy.epsilon, as_divergences(report.privacy.divergences), report.privacy.order or None)
         if self.shared is not None:
             self.shared.reported(spent)
+
         if not self.spent.covers(spent):
-            self._set(self.spent.at_least(spent))
+            self._set_spent(self.spent.at_least(spent))
             if not self._saving:
                 self._saving = True
                 self._background.start(self._committed.in_store(self._save))
@@ -251,15 +263,15 @@ class PrivacyAccount:
         planned = self._planned
         self._planned = None
         assert planned is not None
-        self._set(Spent(planned.after.spent_epsilon, planned.after.spent, planned.after.order))
+        self._set_spent(Spent(planned.after.spent_epsilon, planned.after.spent, planned.after.order))
         await self._committed.in_store(self._save)
         return planned
 
-    def _set(self, spent: Spent) -> None:
+    def _set_spent(self, spent: Spent) -> None:
         self.spent = spent
-        self._show()
+        self._update_gauges()
 
-    def _show(self) -> None:
+    def _update_gauges(self) -> None:
         if self._spec is not None:
             incomplete = bool(self._committed.unknown_privacy)
             self._metrics.privacy(self._epsilon, float(self._spec.epsilon), incomplete=incomplete)

@@ -62,7 +62,11 @@ class RequestedRound:
     def request(self) -> Request:
         """The request for the state machine."""
         return Request(
-            self.deadline_at, self.asked.train, self.asked.evaluate, self.base_version, self.asked.overtime_seconds
+            deadline_at=self.deadline_at,
+            train=self.asked.train,
+            evaluate=self.asked.evaluate,
+            base_version=self.base_version,
+            overtime=self.asked.overtime_seconds,
         )
 
     def fill(self, task: pb.Task) -> None:
@@ -91,22 +95,24 @@ class RequestedRound:
 
     async def end(self, ended: m.RequestEnded, committed: CommittedState) -> None:
         """Record the result or the failure of the request. Raises StateError."""
-        base = ended.request.base_version
-        if self.asked.train and not ended.failure and base is not None:
-            records = await committed.in_store(lambda: committed.store.history.rounds(base, 1))
+        base_version = ended.request.base_version
+        if self.asked.train and not ended.failure and base_version is not None:
+            records = await committed.in_store(lambda: committed.store.history.rounds(base_version, 1))
             self.record = records[0]
             if self.asked.planned_rounds is not None:
                 self.spent = await committed.in_store(committed.store.privacy.newest)
-        # The parent shows the message, and each of its rounds is two versions here.
+
+        # The parent shows the message, so it gets the parent's round number. Each of those rounds is two versions here.
         self.failure = re.sub(r"^round [0-9]+:", f"round {self.asked.round}:", ended.failure)
         self.ended = True
 
     def document(self, committed: CommittedState, status: RoundStatus | None) -> RequestedRoundDocument:
         """Describe the request's progress for the aggregator. `status` is that of the current round."""
         metrics = {} if self.base_version is None else committed.version_metrics.get(self.base_version, {})
-        version, totals = committed.totals.get(MetricSource.LEARNERS, (None, {}))
-        if version != self.base_version:
+        version_of_totals, totals = committed.totals.get(MetricSource.LEARNERS, (None, {}))
+        if version_of_totals != self.base_version:
             totals = {}
+
         return RequestedRoundDocument(
             id=self.asked.id,
             ended=self.ended,
@@ -114,14 +120,14 @@ class RequestedRound:
             participants=status.participants if status else 0,
             contributions=status.contributions if status else 0,
             evaluate=self.asked.evaluate,
-            evaluation=_evaluation(metrics, totals) if metrics or totals else None,
+            evaluation=_evaluation_summary(metrics, totals) if metrics or totals else None,
             warnings=list(committed.warnings) if self.ended else [],
-            result=_result(self.record, self.spent) if self.record else None,
+            result=_training_summary(self.record, self.spent) if self.record else None,
             budget_spent=self.budget_spent and bool(self.failure),
         )
 
 
-def _evaluation(metrics: Mapping[str, Mean], totals: Mapping[str, Total]) -> EvaluationSummary:
+def _evaluation_summary(metrics: Mapping[str, Mean], totals: Mapping[str, Total]) -> EvaluationSummary:
     """Summarise a version's metrics. Pooled metrics are given as sums, and the others as means."""
     means = {name: mean for name, mean in metrics.items() if not mean.pooled}
     example_counts = [mean.examples for mean in metrics.values()]
@@ -131,24 +137,24 @@ def _evaluation(metrics: Mapping[str, Mean], totals: Mapping[str, Total]) -> Eva
         examples=examples,
         metrics=_values(means),
         sums={name: total.sums.tolist() for name, total in totals.items()},
-        metric_examples=_partial(means, examples) | _partial(totals, examples),
+        metric_examples=_partial_example_counts(means, examples) | _partial_example_counts(totals, examples),
     )
 
 
-def _result(record: RoundRecord, spent: Spent | None) -> TrainingSummary:
+def _training_summary(record: RoundRecord, spent: Spent | None) -> TrainingSummary:
     """Summarise a committed round of the group, and the privacy that it has spent, for the aggregator."""
     reports = record.contributed.values()
     means = record.training_means
     examples = sum(report.examples for report in reports)
-    used = [report.used_examples for report in reports]
+    used_counts = [report.used_examples for report in reports]
     return TrainingSummary(
         version=record.version,
         contributors=len(reports),
         examples=examples,
         batches=sum(report.batches for report in reports),
         metrics=_values(means),
-        metric_examples=_partial(means, examples),
-        used_examples=sum(used) if all(used) else 0,
+        metric_examples=_partial_example_counts(means, examples),
+        used_examples=sum(used_counts) if all(used_counts) else 0,
         epsilon=spent.epsilon if spent is not None and spent.divergences.any() else None,
         divergences=[] if spent is None else spent.divergences.tolist(),
     )
@@ -158,6 +164,6 @@ def _values(means: Mapping[str, Mean]) -> dict[str, float]:
     return {name: mean.value for name, mean in means.items()}
 
 
-def _partial(means: Mapping[str, Mean | Total], examples: int) -> dict[str, int]:
+def _partial_example_counts(means: Mapping[str, Mean | Total], examples: int) -> dict[str, int]:
     """Return the number of examples of each metric that covers fewer than all `examples`."""
     return {name: mean.examples for name, mean in means.items() if mean.examples < examples}

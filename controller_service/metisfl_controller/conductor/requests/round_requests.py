@@ -62,6 +62,7 @@ class RoundRequests:
             self.background.start(self._end_request(self.current, command))
 
     async def _take_model(self, requested: RequestedRound, base_version: int) -> None:
+        """Commit the request's model as `base_version`, and report the result to the state machine."""
         model = await requested.take_model(base_version, self.versions.committed)
         self.handle(await self.versions.take(base_version, model, keep=self.machine.versions))
 

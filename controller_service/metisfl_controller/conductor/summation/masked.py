@@ -43,11 +43,11 @@ async def stored_progress(committed: CommittedState) -> masks.SumStored | masks.
 
     The result is an event for the state machine, or None if there is no such sum. Raises StateError.
     """
-    masked = await committed.in_store(committed.store.masked_sum)
-    if masked is None:
+    masked_sum = await committed.in_store(committed.store.masked_sum)
+    if masked_sum is None:
         return None
-    readable = await committed.in_store(committed.store.can_read_masked_sum)
-    return masks.SumStored(masked) if readable else masks.SumDiscarded(masked.commit)
+    is_readable = await committed.in_store(committed.store.can_read_masked_sum)
+    return masks.SumStored(masked_sum) if is_readable else masks.SumDiscarded(masked_sum.commit)
 
 
 class MaskedSummation(ClearSummation):
@@ -74,7 +74,7 @@ class MaskedSummation(ClearSummation):
         self._background = background
         self._steps = StepEncoder()
         self._packs = self._committed.transport.packs and not spec.aggregation.deterministic
-        self._room = float(ROOM)
+        self._headroom = float(ROOM)
         self._roster: Roster | None = None
         """The roster of the latest session."""
 
@@ -140,7 +140,7 @@ class MaskedSummation(ClearSummation):
         try:
             await self._remove_masks(commit.before_finish)
         except WrappedSumError:
-            self._room *= ROOM_GROWTH
+            self._headroom *= ROOM_GROWTH
             return masks.SumWrapped(commit.before_finish.masked.commit)
         except SecureAggregationError as error:
             # The round is not repeated. By analysing the answers further than `Unmasking` does, the controller might
@@ -183,7 +183,7 @@ class MaskedSummation(ClearSummation):
         # The size of this sum decides how the updates of the next round are packed.
         if self._packs:
             magnitudes = await self._engine.run(self._rule.magnitudes)
-            shifts = shifts_after(magnitudes, len(contributions), self._room, exact=shared is not None)
+            shifts = shifts_after(magnitudes, len(contributions), self._headroom, exact=shared is not None)
             self._connections.handle(masks.SumMeasured(shifts))
 
     def _warn_of_dominant_weight(self, masked: masks.MaskedSum, contributions: Sequence[Contribution]) -> None:

@@ -34,14 +34,15 @@ class StepEncoder:
             case masks.PassShares(_, shares):
                 step = pb.MaskingStep(shares=shares_message(shares))
             case masks.AskForShares(_, contributors, confirmations):
-                signed = shares_message(confirmations).shares
-                named = pb.Contributors(positions=sorted(contributors), confirmations=signed)
-                step = pb.MaskingStep(contributors=named)
+                signatures = shares_message(confirmations).shares
+                contributors_message = pb.Contributors(positions=sorted(contributors), confirmations=signatures)
+                step = pb.MaskingStep(contributors=contributors_message)
             case _:
                 assert_never(command)
         return pb.Task(task_id=str(command.task), kind=pb.TASK_KIND_MASKING, masking=step)
 
     def _roster_message(self, command: masks.SendRoster) -> pb.Roster:
+        """Return the roster's message for one learner. The part that all learners share is built only once."""
         roster = command.roster
         if self._members is None or self._roster is not roster:
             self._roster = roster
@@ -76,10 +77,11 @@ def event_of(learner: str, reply: pb.MaskingReply) -> m.SummationEvent:
 
 
 def shares_message(contents: Mapping[int, bytes]) -> pb.Shares:
-    return pb.Shares(shares=[pb.Share(position=at, content=content) for at, content in contents.items()])
+    return pb.Shares(shares=[pb.Share(position=position, content=content) for position, content in contents.items()])
 
 
 def share_contents(shares: pb.Shares) -> dict[int, bytes]:
+    """Return the content of each share by position. Raises ValueError if there are too many, or one is too large."""
     if len(shares.shares) > MAX_LEARNERS or any(len(share.content) > MAX_SHARE_BYTES for share in shares.shares):
         raise ValueError(f"at most {MAX_LEARNERS} shares of {MAX_SHARE_BYTES} bytes are taken")
     return {share.position: share.content for share in shares.shares}

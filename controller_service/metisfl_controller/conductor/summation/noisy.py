@@ -21,5 +21,5 @@ class NoisySummation(ClearSummation):
     async def before_finish(self, commit: m.CommitRound) -> None:
         """Charge the round to the budget, so that the charge is on disk before the noisy model exists."""
         assert self._rule is not None
-        paid = await self._privacy.charge_round()
-        self._rule.charged(paid.noise_multiplier, paid.expected_participants)
+        charged_round = await self._privacy.charge_round()
+        self._rule.charged(charged_round.noise_multiplier, charged_round.expected_participants)

@@ -66,7 +66,7 @@ class SwarmSummation(ClearSummation):
             case swarm.KeepUpdate(task):
                 self._uploads.of(task).slot.set_use(Use.PARKED)
             case swarm.AskToMerge():
-                self._ask(command)
+                self._ask_to_merge(command)
             case swarm.MergeFailed(task, why):
                 self._end_turn(WarningReason.MERGE_FAILED, task, why)
             case swarm.UpdateRefused(task, why):
@@ -74,25 +74,26 @@ class SwarmSummation(ClearSummation):
             case _:
                 raise TypeError(f"{type(command).__name__} is not a command for a swarm")
 
-    def _ask(self, command: swarm.AskToMerge) -> None:
+    def _ask_to_merge(self, command: swarm.AskToMerge) -> None:
         """Send a MERGE task to a learner, and allow it to download the round's updates."""
         task = command.task
-        number = task.base_version + 1
+        round_number = task.base_version + 1
         self._merger = task.learner
         self._updates = {str(update): update for update in command.weights}
         message = pb.Task(
             task_id=str(task),
             kind=pb.TASK_KIND_MERGE,
-            round=number,
+            round=round_number,
             model_version=task.base_version,
             deadline_seconds=max(0.001, command.seconds),
             updates=[pb.StoredUpdate(task_id=str(update), weight=weight) for update, weight in command.weights.items()],
         )
         self._committed.tell(message)
-        self._versions.log.info("asked to merge", extra={"learner": task.learner, "round": number})
+        self._versions.log.info("asked to merge", extra={"learner": task.learner, "round": round_number})
         self._connections.send(task.learner, message)
 
     def _end_turn(self, reason: WarningReason, task: TaskId, why: str) -> None:
+        """End the merging learner's access to the updates, and add a warning about `task`."""
         self._merger = ""
         self._committed.warnings.add(reason, why, learner=task.learner, round=task.base_version + 1)
 
@@ -103,8 +104,9 @@ class SwarmSummation(ClearSummation):
         if learner != self._merger or task is None:
             yield None
             return
+
         upload = self._uploads.of(task)
-        # Otherwise it could be moved to a file, and its memory be given to another upload.
+        # Unless the slot is marked as in use, the update could be moved to a file, and its memory be given away.
         upload.slot.set_use(Use.IN_USE)
         self._readers[task] += 1
         try:

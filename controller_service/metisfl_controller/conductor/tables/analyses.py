@@ -76,13 +76,14 @@ class Analyses(SumsHost[Asked]):
 
     @property
     def progress(self) -> str:
+        """A status text that names the current analysis and step, and the learners that it is waiting for."""
         if not self.has_begun:
             return self._attendance
         text = "the analyses have begun"
         if (step := self._step) is not None:
             place = f"{list(self._entries).index(step.analysis) + 1} of {len(self._entries)}"
             text = f"analysis {step.analysis} ({place}), step {step.step}"
-        missing = listed(by_number(self._missing))
+        missing = listed(by_number(self._missing_contributors))
         return f"{text}; waiting for {missing}, because all steps need the same learners" if missing else text
 
     def last_task(self) -> pb.SumTask | None:
@@ -91,7 +92,8 @@ class Analyses(SumsHost[Asked]):
 
     async def start(self) -> None:
         """Continue where an earlier controller has stopped, or begin. Raises StateError."""
-        if (census := await self._committed.in_store(lambda: self._stored.resume(self._declaration))) is not None:
+        census = await self._committed.in_store(lambda: self._stored.resume(self._declaration))
+        if census is not None:
             self.rounds.sums[_CENSUS] = census
         else:
             self._withdraw_earlier_warnings()
@@ -115,7 +117,7 @@ class Analyses(SumsHost[Asked]):
             except (AnalysisError, SumError) as error:
                 failures.append(f"analysis {entry.name} has no result: {error}")
                 self._log.error("%s", failures[-1])
-                if not self.has_begun or self._missing:
+                if not self.has_begun or self._missing_contributors:
                     break
 
         self._warn_of_problems()
@@ -128,15 +130,15 @@ class Analyses(SumsHost[Asked]):
             noun = "analysis" if count == 1 else "analyses"
             learners = plural(len(self.rounds.sums[_CENSUS].contributors), "learner")
             message = f"{count} {noun} of the tables of {learners}"
-            if empty := self.document.without_estimates():
-                message += f"; no estimates for {listed(empty)}"
+            if without_estimates := self.document.without_estimates():
+                message += f"; no estimates for {listed(without_estimates)}"
             self._connections.handle(m.Concluded(True, RunReason.ANALYSES_COMPLETE, message))
 
     async def _analyse(self, position: int, entry: AnalysisSpec) -> None:
         """Compute the result of one analysis, and store it."""
         census = await self._take_census()
         knows_rules = CensusOf.knows_rules(census, len(self.rounds.sums[_CENSUS].contributors))
-        began = monotonic()
+        began_at = monotonic()
         min_sites = (self._plan().min_contributors or 1) if knows_rules else None
         study = list(self._entries.values())
         course = await asyncio.to_thread(
@@ -147,17 +149,17 @@ class Analyses(SumsHost[Asked]):
         result = self._with_sites(entry, result, await self._take_census())
         result = self._with_shared_problems(result)
 
-        text = self._stored_result(entry, result)
-        await self._committed.in_store(partial(self._stored.write, position, entry.name, result=text))
+        result_json = self._result_json(entry, result)
+        await self._committed.in_store(partial(self._stored.write, position, entry.name, result=result_json))
         self.document = AnalysesDocument({**self.document.root, entry.name: result})
-        seconds = monotonic() - began
+        seconds = monotonic() - began_at
         self._log.info("analysis %s has its result after %s in %.2f s", entry.name, plural(steps, "step"), seconds)
 
     async def _take_steps(self, position: int, entry: AnalysisSpec, course: Course) -> tuple[AnalysisResult, int]:
         """Ask the questions of an analysis, from the stored one on. Returns the result and the number of steps."""
         write = partial(self._stored.write, position, entry.name)
-        stored = await self._committed.in_store(lambda: self._stored.question(entry.name))
-        step = Step.model_validate_json(stored) if stored else await self._first_step(course)
+        stored_question = await self._committed.in_store(lambda: self._stored.question(entry.name))
+        step = Step.model_validate_json(stored_question) if stored_question else await self._first_step(course)
         while True:
             storing = asyncio.create_task(self._committed.in_store(partial(write, question=step.to_json())))
             try:
@@ -176,19 +178,27 @@ class Analyses(SumsHost[Asked]):
 
     def _with_shared_problems(self, result: AnalysisResult) -> AnalysisResult:
         """Return the result with the federation's warnings that concern all results."""
-        warnings = {each.reason: each.message for each in self._committed.warnings if each.reason in _OF_ALL_RESULTS}
-        shared = [Problem(reason=ProblemReason(reason), message=message) for reason, message in warnings.items()]
-        return result.model_copy(update={"problems": [*shared, *result.problems]})
+        messages_by_reason = {
+            warning.reason: warning.message for warning in self._committed.warnings if warning.reason in _OF_ALL_RESULTS
+        }
+        shared_problems = [
+            Problem(reason=ProblemReason(reason), message=message) for reason, message in messages_by_reason.items()
+        ]
+        return result.model_copy(update={"problems": [*shared_problems, *result.problems]})
 
     async def _first_step(self, course: Course) -> Step:
+        """Wait until the contributors of the census are connected, and return the first step of an analysis."""
         # A restarted controller knows the capabilities of a learner only after it has joined again.
         contributors = await self.rounds.wait_for_contributors(_CENSUS)
-        pools_curves = all(self._connections.registry.learners[each].pooled_curves for each in contributors)
+        pools_curves = all(self._connections.registry.learners[learner].pooled_curves for learner in contributors)
         return await asyncio.to_thread(course.first, self.document.root, pools_curves=pools_curves)
 
-    def _stored_result(self, entry: AnalysisSpec, result: AnalysisResult) -> str:
-        """Return a result as JSON, with what it hides and later analyses need after a restart: coefficients for
-        weights, or a curve."""
+    def _result_json(self, entry: AnalysisSpec, result: AnalysisResult) -> str:
+        """Return a result as JSON, for the store.
+
+        The JSON of a result normally omits its predictor and its pooled survival curve. They are added here if another
+        analysis needs them, so that they survive a restart.
+        """
         text = result.model_dump_json(by_alias=True)
         study = list(self._entries.values())
 
@@ -228,24 +238,25 @@ class Analyses(SumsHost[Asked]):
         self._step = step
         contributors = self.rounds.sums[_CENSUS].contributors
 
-        if (minimum := self._plan().min_contributors) is not None:
+        if (min_contributors := self._plan().min_contributors) is not None:
             entry = self._entries[step.analysis]
             # An aggregator's parent counts the whole group as one site.
-            judged = entry.entrypoint is None and MIN_SITES in step.arrays and not self._plan().on_request
-            least = self._census.contributors(census, entry, minimum, judged=judged)
-            step = step.model_copy(update={"contributors": least or len(contributors)})
+            is_judged = entry.entrypoint is None and MIN_SITES in step.arrays and not self._plan().on_request
+            least_contributors = self._census.contributors(census, entry, min_contributors, judged=is_judged)
+            step = step.model_copy(update={"contributors": least_contributors or len(contributors)})
 
-        text = step.to_json()
+        question = step.to_json()
         try:
-            total = await self.rounds.total(text, step.shape, Quorum(contributors, len(contributors)))
+            total = await self.rounds.total(question, step.shape, Quorum(contributors, len(contributors)))
         finally:
-            self.rounds.sums.pop(text, None)
+            self.rounds.sums.pop(question, None)
         if Sizes.of(total).rows != Sizes.of(census).rows:
             raise SumError("a site's table has changed since the analyses began; create another federation")
         return total
 
     @property
-    def _missing(self) -> Set[str]:
+    def _missing_contributors(self) -> Set[str]:
+        """The contributors of the census that are not connected now."""
         return self.rounds.sums[_CENSUS].contributors - self.rounds.present
 
     async def _save(self, question: str, stored: StoredSum) -> None:
@@ -259,9 +270,9 @@ class Analyses(SumsHost[Asked]):
     def _withdraw_earlier_warnings(self) -> None:
         """Withdraw the warnings about earlier results. After a change of the spec, all results are computed again, and
         must not repeat what applied to the old ones."""
-        for each in self._committed.warnings:
-            if each.reason in (*_OF_ALL_RESULTS, WarningReason.ANALYSIS_PROBLEM):
-                self._committed.warnings.withdraw(each.reason, each.learner)
+        for warning in self._committed.warnings:
+            if warning.reason in (*_OF_ALL_RESULTS, WarningReason.ANALYSIS_PROBLEM):
+                self._committed.warnings.withdraw(warning.reason, warning.learner)
 
     def _warn_of_repeated_rows(self) -> None:
         if self._sharing and not self._plan().on_request:

@@ -29,26 +29,30 @@ class PrivateStatistics:
         StateError."""
         table = self.spec.derived_table
         privacy = self.spec.differential_privacy
-        plan = self._plan()
+        plan = self._training_plan()
         assert table is not None
         assert privacy is not None
+
         try:
             noise = statistics_noise(float(privacy.epsilon), float(privacy.delta))
         except BudgetSpentError:
             raise SumError("no amount of noise keeps them within the privacy budget; raise epsilon or delta") from None
         await self.account.charge_statistics()
+
+        # The first question is for the means, and the second for the deviations from them.
         means = NoisyMeans.of(table, await total(PrivateMeans(plan=plan)), noise)
         document = means.document(await total(means.deviations(plan)), privacy.unit)
-        names = [f"'{column.name}'" for column in document.columns if column.too_few_rows]
-        if names:
+
+        noisy_columns = [f"'{column.name}'" for column in document.columns if column.too_few_rows]
+        if noisy_columns:
             self.committed.warnings.add(
                 WarningReason.STATISTICS_TOO_NOISY,
                 "the noise is larger than the spread of these columns, so their scale is only an upper bound: "
-                f"{listed(names)}; narrower bounds, fewer columns or more rows help",
+                f"{listed(noisy_columns)}; narrower bounds, fewer columns or more rows help",
             )
         return document
 
-    def _plan(self) -> TrainingPlan:
+    def _training_plan(self) -> TrainingPlan:
         training = self.spec.training
         store = self.committed.store
         return TrainingPlan(

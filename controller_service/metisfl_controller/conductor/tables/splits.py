@@ -36,7 +36,10 @@ class Splits:
             self._committed.warnings.add(WarningReason.SPLIT_BY_POSITION, message)
 
     def joined(self, learner: Learner) -> None:
-        """Record the split of a learner of an earlier release, which keeps it when it is upgraded."""
+        """Record and warn that a joining learner of an earlier release splits its rows by position.
+
+        The learner keeps that split even after it has been upgraded.
+        """
         if learner.stable_split or {EVERYONE, learner.id} & self._by_position:
             return
         self._by_position.add(learner.id)
@@ -45,4 +48,5 @@ class Splits:
         self._background.start(self._committed.in_store(lambda: self._committed.store.splits.add(learner.id)))
 
     def is_stable(self, learner: Learner) -> bool:
+        """Return whether a learner splits its table by the content of the rows, and not by their position."""
         return not {EVERYONE, learner.id} & self._by_position

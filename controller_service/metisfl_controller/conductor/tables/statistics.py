@@ -92,11 +92,16 @@ class Statistics(SumsHost[Question]):
     async def start(self) -> None:
         """Load the statistics of an earlier controller, or begin to collect them. Raises StateError."""
         await self.splits.start(self.table.person)
-        stored = await self._committed.in_store(lambda: self._stored.statistics(self._declaration))
+        stored_json = await self._committed.in_store(lambda: self._stored.statistics(self._declaration))
         self.rounds.sums = await self._committed.in_store(lambda: self._stored.sums(self._declaration))
         if _UPGRADED in self.rounds.sums:
             self._upgraded.sums = {Presence().to_json(): self.rounds.sums.pop(_UPGRADED)}
-        self._use(StatisticsDocument.model_validate_json(stored) if stored and self.table.has_statistics else None)
+
+        document = None
+        if stored_json and self.table.has_statistics:
+            document = StatisticsDocument.model_validate_json(stored_json)
+        self._use(document)
+
         if self.pending:
             self._begin(self._collect)
         else:
@@ -149,7 +154,8 @@ class Statistics(SumsHost[Question]):
         if self.table.person is None or min_count == 1:
             return min_count
         total = await self._total(RowsOfPersons())
-        if total.wide[0] != rows:
+        counted_rows = total.wide[0]
+        if counted_rows != rows:
             self._committed.warnings.add(
                 WarningReason.PERSONS_NOT_COUNTED,
                 "a learner has release 0.3.0 or was lost, and has not said how many rows its persons have, so a count, "
@@ -175,15 +181,15 @@ class Statistics(SumsHost[Question]):
             )
             return {}
         question = ValuePresence()
-        if few := question.of_few_sites(self.table, await self._total(question), minimum):
+        if rare_values := question.of_few_sites(self.table, await self._total(question), minimum):
             self._committed.warnings.add(
                 WarningReason.VALUES_MERGED,
                 f"fewer than minContributors ({minimum}) sites have some values of "
-                f"{listed([repr(name) for name in few])}, so the statistics merge these with others, or have only "
-                "the magnitude of a numeric column, which also makes its scaling for training coarse; these sites "
+                f"{listed([repr(name) for name in rare_values])}, so the statistics merge these with others, or have "
+                "only the magnitude of a numeric column, which also makes its scaling for training coarse; these sites "
                 "can consent with showOwnSums in their policies",
             )
-        return few
+        return rare_values
 
     def _all_have_reported_presence(self) -> bool:
         """Return whether the total of `Presence` is stored, and counts each of its contributors."""
@@ -192,7 +198,8 @@ class Statistics(SumsHost[Question]):
         if stored is None or not stored.total:
             return False
         total = Summands.from_bytes(stored.total, presence.shape(self.table))
-        return bool(total.wide[0] == len(stored.contributors))
+        counted_learners = total.wide[0]
+        return bool(counted_learners == len(stored.contributors))
 
     async def _total(self, question: Question) -> Summands:
         """Return the sum of the learners' answers. With masks, columns that too few learners have are left out. Raises
@@ -205,8 +212,9 @@ class Statistics(SumsHost[Question]):
                 return Summands.zeros(question.shape(self.table))  # The quantiles remain estimates.
 
         reason = WarningReason.STATISTICS_INCOMPLETE
-        if (what := _CONTENTS.get(question.kind)) and self._committed.warnings.get(reason, "") is None:
-            self._warn_of_absent(reason, what, self.rounds.sums[question.to_json()].contributors)
+        content_in_words = _CONTENTS.get(question.kind)
+        if content_in_words and self._committed.warnings.get(reason, "") is None:
+            self._warn_of_absent(reason, content_in_words, self.rounds.sums[question.to_json()].contributors)
         await self._committed.save_warnings()
         return total
 
@@ -233,18 +241,18 @@ class Statistics(SumsHost[Question]):
     async def _presence(self, minimum: int) -> tuple[dict[str, int], Set[str]] | None:
         """Return how many learners have each column, and which learners were counted, or None if that is unknown."""
         question = Presence()
-        text = question.to_json()
+        question_json = question.to_json()
         with suppress(UnknownQuestionError):
-            if not self.rounds.sums or text in self.rounds.sums:
+            if not self.rounds.sums or question_json in self.rounds.sums:
                 total = await self._sum(question)
-                return question.totals(self.table, total), self.rounds.sums[text].contributors
+                return question.totals(self.table, total), self.rounds.sums[question_json].contributors
 
         # Learners of release 0.2 cannot tell, but there may be enough others. The count must not change between sums.
         if not self.rounds.sums and len(self._upgraded.present) >= minimum:
             with suppress(SumError, TimeoutError):
                 async with asyncio.timeout(self._plan().round_deadline):
-                    await self._upgraded.total(text, question.shape(self.table))
-        stored = self._upgraded.sums.get(text)
+                    await self._upgraded.total(question_json, question.shape(self.table))
+        stored = self._upgraded.sums.get(question_json)
         if stored is None or stored.total is None:
             return None
 
@@ -256,10 +264,12 @@ class Statistics(SumsHost[Question]):
         return learners_per_column, stored.contributors
 
     def _plan_of_upgraded(self) -> Plan:
+        """Return the plan for the sum among upgraded learners, which begins as soon as `min_contributors` are there."""
         plan = self._plan()
         return replace(plan, min_learners=plan.min_contributors or 0, gather_grace=0.0, starts_with_all_sites=False)
 
     def _is_upgraded(self, learner: str) -> bool:
+        """Return whether a learner's release has the capability COLUMN_SUMS."""
         return self._connections.registry.learners[learner].column_sums
 
     async def _sum(self, question: Question, quorum: Quorum = NO_QUORUM) -> Summands:
@@ -270,11 +280,11 @@ class Statistics(SumsHost[Question]):
                 return self._connections.registry.learners[learner].rows_of_persons
             return question.kind in _CONTENTS or self._is_upgraded(learner)
 
-        text = question.to_json()
-        is_new = text not in self.rounds.sums
-        total = await self.rounds.total(text, question.shape(self.table), quorum, knows)
+        question_json = question.to_json()
+        is_new = question_json not in self.rounds.sums
+        total = await self.rounds.total(question_json, question.shape(self.table), quorum, knows)
         if is_new:
-            contributors = self.rounds.sums[text].contributors
+            contributors = self.rounds.sums[question_json].contributors
             self._log.info("query for %s answered by %s", question.kind, plural(len(contributors), "learner"))
         return total
 
@@ -291,30 +301,34 @@ class Statistics(SumsHost[Question]):
             except ValueError as error:
                 self._fail(error)
                 return
+
+        # The sums that an aggregator has requested are no longer needed.
         while self._requested:
-            _, requested = self._requested.popitem()
-            requested.cancel()
+            _, pending_request = self._requested.popitem()
+            pending_request.cancel()
 
         self._warn_of_left_out(document)
         await self._committed.save_warnings()
         await self._committed.in_store(lambda: self._stored.commit(self._declaration, document.to_json()))
 
-        replaces = self.document is not None
+        replaces_earlier_statistics = self.document is not None
         self._use(document)
         self.rounds.sums = {}
         self._upgraded.sums = {}
         self._log.info("statistics are known", extra={"learners": document.learners, "rows": document.rows})
-        if replaces:
+        if replaces_earlier_statistics:
             self._connections.renew_all("the statistics have changed")
         self._conclude()
 
     def _use(self, document: StatisticsDocument | None) -> None:
+        """Make these the current statistics, and derive the table's preparation if the federation trains."""
         self.document = document
         self._json = "" if document is None else document.to_json()
         if not self.pending and self.table.statistics is not StatisticsMode.ONLY:
             self._committed.store.preparation = Preparation.of(self.table, document).to_json()
 
     def _conclude(self) -> None:
+        """End a federation that only collects statistics. In any other, end the learners' Sums calls."""
         if self.table.statistics is StatisticsMode.ONLY:
             assert self.document is not None
             message = (
@@ -325,8 +339,9 @@ class Statistics(SumsHost[Question]):
             self._end_calls()
 
     def _warn_of_left_out(self, document: StatisticsDocument) -> None:
-        names = [f"'{column.name}'" for column in document.columns if column.learners < document.learners]
-        if names and not self._plan().on_request:
+        """Warn of the columns whose statistics do not include all learners."""
+        incomplete_columns = [f"'{column.name}'" for column in document.columns if column.learners < document.learners]
+        if incomplete_columns and not self._plan().on_request:
             minimum = self._plan().min_contributors
             rule = (
                 f"; a column has no statistics unless minContributors ({minimum}) learners have it" if minimum else ""
@@ -334,7 +349,7 @@ class Statistics(SumsHost[Question]):
             self._committed.warnings.add(
                 WarningReason.VALUES_WITHHELD,
                 f"some learners have fewer than table.minCount ({self.table.min_count}) values in a column, and are "
-                f"not in its statistics: {listed(names)}{rule}",
+                f"not in its statistics: {listed(incomplete_columns)}{rule}",
             )
 
     async def _save(self, question: str, stored: StoredSum) -> None:

@@ -24,13 +24,13 @@ class FoldOrder(ABC):
     """The verified uploads of one round that have not been folded yet."""
 
     def __init__(self) -> None:
-        self._held: dict[TaskId, Fold] = {}
+        self._waiting_folds: dict[TaskId, Fold] = {}
 
     def arrived(self, fold: Fold) -> None:
-        self._held[fold.task] = fold
+        self._waiting_folds[fold.task] = fold
 
     def holds(self, fold: Fold) -> bool:
-        return fold.task in self._held
+        return fold.task in self._waiting_folds
 
     @abstractmethod
     def next(self) -> Fold | None:
@@ -38,11 +38,11 @@ class FoldOrder(ABC):
 
     def rest(self) -> list[Fold]:
         """Remove and return all remaining uploads when the round closes, in the order of the learners."""
-        learners = by_number({task.learner for task in self._held})
+        learners = by_number({task.learner for task in self._waiting_folds})
         ranks = {learner: rank for rank, learner in enumerate(learners)}
-        left = sorted(self._held.values(), key=lambda fold: ranks[fold.task.learner])
-        self._held.clear()
-        return left
+        remaining_folds = sorted(self._waiting_folds.values(), key=lambda fold: ranks[fold.task.learner])
+        self._waiting_folds.clear()
+        return remaining_folds
 
     def reset(self) -> list[Fold]:
         """Begin a round. Returns uploads that are left from an abandoned round."""
@@ -53,7 +53,10 @@ class ArrivalOrder(FoldOrder):
     """Uploads are folded on arrival."""
 
     def next(self) -> Fold | None:
-        return self._held.pop(next(iter(self._held))) if self._held else None
+        if not self._waiting_folds:
+            return None
+        oldest_task = next(iter(self._waiting_folds))
+        return self._waiting_folds.pop(oldest_task)
 
 
 class AtRoundEnd(FoldOrder):
@@ -74,7 +77,7 @@ class LearnerOrder(FoldOrder):
         super().__init__()
         self._participants = participants
         self._task_of: dict[str, TaskId] = {}
-        self._done: set[str] = set()
+        self._folded_learners: set[str] = set()
         self._learners: list[str] = []
         self._position = 0
 
@@ -83,33 +86,34 @@ class LearnerOrder(FoldOrder):
         self._task_of[fold.task.learner] = fold.task
 
     def next(self) -> Fold | None:
-        learner = self._awaited()
+        learner = self._next_learner()
         if learner is None or learner not in self._task_of:
             return None
-        self._done.add(learner)
-        return self._held.pop(self._task_of.pop(learner))
+        self._folded_learners.add(learner)
+        return self._waiting_folds.pop(self._task_of.pop(learner))
 
     def rest(self) -> list[Fold]:
         self._task_of.clear()
         return super().rest()
 
     def reset(self) -> list[Fold]:
-        self._done.clear()
+        self._folded_learners.clear()
         self._learners = []
         self._position = 0
         return super().reset()
 
-    def _awaited(self) -> str | None:
+    def _next_learner(self) -> str | None:
         """Return the first learner whose update may still come and has not been folded."""
         participants = self._participants()
         if len(participants) != len(self._learners):
             self._learners = by_number(participants)
             self._position = 0
+
         while self._position < len(self._learners):
             learner = self._learners[self._position]
             if learner not in participants:
                 return None  # The round has begun again with other learners, and `reset` is about to follow.
-            if learner not in self._done and participants[learner].standing not in _WITHOUT_UPDATE:
+            if learner not in self._folded_learners and participants[learner].standing not in _WITHOUT_UPDATE:
                 return learner
             self._position += 1
         return None

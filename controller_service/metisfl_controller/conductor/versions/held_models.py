@@ -70,22 +70,25 @@ class HeldModels:
         if previous is not None:
             advanced = await asyncio.to_thread(_advance, differences.model, model, previous.model, self._allocate)
             if advanced is not None:
-                content, held, checksum = advanced
+                encoded_difference, held_model, checksum = advanced
                 step = pb.HeldStep(before=previous.whole.step.after, after=checksum)
-                difference = HeldDownload(version, step, differences, (content, *control), self._packer)
-                return Held(held, self._whole(version, checksum, sections, held, *control), difference)
+                difference = HeldDownload(version, step, differences, (encoded_difference, *control), self._packer)
+                return Held(
+                    held_model, self._whole_download(version, checksum, sections, held_model, *control), difference
+                )
 
         # There is no usable difference, so learners hold the version as it is.
         checksum = await asyncio.to_thread(_checksum, sections.model.layout, model)
-        return Held(model, self._whole(version, checksum, sections, model, *control), None)
+        return Held(model, self._whole_download(version, checksum, sections, model, *control), None)
 
     def add(self, held: Held) -> None:
         """Serve the result of `following`, whose version has been committed."""
         self._newest = held
         self._wholes[held.whole.version] = held.whole
+
         # Earlier differences are kept while they arrive sooner than the whole model, so they also take less memory.
-        room = 0 if held.difference is None else held.whole.nbytes - _cost(held.difference)
-        while self._differences and sum(map(_cost, self._differences)) > room:
+        spare_bytes = 0 if held.difference is None else held.whole.nbytes - _cost_in_bytes(held.difference)
+        while self._differences and sum(map(_cost_in_bytes, self._differences)) > spare_bytes:
             self._differences.pop(0).retire()
         if held.difference is not None:
             self._differences.append(held.difference)
@@ -124,11 +127,12 @@ class HeldModels:
                 return difference
         return whole
 
-    def _whole(self, version: int, checksum: bytes, sections: Sections, *contents: Buffer) -> HeldDownload:
+    def _whole_download(self, version: int, checksum: bytes, sections: Sections, *contents: Buffer) -> HeldDownload:
         return HeldDownload(version, pb.HeldStep(after=checksum), sections, contents, self._packer)
 
 
-def _cost(difference: HeldDownload) -> int:
+def _cost_in_bytes(difference: HeldDownload) -> int:
+    """Return the size of a difference plus the bytes that could be received during its round trip."""
     return difference.nbytes + _ROUND_TRIP_BYTES
 
 
@@ -144,22 +148,22 @@ def _advance(
     after = allocate(encoding.layout.nbytes)
     checksum = Checksum()
     for encoded in encoding.segments:
-        new = encoded.segment.of(model)
-        old = encoded.segment.of(before)
-        out = encoded.segment.of(after)
+        new_values = encoded.segment.of(model)
+        held_before = encoded.segment.of(before)
+        held_after = encoded.segment.of(after)
         section = content[encoded.offset : encoded.offset + encoded.nbytes]
-        for start, stop in tiles(out.size, read=[new, old], written=[out, section]):
+        for start, stop in tiles(held_after.size, read=[new_values, held_before], written=[held_after, section]):
             if encoded.form is Form.INT4:
-                change = narrowing.Floats(new[start:stop], old[start:stop])
+                change = narrowing.Floats(new_values[start:stop], held_before[start:stop])
                 narrowing.to_int4(change, *planes_of(encoded, content, start, stop))
             else:
-                encoded.raw(content)[start:stop] = new[start:stop]
+                encoded.raw(content)[start:stop] = new_values[start:stop]
 
             # Apply what was encoded, so that the result is exactly the model that learners will hold.
             add_range(encoded, content, before, after, start, stop)
-            if encoded.differs and narrowing.first_not_finite(out[start:stop]) is not None:
+            if encoded.differs and narrowing.first_not_finite(held_after[start:stop]) is not None:
                 return None
-            checksum.add(out[start:stop])
+            checksum.add(held_after[start:stop])
     return content, after, checksum.value
 
 

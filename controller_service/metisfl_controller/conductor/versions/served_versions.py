@@ -27,8 +27,8 @@ def travelling_models(transport: Transport, protocol: ProtocolSpec) -> int:
     With codec Int4, each version also has a held model. One more is needed while the next held model is computed, and
     up to one more for the differences.
     """
-    versions = IN_MEMORY if protocol.outlives_versions else 1
-    return 2 * versions + 2 if transport.holds else versions
+    versions_in_memory = IN_MEMORY if protocol.outlives_versions else 1
+    return 2 * versions_in_memory + 2 if transport.holds else versions_in_memory
 
 
 @dataclass(eq=False)
@@ -52,9 +52,13 @@ class ServedVersions:
         self._in_memory[model.version] = model
 
     def keep(self, versions: Set[int]) -> None:
-        """Free the versions that are not among these, which are in use. The newest is always among them."""
+        """Free all versions except `versions`, which are in use and always include the newest one.
+
+        Even of these, only the newest IN_MEMORY stay in memory.
+        """
         in_use = [version for version in self._in_memory if version in versions]
-        for version in self._in_memory.keys() - set(in_use[-IN_MEMORY:]):
+        newest_in_use = set(in_use[-IN_MEMORY:])
+        for version in self._in_memory.keys() - newest_in_use:
             self._in_memory.pop(version).retire()
         for version in self._on_disk.keys() - versions:
             del self._on_disk[version]
@@ -65,6 +69,8 @@ class ServedVersions:
         """Return a version, or None if it is not stored. Raises what `read_back` raises."""
         if version in self._in_memory:
             return self._in_memory[version]
+
+        # All callers share one read of the file. A read that fails or finds nothing is tried again by the next call.
         if version not in self._on_disk:
             self._on_disk[version] = asyncio.ensure_future(self.read_back(version))
         reading = self._on_disk[version]

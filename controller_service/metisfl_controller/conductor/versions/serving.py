@@ -91,7 +91,10 @@ class Serving:
         return Encoded(model, travelling, held)
 
     def begin(self, stored: StoredVersion, version: Encoded, *, keep_base: bool) -> None:
-        """Serve the version from now on. `keep_base`: keep the base even if learners upload whole models."""
+        """Serve a committed version as the newest one.
+
+        Its model becomes the `base` if learners upload differences, or if `keep_base` is set.
+        """
         if keep_base or self.committed.transport.updates:
             self.base = version.model
         self.committed.latest = stored
@@ -100,7 +103,7 @@ class Serving:
             self.served.held.add(version.held)
 
     def keep(self, versions: Set[int]) -> None:
-        """Stop serving the versions that are not among these, which are in use."""
+        """Stop serving all versions except `versions`, which are still in use."""
         self.served.keep(versions)
         self.unrounded.keep(versions)
 
@@ -132,8 +135,8 @@ class Serving:
         latest = self.committed.latest
         base = self.base if latest is not None and latest.version == version else None
         with disk_errors(self.committed.store.directory, DiskFailedError):
-            stored = await self.committed.read_mapped(version)
-        model = base if stored is None else stored
+            mapped_model = await self.committed.read_mapped(version)
+        model = base if mapped_model is None else mapped_model
         if model is None:
             return None
         sections = self.committed.download_of(version).unrounded()
@@ -151,6 +154,7 @@ class Serving:
 
 
 def _differ(one: Buffer, other: Buffer) -> bool:
+    """Return whether two buffers differ, comparing them piece by piece up to the first difference."""
     pieces = tiles(min(one.size, other.size), read=[one, other], tile=_COMPARED_BYTES)
     return any(not np.array_equal(one[start:stop], other[start:stop]) for start, stop in pieces)
 

@@ -26,39 +26,39 @@ class UpdateWriter:
         self._updates = updates
         self._log = log
         self._waiting: deque[Upload] = deque()
-        self._working: asyncio.Task[None] | None = None
+        self._writing_task: asyncio.Task[None] | None = None
         self._thread = ThreadPoolExecutor(1, thread_name_prefix="lineage")
 
     def take(self, upload: Upload) -> None:
         """Store an update that is no longer in use, then free its slot."""
         if len(self._waiting) >= MAX_WAITING:
             self._log.warning(
-                "an update was not kept: %d are already waiting to be written", MAX_WAITING, extra=_of(upload)
+                "an update was not kept: %d are already waiting to be written", MAX_WAITING, extra=_log_fields(upload)
             )
             upload.slot.leave()
             return
         upload.slot.set_use(Use.PARKED)
         self._waiting.append(upload)
-        if self._working is None or self._working.done():
-            self._working = asyncio.ensure_future(self._work())
+        if self._writing_task is None or self._writing_task.done():
+            self._writing_task = asyncio.ensure_future(self._write_waiting())
 
     async def kept(self) -> list[KeptUpdate]:
         return await asyncio.get_running_loop().run_in_executor(self._thread, self._updates.updates)
 
     async def close(self, seconds: float) -> None:
         """Write the remaining updates, but not for longer than `seconds`."""
-        if self._working is not None:
-            await asyncio.wait({self._working}, timeout=seconds)
-            self._working.cancel()
+        if self._writing_task is not None:
+            await asyncio.wait({self._writing_task}, timeout=seconds)
+            self._writing_task.cancel()
         self._thread.shutdown()
 
-    async def _work(self) -> None:
+    async def _write_waiting(self) -> None:
         while self._waiting:
             upload = self._waiting.popleft()
             try:
                 await self._write(upload)
             except (OSError, MemoryError, ValueError) as error:
-                self._log.warning("an update was not kept: %s", error, extra=_of(upload))
+                self._log.warning("an update was not kept: %s", error, extra=_log_fields(upload))
             finally:
                 upload.slot.leave()
 
@@ -73,5 +73,5 @@ class UpdateWriter:
         )
 
 
-def _of(upload: Upload) -> dict[str, object]:
+def _log_fields(upload: Upload) -> dict[str, object]:
     return {"learner": upload.task.learner, "version": upload.task.base_version}

@@ -135,12 +135,13 @@ class UploadValidator:
 
 
 def _training_report(sent: pb.TrainingReport) -> TrainingReport:
+    """Convert a learner's training report from its message of the wire protocol."""
     metrics = [*sent.metrics, *sent.metrics_for_means]
     return TrainingReport(
-        sent.examples,
-        sent.batches,
-        sent.seconds,
-        {metric.name: metric.value for metric in sent.metrics},
+        examples=sent.examples,
+        batches=sent.batches,
+        seconds=sent.seconds,
+        metrics={metric.name: metric.value for metric in sent.metrics},
         metrics_for_means={metric.name: metric.value for metric in sent.metrics_for_means},
         metric_examples={metric.name: metric.examples for metric in metrics if 0 < metric.examples < sent.examples},
         used_examples=min(sent.used_examples, sent.examples),

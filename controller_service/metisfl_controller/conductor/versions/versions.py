@@ -87,21 +87,23 @@ class Versions:
         committed = self.committed
         try:
             committed.take_layout(layout, unsent)
-            model, unsent, skipped, names = await committed.in_store(
+            model, unsent, skipped_tensors, file_input_names = await committed.in_store(
                 lambda: read_given_model(file, layout, unsent, ties, committed.allocate, committed.store.frozen)
             )
 
-            if differences := names.difference(committed.input_names):
+            if differences := file_input_names.difference(committed.input_names):
                 raise ValueError(f"the learners have other input names than the file: {'; '.join(differences)}")
-            committed.input_names = names.extended_by(committed.input_names)
+            committed.input_names = file_input_names.extended_by(committed.input_names)
 
             file_preparation = preparation_in(read_header(file).metadata or {})
             if file_preparation and committed.store.preparation:
                 change = change_of(file_preparation, committed.store.preparation)
                 if change:
                     committed.warnings.add(WarningReason.SCALING_CHANGED, f"spec.initialModel {change}")
-            if skipped:
-                committed.warnings.add(WarningReason.TENSORS_SKIPPED, f"skipped in spec.initialModel: {skipped}")
+            if skipped_tensors:
+                committed.warnings.add(
+                    WarningReason.TENSORS_SKIPPED, f"skipped in spec.initialModel: {skipped_tensors}"
+                )
 
             # Reading the file may have changed what is known about the unsent tensors.
             committed.take_layout(layout, unsent)
@@ -176,6 +178,7 @@ class Versions:
         self.log.info("resumed at model version %d", stored.version)
 
     async def _make_rule(self) -> Rule:
+        """Create and keep the aggregation rule and its fold order, and return the rule."""
         assert self.committed.layout is not None
         encoding = self.committed.transport.upload(self.committed.layout)
         # In the engine's thread, because the rule's memory may be in files on a slow file system.
@@ -192,6 +195,7 @@ class Versions:
         self._task_weights = {}
         self._bytes_at_begin = (self.metrics.bytes_sent, self.metrics.bytes_received)
         self.log.info("round begins", extra={"round": number})
+
         async with self._turn:
             beginning = self.engine.begin(self._rule, self.serving.base)
         await self.committed.in_store(lambda: self.committed.store.record_start(started_at))
@@ -204,22 +208,22 @@ class Versions:
         if self.committed.weights.weighing.is_asynchronous:
             self._task_weights[str(fold.task)] = TaskWeight(fold.weight, fold.scale)
 
-        folds = []
+        running_folds = []
         async with self._turn:
-            while following := self._order.next():
-                folds.append(await self._queue(following))
+            while next_fold := self._order.next():
+                running_folds.append(await self._queue(next_fold))
         if self._order.holds(fold):
             self.uploads.of(fold.task).slot.set_use(Use.PARKED)
-        await asyncio.gather(*folds)
+        await asyncio.gather(*running_folds)
 
     async def _queue(self, fold: m.Fold) -> asyncio.Future[None]:
         """Pass an upload to the engine. The returned future is done when it has been added and its slot is free."""
         upload = self.uploads.of(fold.task)
         folded = self.engine.fold(await self._staged(fold))
-        folded.add_done_callback(lambda _: self._used(upload))
+        folded.add_done_callback(lambda _: self._release_upload(upload))
         return folded
 
-    def _used(self, upload: Upload) -> None:
+    def _release_upload(self, upload: Upload) -> None:
         """Free the slot of an upload that has been added to the sums, or pass it on to be stored."""
         if self.update_writer is None:
             self.uploads.drop(upload)
@@ -236,14 +240,14 @@ class Versions:
         await slot.settled()
         report = self.accepted.get(fold.task) or TrainingReport()
         return Staged(
-            slot.buffer,
-            fold.weight,
-            fold.task.learner,
-            fold.steps,
-            fold.scale,
-            self._round,
-            report.examples,
-            report.metrics,
+            content=slot.buffer,
+            weight=fold.weight,
+            learner=fold.task.learner,
+            steps=fold.steps,
+            scale=fold.scale,
+            round=self._round,
+            examples=report.examples,
+            metrics=report.metrics,
         )
 
     def abandon(self) -> None:
@@ -259,13 +263,13 @@ class Versions:
         """
         assert self._order is not None
         async with self._turn:
-            rest = self._order.rest()
-            finishing = self.engine.finish([await self._staged(fold) for fold in rest])
+            remaining_folds = self._order.rest()
+            finishing = self.engine.finish([await self._staged(fold) for fold in remaining_folds])
         try:
             return await finishing
         finally:
-            for fold in rest:
-                self._used(self.uploads.of(fold.task))
+            for fold in remaining_folds:
+                self._release_upload(self.uploads.of(fold.task))
 
     async def in_turn(self, call: Callable[[], None]) -> None:
         """Run `call` in the engine's thread, between the folds that were commanded before and after this."""
@@ -285,12 +289,16 @@ class Versions:
     async def commit(
         self, command: m.CommitRound, keep: Set[int], closed_at: float
     ) -> m.Committed | m.AggregationFailed:
-        """Create the model, and commit it as the newest version. `keep`: earlier versions whose files are still
-        needed. `closed_at`: when the round stopped waiting for learners."""
+        """Compute the round's model, commit it as the newest version, and serve it.
+
+        `keep` are the earlier versions whose files are still needed. `closed_at` is the time at which the round stopped
+        waiting for learners.
+        """
         assert self.committed.layout is not None
         assert self._rule is not None
         layout = self.committed.layout
         rule = self._rule
+
         try:
             model = await self._finish()
         except ValueError as error:
@@ -318,8 +326,10 @@ class Versions:
         if self.metrics.secret_rounds:
             stored = replace(stored, created_at=self._federation_started_at)
         await self.committed.commit_round(stored, record, state, keep)
+
         for task in command.tasks:
-            self.metrics.update_staleness.observe(command.number - 1 - task.base_version)
+            staleness = command.number - 1 - task.base_version
+            self.metrics.update_staleness.observe(staleness)
             del self.accepted[task]
         self.serving.begin(stored, version, keep_base=rule.needs_base)
         self._log_round(record)
@@ -328,7 +338,7 @@ class Versions:
     def _record_of(self, command: m.CommitRound, closed_at: float, aggregated_at: float) -> RoundRecord:
         """Return the record of a round that ends now, without what would reveal secret participants."""
         ended_at = self.clock()
-        sent, received = self._bytes_at_begin
+        sent_before, received_before = self._bytes_at_begin
         record = RoundRecord(
             number=command.number,
             version=command.number,
@@ -338,9 +348,9 @@ class Versions:
             train_seconds=closed_at - command.started_at,
             aggregate_seconds=aggregated_at - closed_at,
             commit_seconds=ended_at - aggregated_at,
-            bytes_received=self.metrics.bytes_received - received,
-            bytes_sent=self.metrics.bytes_sent - sent,
-            contributed=self._contributed(command.tasks),
+            bytes_received=self.metrics.bytes_received - received_before,
+            bytes_sent=self.metrics.bytes_sent - sent_before,
+            contributed=self._reports_by_learner(command.tasks),
             lost=command.lost,
             tasks=tuple(map(str, command.tasks)),
             merger=command.merger,
@@ -364,14 +374,14 @@ class Versions:
                 round=new.version,
             )
 
-    def _contributed(self, tasks: Iterable[TaskId]) -> dict[str, TrainingReport]:
+    def _reports_by_learner(self, tasks: Iterable[TaskId]) -> dict[str, TrainingReport]:
         """Return the training report of each learner. The reports of a learner with several tasks are combined."""
-        done: dict[str, TrainingReport] = {}
+        reports: dict[str, TrainingReport] = {}
         for task in tasks:
-            before = done.get(task.learner)
+            earlier_report = reports.get(task.learner)
             report = self.accepted[task]
-            done[task.learner] = report if before is None else before.combined_with(report)
-        return done
+            reports[task.learner] = report if earlier_report is None else earlier_report.combined_with(report)
+        return reports
 
     def _log_round(self, record: RoundRecord) -> None:
         seconds = record.ended_at - record.started_at

@@ -76,6 +76,7 @@ class Account:
     """The learners whose sites have left for good."""
 
     def example_share(self, learner: str) -> float | None:
+        """Return the learner's fraction of all examples, or None if either count is zero or unknown."""
         entry = self.entries[learner]
         return entry.examples / self.examples if entry.examples and self.examples else None
 
@@ -86,9 +87,10 @@ class Account:
             return ""
 
         names.sort(key=lambda name: self.entries[name].missing_examples, reverse=True)
-        missing = sum(entry.missing_examples for entry in self.entries.values())
-        whole = "training examples" if len(self.entries) == self.members else "known training examples"
-        part = f"{100 * missing / self.examples:.3g} % of the {whole} ({missing:,} of {self.examples:,})"
+        missing_examples = sum(entry.missing_examples for entry in self.entries.values())
+        total_in_words = "training examples" if len(self.entries) == self.members else "known training examples"
+        percent = 100 * missing_examples / self.examples
+        missing_in_words = f"{percent:.3g} % of the {total_in_words} ({missing_examples:,} of {self.examples:,})"
 
         if self.departed.issuperset(names):
             advice = "further rounds cannot include a site that has left, unless it joins again"
@@ -99,15 +101,15 @@ class Account:
 
         if self.keeps_earlier_updates:
             return (
-                f"the final version {self.version} was made with little or no recent training on {part}, which are at "
-                f"{listed(map(self._described, names), _NAMED_LEARNERS)}; {advice}"
+                f"the final version {self.version} was made with little or no recent training on {missing_in_words}, "
+                f"which are at {listed(map(self._describe_learner, names), _NAMED_LEARNERS)}; {advice}"
             )
         return (
-            f"the final version {self.version} was made without {part}, which are at {listed(names, _NAMED_LEARNERS)}; "
-            f"{advice}"
+            f"the final version {self.version} was made without {missing_in_words}, which are at "
+            f"{listed(names, _NAMED_LEARNERS)}; {advice}"
         )
 
-    def _described(self, learner: str) -> str:
+    def _describe_learner(self, learner: str) -> str:
         entry = self.entries[learner]
         if entry.last_version is None:
             return f"{learner} (in no version)"
@@ -135,21 +137,21 @@ def account_of(
     for name in names:
         member = members.get(name)
         contributor = weights.contributors.get(name)
-        used = contributor.examples if contributor else 0
+        used_examples = contributor.examples if contributor else 0
         is_left_out = population.is_known and plan.is_member(name) and turns.is_left_out(name, member, contributor)
-        examples = used or member.examples
+        examples = used_examples or member.examples
         if member.is_aggregator:
             # An aggregator reports the examples of those of its learners that have delivered.
             examples = max(member.examples, most_examples.get(name, 0))
 
-        missing = 0
+        missing_examples = 0
         if is_left_out:
-            missing = examples
+            missing_examples = examples
         elif contributor is not None:
-            missing = examples - used
+            missing_examples = examples - used_examples
         entries[name] = Entry(
             examples=examples,
-            missing_examples=missing,
+            missing_examples=missing_examples,
             weight_share=shares.get(name, 0.0) if weights.weighing.is_known else None,
             last_version=contributor.last_version if contributor else None,
         )
@@ -168,12 +170,12 @@ def account_of(
 def _number_of_members(plan: Plan, names: list[str]) -> int:
     """Count the known and the expected learners. An external group is expected to have one learner, and any other group
     all of its learners."""
-    known = Counter(group_of(name) for name in names)
+    count_by_group = Counter(group_of(name) for name in names)
     for group, size in (plan.group_sizes or {}).items():
-        expected = 1 if group in plan.external_groups else size
-        revoked = sum(group_of(name) == group for name in plan.revoked)
-        known[group] = max(known[group], expected - revoked)
-    return known.total()
+        expected_count = 1 if group in plan.external_groups else size
+        revoked_count = sum(group_of(name) == group for name in plan.revoked)
+        count_by_group[group] = max(count_by_group[group], expected_count - revoked_count)
+    return count_by_group.total()
 
 
 class _Turns:
@@ -186,14 +188,14 @@ class _Turns:
         self._version = weights.newest.version
         self._blend = weights.weighing.blend
         self._stays = population.stays
-        self._selects = plan.buffering is None and (not plan.selects_all or plan.over_select > 0)
+        self._selects_a_subset = plan.buffering is None and (not plan.selects_all or plan.over_select > 0)
         # Spare participants are meant to miss their round.
         self._missed = frozenset() if plan.over_select else frozenset(weights.newest.lost)
-        self._turn = 1
+        self._versions_per_turn = 1
         """The number of versions in which each learner would contribute once."""
-        if self._selects or plan.buffering is not None:
-            self._turn = math.ceil(learners / max(1, len(weights.newest.tasks)))
-        self._underweight = _underweight(weights, shares) if plan.buffering is not None else set()
+        if self._selects_a_subset or plan.buffering is not None:
+            self._versions_per_turn = math.ceil(learners / max(1, len(weights.newest.tasks)))
+        self._underweight_learners = _underweight_learners(weights, shares) if plan.buffering is not None else set()
 
     def is_left_out(self, name: str, member: Member, contributor: Contributor | None) -> bool:
         """Return whether a learner has missed its turn. `contributor` is None if it has never contributed.
@@ -201,27 +203,29 @@ class _Turns:
         A learner that was available, and that the selection has merely passed over, is not left out.
         """
         was_available = name not in self._missed and not (member.is_away and self._stays)
-        if self._selects and was_available:
+        if self._selects_a_subset and was_available:
             return False
         if contributor is None:
             return True
 
         silent_versions = self._version - contributor.last_version
         if self._blend is Blend.ROUND:
-            return name in self._missed or silent_versions >= self._turn
+            return name in self._missed or silent_versions >= self._versions_per_turn
 
         # Versions keep earlier updates, so a learner's silence is compared with its own pace.
         versions_per_update = contributor.last_version / contributor.versions
-        usual_turn = max(self._turn, versions_per_update)
-        return silent_versions > MISSED_TURNS * usual_turn or name in self._underweight
+        usual_turn = max(self._versions_per_turn, versions_per_update)
+        return silent_versions > MISSED_TURNS * usual_turn or name in self._underweight_learners
 
 
-def _underweight(weights: ModelWeights, shares: Mapping[str, float]) -> set[str]:
-    """Return the learners that have far less than their due weight. With mixing, a share depends on who has delivered
-    last. So the share of the whole run must be small, too."""
-    of_run = weights.shares_of_run()
+def _underweight_learners(weights: ModelWeights, shares: Mapping[str, float]) -> set[str]:
+    """Return the learners that have far less than their due weight, both in `shares` and over the whole run.
+
+    The current share alone is not enough, because with mixing it depends on who has delivered last.
+    """
+    shares_of_run = weights.shares_of_run()
     return {
         name
-        for name, due in weights.due_shares().items()
-        if max(shares.get(name, 0.0), of_run.get(name, 0.0)) < LEAST_OF_DUE_WEIGHT * due
+        for name, due_share in weights.due_shares().items()
+        if max(shares.get(name, 0.0), shares_of_run.get(name, 0.0)) < LEAST_OF_DUE_WEIGHT * due_share
     }

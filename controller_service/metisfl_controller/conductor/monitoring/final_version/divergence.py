@@ -58,9 +58,10 @@ class TrainingLoss:
 def divergence(
     metrics: Mapping[int, Mapping[str, Mean]], final: int, *, same_learners: bool, training: TrainingLoss | None = None
 ) -> str:
-    """Describes how the loss has risen up to version `final`; empty if it is within the limits, or is not reported.
+    """Return a text that describes how the loss has risen up to version `final`.
 
-    `metrics`: by version. `same_learners`: whether all learners are asked for the metrics of every version.
+    The text is empty if the loss is within the limits, or is not reported. `metrics` holds the means of each version.
+    `same_learners` says whether all learners are asked for the metrics of every version.
     """
     if (name := loss_name(metrics)) is None:
         return ""
@@ -74,27 +75,27 @@ def divergence(
 
     # A loss is comparable with the last one if it was measured on about the same examples.
     last_examples = losses[last_version].examples
-    comparable = {}
+    comparable_losses = {}
     for version, loss in losses.items():
         if same_learners and math.isclose(loss.examples, last_examples, rel_tol=_EXAMPLES_TOLERANCE):
-            comparable[version] = loss.value
+            comparable_losses[version] = loss.value
 
     # A rising training loss rules out overfitting.
-    collapse: float = COLLAPSE
+    collapse_factor: float = COLLAPSE
     if training is not None and training.last > training.first:
         if training.has_exploded(first_loss) and last_loss > NEAR_START * first_loss:
             return f"the training loss has risen from {training.first:.3g} to {training.last:.3g}"
-        collapse = COLLAPSE_WITHOUT_OVERFITTING
+        collapse_factor = COLLAPSE_WITHOUT_OVERFITTING
 
-    # The last loss may exceed the first one by the factor `growth`.
-    growth = GROWTH if first_version in comparable else GROWTH_ON_OTHER_EXAMPLES
-    limit = first_loss + (growth - 1) * abs(first_loss)  # A negative log-likelihood can be negative.
+    # The last loss may exceed the first one by `growth_factor`.
+    growth_factor = GROWTH if first_version in comparable_losses else GROWTH_ON_OTHER_EXAMPLES
+    limit = first_loss + (growth_factor - 1) * abs(first_loss)  # A negative log-likelihood can be negative.
     reference_version = first_version
 
     # It must also not have collapsed from the lowest loss back to about the first one.
-    if first_version in comparable and min(comparable.values()) >= 0:
-        reference_version = min(comparable, key=comparable.__getitem__)
-        collapse_limit = max(collapse * comparable[reference_version], NEAR_START * first_loss)
+    if first_version in comparable_losses and min(comparable_losses.values()) >= 0:
+        reference_version = min(comparable_losses, key=comparable_losses.__getitem__)
+        collapse_limit = max(collapse_factor * comparable_losses[reference_version], NEAR_START * first_loss)
         limit = min(limit, collapse_limit)
 
     if first_loss == 0 or last_loss <= limit:
@@ -106,7 +107,7 @@ def divergence(
 
 
 def loss_name(metrics: Mapping[int, Mapping[str, Mean]]) -> str | None:
-    """The metric `loss`, or else the only one whose name ends with it, such as `val_loss`.
+    """Return the name of the loss metric: `loss`, or else the only name that ends with it, such as `val_loss`.
 
     Among several others, none is chosen: one term of a loss, such as `kl_loss`, can rise while the model improves.
     """

@@ -28,19 +28,22 @@ class FinalReview:
         """Add the warnings about the final version. `account` is that of this version, or None if its participants are
         secret."""
         store = self.committed.store
+        # Read only the first round and the one that has created this version.
         rounds = await self.committed.in_store(
             lambda: [*store.history.rounds(0, 1), *store.history.rounds(version - 1, 1)]
         )
         if not rounds:
             return
-        first = rounds[0]
-        final = rounds[-1]
-        if message := self._lost_loss(final.version) or self._divergence(first, final):
+        first_round = rounds[0]
+        final_round = rounds[-1]
+
+        message = self._missing_loss_message(final_round.version) or self._divergence_message(first_round, final_round)
+        if message:
             self.committed.warnings.add(WarningReason.MODEL_DIVERGED, message)
         if account is not None and (message := account.examples_left_out()):
             self.committed.warnings.add(WarningReason.EXAMPLES_LEFT_OUT, message)
 
-    def _lost_loss(self, version: int) -> str:
+    def _missing_loss_message(self, version: int) -> str:
         """Return a warning's message if no learner has reported a finite loss for this version, or else an empty text.
 
         Values that are not finite are not stored, so this is inferred from the warning MetricLeftOut.
@@ -54,23 +57,27 @@ class FinalReview:
                 return f"no learner has reported a finite {name} for version {version}, so {_UNUSABLE}"
         return ""
 
-    def _divergence(self, first: RoundRecord, final: RoundRecord) -> str:
+    def _divergence_message(self, first: RoundRecord, final: RoundRecord) -> str:
         """Return a warning's message if the loss has risen too far, or else an empty text.
 
         Without a held-out loss, the training loss is judged instead.
         """
-        of_learners = self.committed.version_metrics
-        if loss_name(of_learners) is None:
-            of_learners = {each.version: dict(each.training_means) for each in (first, final)}
+        learner_metrics = self.committed.version_metrics
+        if loss_name(learner_metrics) is None:
+            learner_metrics = {record.version: dict(record.training_means) for record in (first, final)}
+
+        # The evaluators' metrics are checked before those of the learners.
         same_learners = self.plan.selects_all and not self.plan.over_select
-        training = TrainingLoss.of(first.training_means, final.training_means)
-        rise = divergence(self.committed.evaluator_metrics, final.version, same_learners=True, training=training)
-        rise = rise or divergence(of_learners, final.version, same_learners=same_learners, training=training)
+        training_loss = TrainingLoss.of(first.training_means, final.training_means)
+        rise = divergence(self.committed.evaluator_metrics, final.version, same_learners=True, training=training_loss)
+        rise = rise or divergence(learner_metrics, final.version, same_learners=same_learners, training=training_loss)
         if not rise:
             return ""
-        if training is not None and training.last < training.first / 2:
+
+        if training_loss is not None and training_loss.last < training_loss.first / 2:
             return (
-                f"{rise}, while the training loss has fallen to {training.last:.3g}: the model has overfitted, or the "
-                "learning rates or the noise are too high; use an earlier version, which evaluation.best can keep"
+                f"{rise}, while the training loss has fallen to {training_loss.last:.3g}: the model has overfitted, "
+                "or the learning rates or the noise are too high; use an earlier version, which evaluation.best can "
+                "keep"
             )
         return f"{rise}, so {_UNUSABLE}"

@@ -118,7 +118,7 @@ class MaskedAttempt(ClearAttempt):
             }
         else:
             await self._exchange_keys()
-            tasks = {learner: self._task(shares=exchange.shares_for(learner)) for learner in exchange.shares}
+            tasks = {learner: self._masking_task(shares=exchange.shares_for(learner)) for learner in exchange.shares}
         if following is not None:
             for task in tasks.values():
                 task.following.task_id = following.task_id
@@ -132,9 +132,9 @@ class MaskedAttempt(ClearAttempt):
                     following.add_keys(learner, message.following)
 
         self._contributors = await self._ask(tasks, self._seconds, add)
-        shared = exchange.positions_of(exchange.shares.keys())
-        contributors = exchange.positions_of(self._contributors)
-        self._unmasking = Unmasking(exchange.roster, shared, contributors)
+        sharer_positions = exchange.positions_of(exchange.shares.keys())
+        contributor_positions = exchange.positions_of(self._contributors)
+        self._unmasking = Unmasking(exchange.roster, sharer_positions, contributor_positions)
         return self._contributors
 
     async def open(self) -> Summands:
@@ -145,9 +145,9 @@ class MaskedAttempt(ClearAttempt):
         confirmations = dict[int, bytes]()
 
         def contributor_tasks() -> dict[str, pb.SumTask]:
-            signed = shares_message(confirmations).shares
-            contributors = pb.Contributors(positions=sorted(unmasking.contributors), confirmations=signed)
-            return {learner: self._task(contributors=contributors) for learner in self._contributors}
+            signatures = shares_message(confirmations).shares
+            contributors = pb.Contributors(positions=sorted(unmasking.contributors), confirmations=signatures)
+            return {learner: self._masking_task(contributors=contributors) for learner in self._contributors}
 
         def confirm(learner: str, message: pb.SumMessage) -> None:
             confirmations[positions[learner]] = message.masking.confirmed
@@ -180,8 +180,8 @@ class MaskedAttempt(ClearAttempt):
         """Send the question and collect the learners' keys. Then send the roster and collect their shares."""
         exchange = self._exchange
         await self._ask_question(lambda learner, message: exchange.add_keys(learner, message.masking))
-        tasks = {learner: self._task(roster=roster) for learner, roster in exchange.rosters().items()}
+        tasks = {learner: self._masking_task(roster=roster) for learner, roster in exchange.rosters().items()}
         await self._ask(tasks, STEP_SECONDS, lambda learner, message: exchange.add_shares(learner, message.masking))
 
-    def _task(self, **step: Any) -> pb.SumTask:
+    def _masking_task(self, **step: Any) -> pb.SumTask:
         return pb.SumTask(task_id=self._task_id, masking=pb.MaskingStep(**step))

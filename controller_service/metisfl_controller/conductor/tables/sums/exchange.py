@@ -25,9 +25,12 @@ class Exchange:
         self._min_contributors = min_contributors
 
     def is_complete_for(self, members: Mapping[str, SumStream], min_contributors: int) -> bool:
-        """Whether exactly these learners have shared their secrets. One with a new stream has lost its own."""
-        same = (members, min_contributors) == (self._members, self._min_contributors)
-        return same and self.shares.keys() == members.keys() == self.keys.keys()
+        """Return whether this exchange was made for exactly these members, and has the keys and shares of them all.
+
+        The members' streams are compared too, because a learner with a new stream has lost its secrets.
+        """
+        is_same_setup = (members, min_contributors) == (self._members, self._min_contributors)
+        return is_same_setup and self.shares.keys() == members.keys() == self.keys.keys()
 
     def add_keys(self, learner: str, reply: pb.MaskingReply) -> None:
         """Record a learner's keys. Raises ValueError if they are invalid."""
@@ -61,5 +64,9 @@ class Exchange:
         }
 
     def shares_for(self, learner: str) -> pb.Shares:
-        own = self.positions[learner]
-        return shares_message({self.positions[each]: sent[own] for each, sent in self.shares.items() if own in sent})
+        """Return the shares that were encrypted for a learner, by the position of their sender."""
+        recipient = self.positions[learner]
+        shares_by_sender = {
+            self.positions[sender]: shares[recipient] for sender, shares in self.shares.items() if recipient in shares
+        }
+        return shares_message(shares_by_sender)

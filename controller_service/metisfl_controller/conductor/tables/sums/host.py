@@ -78,17 +78,20 @@ class SumsHost(ABC, Generic[Q]):
             except SumError as error:
                 return error  # An error of a background task would end the controller.
 
-        if (key := question.to_json()) not in self._requested:
+        key = question.to_json()
+        if key not in self._requested:
             self._requested[key] = self._background.start_cancellable(total())
         task = self._requested[key]
         await asyncio.wait({task}, timeout=seconds)
         if not task.done() or task.cancelled():
             return None
+
         if not self._keeps_requested:
             self._requested.pop(key, None)
-        if isinstance(found := task.result(), SumError):
-            raise found
-        return found
+        total_or_error = task.result()
+        if isinstance(total_or_error, SumError):
+            raise total_or_error
+        return total_or_error
 
     def _begin(self, ask: Callable[[], Coroutine[Any, Any, None]]) -> None:
         """Ask the questions in the background. In a group, the aggregator asks them instead."""
@@ -96,6 +99,7 @@ class SumsHost(ABC, Generic[Q]):
             self._asking = self._background.start_cancellable(ask())
 
     def _end_calls(self) -> None:
+        """Send the task that ends the Sums call to all connected learners, unless the calls have to stay open."""
         if (task := self.last_task()) is not None:
             for stream in self.rounds.streams.open.values():
                 stream.outbox.put_nowait(task)
@@ -105,12 +109,15 @@ class SumsHost(ABC, Generic[Q]):
         return f"{self._plan().attendance(len(self.rounds.present))} have read their tables"
 
     def _joined(self) -> set[str]:
+        """Return the learners that have a lease, without the evaluators."""
         return {learner.id for learner in self._connections.registry.present() if not learner.evaluator}
 
     def _warn_of_absent(self, reason: WarningReason, what: str, contributors: Set[str]) -> None:
+        """Warn of the learners that are not among the `contributors` of a sum. `what` names the results it yields."""
         # After a restart, the registry lacks contributors of earlier sums that have not returned.
-        earlier = {learner for stored in self.rounds.sums.values() for learner in stored.contributors}
-        if absent := by_number(self._connections.registry.absent_from(contributors) | (earlier - contributors)):
+        earlier_contributors = {learner for stored in self.rounds.sums.values() for learner in stored.contributors}
+        absent = by_number(self._connections.registry.absent_from(contributors) | (earlier_contributors - contributors))
+        if absent:
             self._committed.warnings.add(
                 reason,
                 f"the {what} do not include {plural(len(absent), 'learner')}, late, lost or refusing: "

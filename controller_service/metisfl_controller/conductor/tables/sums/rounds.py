@@ -42,7 +42,7 @@ class Quorum:
 NO_QUORUM = Quorum(frozenset(), 0)
 
 
-def _patience(plan: Plan, missing: Set[str]) -> float:
+def _patience_seconds(plan: Plan, missing: Set[str]) -> float:
     """Return how many seconds to wait for the `missing` contributors.
 
     If all of them are sites that may return, only the spec's `termination` limits the wait.
@@ -94,7 +94,7 @@ class SumRounds:
         return tuple(by_number(name for name in self._missing if plan.is_site(name) and plan.may_return(name)))
 
     @property
-    def _unjoined(self) -> Set[str]:
+    def _unjoined_sites(self) -> Set[str]:
         """The sites that the first sum waits for although there are enough learners, as training does."""
         plan = self.plan()
         if self.sums or not plan.starts_with_all_sites:
@@ -119,18 +119,18 @@ class SumRounds:
         if (stored := self.sums.get(question)) is not None and stored.total is not None:
             return Summands.from_bytes(stored.total, shape)
 
-        for number in range(1, MAX_ATTEMPTS + 1):
+        for attempt_number in range(1, MAX_ATTEMPTS + 1):
             learners = await self._gather(question, quorum.least)
             if not all(map(knows, learners)):
                 raise UnknownQuestionError
-            attempt = self._attempt(learners, question, shape)
+            attempt = self._create_attempt(learners, question, shape)
             attempt.on_answer = on_answer
             try:
-                return await self._complete(attempt, question, quorum, patient=number <= PATIENT_ATTEMPTS)
+                return await self._complete(attempt, question, quorum, patient=attempt_number <= PATIENT_ATTEMPTS)
             except ValueError as error:
                 problems = (f"{learner}: {attempt.problems[learner]}" for learner in by_number(attempt.problems))
                 why = "; ".join([str(error), *shortened(problems, 5)])
-                self.log.warning("attempt %d at a query has failed: %s", number, why)
+                self.log.warning("attempt %d at a query has failed: %s", attempt_number, why)
         raise SumError(f"{why} (tried {MAX_ATTEMPTS} times)")
 
     async def wait_for_contributors(self, question: str) -> Set[str]:
@@ -140,7 +140,7 @@ class SumRounds:
         """
         return await self._gather(question, 0)
 
-    def _attempt(self, learners: Set[str], question: str, shape: Shape) -> ClearAttempt:
+    def _create_attempt(self, learners: Set[str], question: str, shape: Shape) -> ClearAttempt:
         plan = self.plan()
         if plan.min_contributors is None:
             return ClearAttempt(self.streams, learners, question, shape, plan.round_deadline)
@@ -163,7 +163,7 @@ class SumRounds:
         Raises SumError if too few learners have contributed or, with `patient`, if one has lost its connection.
         """
         contributors = frozenset(await attempt.collect())
-        needed = self._needed(question, quorum.least)
+        needed = self._needed_contributors(question, quorum.least)
         if len(contributors) < needed:
             raise SumError(f"{len(contributors)} learners have contributed, and {needed} are needed")
         if len(contributors & quorum.among) < quorum.least:
@@ -171,22 +171,27 @@ class SumRounds:
         if patient and attempt.lost_a_connection:
             raise SumError("a learner was lost")
 
+        # The contributors are stored before masks are removed, so that a repeated sum has the same ones.
         if isinstance(attempt, MaskedAttempt):
-            await self._keep(question, StoredSum(contributors))
+            await self._store_sum(question, StoredSum(contributors))
         total = await attempt.open()
-        await self._keep(question, StoredSum(contributors, total.words().tobytes()))
+        await self._store_sum(question, StoredSum(contributors, total.words().tobytes()))
         return total
 
-    async def _keep(self, question: str, stored: StoredSum) -> None:
+    async def _store_sum(self, question: str, stored: StoredSum) -> None:
         await self.save(question, stored)
         self.sums[question] = stored
 
     def _eligible(self, question: str) -> Set[str] | None:
-        """Return the learners that may answer a question, or None if any learner may."""
-        earlier = self.sums.get(question) or next(reversed(self.sums.values()), None)
-        return None if earlier is None else earlier.contributors
+        """Return the learners that may answer a question, or None if any learner may.
 
-    def _needed(self, question: str, least: int) -> int:
+        These are the contributors of an earlier sum for the same question, or else those of the latest sum.
+        """
+        latest_sum = next(reversed(self.sums.values()), None)
+        earlier_sum = self.sums.get(question) or latest_sum
+        return None if earlier_sum is None else earlier_sum.contributors
+
+    def _needed_contributors(self, question: str, least: int) -> int:
         """Return how many learners must contribute to a sum. A repeated sum needs all of its earlier contributors.
 
         `least` is the quorum's minimum, which applies from the second question on.
@@ -206,8 +211,8 @@ class SumRounds:
         Raises SumError if earlier contributors that are needed do not return.
         """
         eligible = self._eligible(question)
-        began = monotonic()
-        enough_at: float | None = None
+        began_at = monotonic()
+        enough_since: float | None = None
         while True:
             plan = self.plan()
             now = monotonic()
@@ -218,17 +223,17 @@ class SumRounds:
                 present = present & eligible
             self._missing = frozenset()
 
-            has_enough = len(present) >= self._needed(question, least) and not self._unjoined
+            has_enough = len(present) >= self._needed_contributors(question, least) and not self._unjoined_sites
             if has_enough:
-                if enough_at is None:
-                    enough_at = now
-                if now - enough_at >= _grace_seconds(plan, eligible, joined, present):
+                if enough_since is None:
+                    enough_since = now
+                if now - enough_since >= _grace_seconds(plan, eligible, joined, present):
                     return present
-            elif eligible is not None and now - began > _patience(plan, eligible - present):
+            elif eligible is not None and now - began_at > _patience_seconds(plan, eligible - present):
                 missing = ", ".join(by_number(eligible - present))
                 raise SumError(f"learners that answered an earlier query have not returned: {missing}")
             else:
-                enough_at = None
+                enough_since = None
                 if eligible is not None:
                     self._missing = eligible - present
 

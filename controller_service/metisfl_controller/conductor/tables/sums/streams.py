@@ -67,20 +67,27 @@ class SumStreams:
     async def ask(
         self, tasks: Mapping[SumStream, pb.SumTask], seconds: float, accept: Callable[[str, pb.SumMessage], None]
     ) -> tuple[Set[str], Mapping[str, str]]:
-        """Send tasks that have the same id, and pass each reply to `accept`, which raises ValueError if it is invalid.
-        Returns the learners whose replies were accepted, and the problem of each other one."""
+        """Send one task to each stream, and wait up to `seconds` for the replies. All tasks must have the same id.
+
+        Each reply is passed to `accept`, which raises ValueError if it is invalid. Returns the learners whose replies
+        were accepted, and the problem of each other learner.
+        """
         task_id = next((task.task_id for task in tasks.values()), "")
         step = self._step = _Step(task_id, set(tasks), accept)
         for stream, task in tasks.items():
             stream.outbox.put_nowait(task)
+
         with suppress(TimeoutError):
             async with asyncio.timeout(seconds):
                 while any(map(self.is_open, step.awaited)):
                     await self.changed()
         self._step = None
+
         for stream in step.awaited:
-            late = self.is_open(stream)
-            step.problems[stream.learner] = f"no reply within {seconds:g} s" if late else "left or lost its connection"
+            is_connected = self.is_open(stream)
+            step.problems[stream.learner] = (
+                f"no reply within {seconds:g} s" if is_connected else "left or lost its connection"
+            )
         return step.accepted, step.problems
 
     async def changed(self) -> None:
