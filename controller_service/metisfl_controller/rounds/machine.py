@@ -71,27 +71,27 @@ class Machine:
         self.started_at = resumed.started_at
         self.active_seconds = resumed.active_seconds
         """Time since the first round began, without that in which the run was paused, ended or had no controller."""
-        self._out: list[m.Command] = []
+        self._commands: list[m.Command] = []
         self._learners = Learners(
-            federation,
-            incarnation,
-            resumed.version,
-            self._out.append,
-            Selector(plan.selection, resumed.learners),
-            Sites(plan, resumed.learners),
+            federation=federation,
+            incarnation=incarnation,
+            inherited=resumed.version,
+            emit=self._commands.append,
+            selector=Selector(plan.selection, resumed.learners),
+            sites=Sites(plan, resumed.learners),
         )
         self._gathering = Gathering(self._learners, plan)
         self._initial = InitialModel(self._learners, plan.round_deadline)
-        self._training = training_of(training, plan, self._learners, self._out.append, resumed)
+        self._training = training_of(training, plan, self._learners, self._commands.append, resumed)
         self.termination = Termination(plan, resumed.observed)
-        self._judging = EvaluationJudge(self.termination, self._out.append)
-        self.evaluators = Evaluators(self._learners, self._out.append, resumed.version)
+        self._judging = EvaluationJudge(self.termination, self._commands.append)
+        self.evaluators = Evaluators(self._learners, self._commands.append, resumed.version)
         self.validation = Validation(self.evaluators)
         self._final: FinalEvaluation | None = None
-        self._source = source_of(plan, self._out.append, resumed.request)
+        self._source = source_of(plan, self._commands.append, resumed.request)
         self._returning = resumed.version is not None
         """The controller was restarted, and learners are reconnecting."""
-        self._early: dict[str, EvaluationReport] = {}
+        self._early_reports: dict[str, EvaluationReport] = {}
         """Metrics of the current version that reconnecting learners reported before its round began."""
         self._now = now
         self.paused = False
@@ -172,8 +172,8 @@ class Machine:
                 self._advance()
             except ExtensionError as error:
                 self._fail(RunReason.SELECTION_FAILED, str(error))
-        commands = self._out.copy()
-        self._out.clear()
+        commands = self._commands.copy()
+        self._commands.clear()
         return commands
 
     def expects(self, task: TaskId) -> bool:
@@ -203,7 +203,7 @@ class Machine:
             case m.InitialModelVerified(task) if self.expects(task):
                 self._initial.arrived()
                 self.phase = Phase.COMMITTING
-                self._out.append(m.AdoptInitialModel(task))
+                self._commands.append(m.AdoptInitialModel(task))
             case m.InitialModelUnusable(message):
                 self._fail(RunReason.INITIAL_MODEL_FAILED, message)
             case m.UpdateVerified(task, report) if self.expects(task):
@@ -226,7 +226,7 @@ class Machine:
                 self._fail(reason, message)
             case m.Committed(version):
                 self.version = version
-                self._early = {}
+                self._early_reports = {}
                 self._training.committed(version)
                 self.phase = Phase.BETWEEN
             case m.AggregationFailed(message):
@@ -255,7 +255,7 @@ class Machine:
         """Give a learner that has become ready its task in the current phase, or tell it to wait."""
         self._learners.appeared(event)
         if not self._give_task(event.learner):
-            self._out.append(m.Wait(event.learner, self._why_wait()))
+            self._commands.append(m.Wait(event.learner, self._why_wait()))
 
     def _give_task(self, learner: str) -> bool:
         """Offer a learner to the work of the current phase. Returns whether it has a task now."""
@@ -289,8 +289,9 @@ class Machine:
             self._budget_spent = Conclusion(reason, message)
 
     def _evaluated_by(self, event: m.Evaluated) -> None:
+        """Pass a learner's metrics to the running evaluations. Between rounds, also keep them for the next one."""
         if self.phase is Phase.BETWEEN and event.version == self.version:
-            self._early[event.learner] = event.report
+            self._early_reports[event.learner] = event.report
         self._training.reported(event.learner, event.version, event.report)
         if self._final is not None:
             self._final.reported(event.learner, event.version, event.report)
@@ -319,7 +320,7 @@ class Machine:
         self._learners.selector.policy = plan.selection
         self.termination.adopt(plan)
         self._training.adopt(plan)
-        self._out.append(m.PlanAdopted())
+        self._commands.append(m.PlanAdopted())
 
     def _gather(self) -> None:
         """Ask for the initial model, once enough learners are there."""
@@ -332,7 +333,8 @@ class Machine:
 
         if self.plan.initial_model_is_given:
             self.phase = Phase.INITIALISING
-            self._out.append(m.AdoptGivenModel(by_number(self._members)[0]))
+            first_member = by_number(self._members)[0]
+            self._commands.append(m.AdoptGivenModel(first_member))
         elif self._initial.ask(self._now):
             self.phase = Phase.INITIALISING
         else:
@@ -391,7 +393,7 @@ class Machine:
             self.started_at = self._now
         self.phase = Phase.TRAINING
         self._training.adopt(self._source.plan(self.plan, self._now))
-        self._training.begin(version, self._early, self._now)
+        self._training.begin(version, self._early_reports, self._now)
 
     def _by_budget(self, version: int) -> Conclusion | None:
         """Return why the run ends if the privacy budget allows no round from this version, or else None."""
@@ -409,16 +411,17 @@ class Machine:
         step = self._training.next_step(self._now, last=ending is not None)
         if isinstance(step, Close):
             if not self._judge(self._training.settled_evaluation(self._now, closing=True)):
-                self._follow(step)
+                self._take_step(step)
         elif ending is not None:
             self._evaluate_last(ending)
         else:
-            self._follow(step)
+            self._take_step(step)
 
     def _watch_closing(self) -> None:
-        self._follow(self._training.next_step(self._now, last=self._ending is not None))
+        self._take_step(self._training.next_step(self._now, last=self._ending is not None))
 
-    def _follow(self, step: Step | None) -> None:
+    def _take_step(self, step: Step | None) -> None:
+        """Close, restart or fail the round, as the training has decided. None means to keep waiting."""
         match step:
             case Close():
                 self._training.commit()
@@ -469,7 +472,7 @@ class Machine:
     # ---- the end
 
     def _conclude(self, conclusion: Conclusion, version: int) -> None:
-        """End with this version. If its metrics are incomplete, it is evaluated first."""
+        """End the run, and publish `version`. If that is the newest version, its final evaluation comes first."""
         if version == self.version:
             self._evaluate_last(conclusion)
         else:
@@ -489,7 +492,7 @@ class Machine:
         if self.plan.trains_on_rounded:
             learners_evaluation = Evaluation(self.version)
         elif not self._judging.knows(self.version):
-            learners_evaluation = Evaluation(self.version, dict(self._early))
+            learners_evaluation = Evaluation(self.version, dict(self._early_reports))
 
         plan = self._source.plan(self.plan, self._now)
         self._final = FinalEvaluation.begin(
@@ -509,9 +512,11 @@ class Machine:
         if not self._final.done(self._now):
             return
 
-        part = self._final.learners_part
-        if part is not None and (conclusion := self._judging.record(part.evaluation, conclusive=True)):
-            self._final.conclusion = conclusion
+        learners_part = self._final.learners_part
+        if learners_part is not None:
+            conclusion = self._judging.record(learners_part.evaluation, conclusive=True)
+            if conclusion:
+                self._final.conclusion = conclusion
 
         if self._source.ended():
             self._final = None
@@ -535,7 +540,7 @@ class Machine:
         self._training.abandon("the federation has ended")
         self.phase = Phase.ENDED
         version = self.version if published is None else published
-        self._out.append(m.End(conclusion.complete, conclusion.reason, conclusion.message, version))
+        self._commands.append(m.End(conclusion.complete, conclusion.reason, conclusion.message, version))
 
     @property
     def _ending(self) -> Conclusion | None:
@@ -545,6 +550,7 @@ class Machine:
         return self._budget_spent or self.termination.by_time(self.started_at, self._now, self.active_seconds)
 
     def _why_wait(self) -> str:
+        """Return the reason to give a learner for which there is no task now."""
         if self.why_idle:
             return self.why_idle
         if self.phase in (Phase.GATHERING, Phase.BETWEEN):

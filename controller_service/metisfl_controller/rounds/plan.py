@@ -131,34 +131,36 @@ class Plan:
         """Derive the plan from a spec. `room` returns the maximum number of learners in a group for which there are
         partitions of the data; nothing waits for more. `departed` are the learners that have left for good."""
         termination = spec.termination
-        member = spec.protocol.member
+        protocol = spec.protocol.member
         synchronous = spec.protocol.synchronous_or_default
-        pacing = Pacing.of(member, spec.training.batch_size) if isinstance(member, SemiSynchronousSpec) else None
+        pacing = Pacing.of(protocol, spec.training.batch_size) if isinstance(protocol, SemiSynchronousSpec) else None
         buffering = None
-        if isinstance(member, AsynchronousSpec):
-            buffering = Buffering.of(member, balanced=spec.balances_steps)
+        if isinstance(protocol, AsynchronousSpec):
+            buffering = Buffering.of(protocol, balanced=spec.balances_steps)
             quorum_percent = 1  # Without rounds, one learner is enough to continue.
         else:
-            quorum_percent = member.quorum_percent
+            quorum_percent = protocol.quorum_percent
 
         selection = selection_of(spec.selection)
-        everybody = _awaited_learners(spec, room, departed)
-        quorum = quorum_of(_participants_per_round(spec, selection, everybody), quorum_percent)
+        awaited_learners = _awaited_learners(spec, room, departed)
+        quorum = quorum_of(_participants_per_round(spec, selection, awaited_learners), quorum_percent)
         sampling_rate = None if spec.selection.poisson is None else float(spec.selection.poisson.probability)
-        secure = spec.secure_aggregation
-        min_updates = max(spec.aggregation.updates_needed, secure.min_contributors if secure else 1)
+        masking = spec.secure_aggregation
+        min_updates = max(spec.aggregation.updates_needed, masking.min_contributors if masking else 1)
+
+        # The budget allows only a few private evaluations, so they are spread over the whole run.
         private_evaluations = spec.differential_privacy.private_evaluations if spec.differential_privacy else 0
         evaluate_every = spec.evaluation.every_rounds
         if private_evaluations:
             evaluate_every = max(evaluate_every, math.ceil(termination.max_rounds / private_evaluations))
 
         plan = cls(
-            expected_learners=len(everybody),
+            expected_learners=len(awaited_learners),
             min_learners=max(spec.selection.min_learners or quorum, min_updates),
             quorum_percent=quorum_percent,
-            round_deadline=member.round_deadline_seconds,
+            round_deadline=protocol.round_deadline_seconds,
             min_updates=min_updates,
-            min_contributors=secure.min_contributors if secure else None,
+            min_contributors=masking.min_contributors if masking else None,
             learners_spend_privacy=spec.noise.facts.at_learners,
             sampling_rate=sampling_rate,
             waits_for_deadline=bool(spec.selection.poisson and spec.selection.poisson.wait_for_deadline),
@@ -180,7 +182,7 @@ class Plan:
             revoked=frozenset(spec.security.revoked),
             external_groups=frozenset(group.name for group in spec.training_groups if group.external),
             # The first site to join would otherwise create all versions alone.
-            starts_with_all_sites=isinstance(member, AsynchronousSpec) and spec.selection.min_learners is None,
+            starts_with_all_sites=isinstance(protocol, AsynchronousSpec) and spec.selection.min_learners is None,
             departed=departed,
             max_duration=termination.max_duration_seconds,
             max_active=termination.max_active_seconds,
@@ -227,7 +229,7 @@ class Plan:
         return isinstance(self.selection, All) and self.buffering is None
 
     def is_member(self, learner: str) -> bool:
-        """Whether a learner, `<group>-<ordinal>`, that is not connected may still connect."""
+        """Return whether a learner, `<group>-<ordinal>`, has a place in its group and has not been revoked."""
         if self.group_sizes is None:
             return learner not in self.revoked
         group, _, ordinal = learner.rpartition("-")
@@ -265,10 +267,10 @@ def quorum_of(participants: int, percent: int) -> int:
 
 def _awaited_learners(spec: FederationSpec, room: Callable[[str], float], departed: frozenset[str]) -> list[Candidate]:
     """Return a candidate for each training learner that the federation waits for."""
-    gone = Counter(group_of(learner) for learner in departed)
+    departed_by_group = Counter(group_of(learner) for learner in departed)
     candidates = []
     for group in spec.training_groups:
-        remaining = max(0, group.size - gone[group.name])
+        remaining = max(0, group.size - departed_by_group[group.name])
         count = int(min(group.awaited, room(group.name), remaining))
         candidates += [Candidate(f"{group.name}-{ordinal}") for ordinal in range(count)]
     return candidates
@@ -288,13 +290,25 @@ def _participants_per_round(spec: FederationSpec, selection: Selection, everybod
 def _target(spec: TargetMetricSpec | None) -> Target | None:
     if spec is None:
         return None
-    return Target(spec.name, _number(spec.at_least), _number(spec.at_most), spec.patience, spec.source)
+    return Target(
+        metric=spec.name,
+        at_least=_number(spec.at_least),
+        at_most=_number(spec.at_most),
+        patience=spec.patience,
+        source=spec.source,
+    )
 
 
 def _plateau(spec: PlateauSpec | None) -> Plateau | None:
     if spec is None:
         return None
-    return Plateau(spec.metric, spec.rounds, spec.goal, float(Decimal(spec.min_delta)), spec.source)
+    return Plateau(
+        metric=spec.metric,
+        rounds=spec.rounds,
+        goal=spec.goal,
+        min_delta=float(Decimal(spec.min_delta)),
+        source=spec.source,
+    )
 
 
 def _number(text: str | None) -> float | None:

@@ -33,6 +33,8 @@ class Request:
     def plan(self, plan: Plan, now: float) -> Plan:
         """Return `plan` with the deadline and the evaluation that this request asks for."""
         # A version is evaluated if it is a multiple of this number. The model in a request is never version 0.
-        every = 1 if self.evaluate else sys.maxsize
-        left = max(0.0, self.deadline_at - now)
-        return replace(plan, round_deadline=left, overtime_until=self.expires_at, evaluate_every=every)
+        evaluate_every = 1 if self.evaluate else sys.maxsize
+        remaining_seconds = max(0.0, self.deadline_at - now)
+        return replace(
+            plan, round_deadline=remaining_seconds, overtime_until=self.expires_at, evaluate_every=evaluate_every
+        )

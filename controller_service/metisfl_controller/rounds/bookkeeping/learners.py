@@ -36,7 +36,7 @@ class Learners:
         """Learners that have connected or got a task since they were last told that they are not selected."""
         self._federation = federation
         self._incarnation = incarnation
-        self._inherited = -1 if inherited is None else inherited
+        self._inherited_version = -1 if inherited is None else inherited
         self.emit = emit
 
     def appeared(self, event: m.LearnerReady) -> None:
@@ -51,9 +51,13 @@ class Learners:
         """
         if remark := self.selector.remark(self.ready):
             self.emit(m.Warn(WarningReason.SELECTION_METRIC_MISSING, remark))
+
         chosen = {*self.selector.choose(self.ready, round, extra), *(also & self.ready.keys())}
-        if len(chosen) < at_least:
-            chosen.update(self.selector.replacements(self.ready.keys() - chosen, round, at_least - len(chosen), chosen))
+        missing_count = at_least - len(chosen)
+        if missing_count > 0:
+            idle = self.ready.keys() - chosen
+            chosen.update(self.selector.replacements(idle, round, count=missing_count, staying=chosen))
+
         self.dismiss_others(chosen, round)
         return by_number(chosen)
 
@@ -74,7 +78,7 @@ class Learners:
         An earlier controller may have created versions that were lost, for example when a backup was restored. Versions
         of this controller with the same numbers are different ones.
         """
-        if task.incarnation != self._incarnation and task.base_version > self._inherited:
+        if task.incarnation != self._incarnation and task.base_version > self._inherited_version:
             return False
         return (task.federation, task.kind, task.base_version) == (self._federation, Kind.TRAIN, version)
 

@@ -94,8 +94,8 @@ class OpenRound:
         """Number of updates after which the round closes."""
         # Spare participants and replacements make up for those that no longer count. Only beyond that are fewer updates
         # needed.
-        spared = max(self.over_select + self._replacements, self._uncounted)
-        return max(self.min_updates, len(self._participants) - spared)
+        unneeded_count = max(self.over_select + self._replacements, self._uncounted)
+        return max(self.min_updates, len(self._participants) - unneeded_count)
 
     @property
     def quorum(self) -> int:
@@ -109,12 +109,12 @@ class OpenRound:
         """Add the task's learner to the round, or add it again."""
         self.renew(task, Standing.PENDING)
         self._participants[task.learner].why = ""
-        self._may_report(task)
+        self._await_report(task)
 
     def renew(self, task: TaskId, standing: Standing) -> None:
         """Set a learner's task and state. The result of its previous task does not count any more."""
         self._participants.setdefault(task.learner, Participant(task)).task = task
-        self._set(task.learner, standing)
+        self._set_standing(task.learner, standing)
 
     def next_attempt(self, deadline_at: float, replacements: int) -> None:
         """Begin another attempt. `replacements` is the number of new participants that the caller is about to
@@ -134,23 +134,23 @@ class OpenRound:
 
     def delivered(self, learner: str) -> None:
         """Record that a participant's update counts."""
-        self._set(learner, Standing.DONE)
+        self._set_standing(learner, Standing.DONE)
 
     def stands(self, learner: str, standing: Standing, why: str = "") -> None:
         """Set the state of a participant that has not delivered. Delivered updates are kept."""
         participant = self._participants.get(learner)
         if participant and participant.standing is Standing.PENDING:
-            self._set(learner, standing)
+            self._set_standing(learner, standing)
             participant.why = why
 
     def release(self, learner: str) -> None:
         """Do not wait for a lost participant any more."""
-        self._set(learner, Standing.RELEASED)
+        self._set_standing(learner, Standing.RELEASED)
 
     def restore(self, learner: str) -> None:
         """Wait for a released participant again, as for other lost ones."""
-        self._set(learner, Standing.LOST)
-        self._may_report(self._participants[learner].task)
+        self._set_standing(learner, Standing.LOST)
+        self._await_report(self._participants[learner].task)
 
     def reported(self, learner: str, report: EvaluationReport) -> None:
         """Record a learner's metrics of the base version."""
@@ -163,6 +163,7 @@ class OpenRound:
         return tuple(sorted(name for standing in standings for name in self._by_standing[standing]))
 
     def count(self, *standings: Standing) -> int:
+        """Return the number of participants that have one of these states."""
         return sum(map(len, map(self._by_standing.__getitem__, standings)))
 
     @property
@@ -175,6 +176,7 @@ class OpenRound:
 
     @property
     def all_reported(self) -> bool:
+        """Whether no connected participant is still working on its task."""
         return not self._by_standing[Standing.PENDING]
 
     @property
@@ -205,11 +207,13 @@ class OpenRound:
         and do so."""
         return not self._unreported
 
-    def _may_report(self, task: TaskId) -> None:
+    def _await_report(self, task: TaskId) -> None:
+        """Wait for the metrics of the task's learner, if the round's evaluation still lacks them."""
         if self.evaluation is not None and self.evaluation.lacks(task):
             self._unreported.add(task.learner)
 
-    def _set(self, learner: str, standing: Standing) -> None:
+    def _set_standing(self, learner: str, standing: Standing) -> None:
+        """Change a participant's state, and update the indexes and counts that depend on it."""
         participant = self._participants[learner]
         self._by_standing[participant.standing].discard(learner)
         self._by_standing[standing].add(learner)

@@ -26,7 +26,7 @@ class Selector:
 
     def __init__(self, policy: Selection, history: Mapping[str, History] | None = None) -> None:
         self.policy = policy
-        self._warned: str | None = None
+        self._warned_metric: str | None = None
         self._known = {
             learner: Candidate(learner, 0, past.last_round, past.rounds, past.metrics, past.seconds)
             for learner, past in (history or {}).items()
@@ -56,15 +56,18 @@ class Selector:
         The warning is returned only once.
         """
         metric = self.policy.metric
-        if metric in (None, self._warned) or any(metric in self._candidate(learner).metrics for learner in ready):
+        if metric is None or metric == self._warned_metric:
             return ""
-        reported = sorted({name for learner in ready for name in self._candidate(learner).metrics})
-        if not reported:
+        if any(metric in self._candidate(learner).metrics for learner in ready):
             return ""
-        self._warned = metric
+
+        reported_names = sorted({name for learner in ready for name in self._candidate(learner).metrics})
+        if not reported_names:
+            return ""
+        self._warned_metric = metric
         return (
             f"selection uses metric '{metric}', which no learner has reported; reported metrics: "
-            f"{', '.join(reported)}. Until one reports it, only the number of examples counts"
+            f"{', '.join(reported_names)}. Until one reports it, only the number of examples counts"
         )
 
     def examples(self, learner: str) -> int:
@@ -79,23 +82,23 @@ class Selector:
             case m.LearnerReady(learner):
                 self._known[learner] = replace(self._candidate(learner), examples=event.examples)
             case m.UpdateVerified(task, report):
-                known = self._candidate(task.learner)
-                metrics = {**known.metrics, **report.metrics}
-                self._known[task.learner] = replace(known, metrics=metrics, seconds=report.seconds)
+                candidate = self._candidate(task.learner)
+                metrics = {**candidate.metrics, **report.metrics}
+                self._known[task.learner] = replace(candidate, metrics=metrics, seconds=report.seconds)
             case m.Evaluated(learner, _, report):
-                self._reported(learner, report.metrics)
+                self._update_metrics(learner, report.metrics)
             case _:
                 pass
 
     def took_part(self, learner: str, round: int) -> None:
         """Record that a learner has taken part in a round. Each round counts once, however often this is called."""
-        known = self._candidate(learner)
-        if known.last_round != round:
-            self._known[learner] = replace(known, last_round=round, rounds=known.rounds + 1)
+        candidate = self._candidate(learner)
+        if candidate.last_round != round:
+            self._known[learner] = replace(candidate, last_round=round, rounds=candidate.rounds + 1)
 
-    def _reported(self, learner: str, metrics: Mapping[str, float]) -> None:
-        known = self._candidate(learner)
-        self._known[learner] = replace(known, metrics={**known.metrics, **metrics})
+    def _update_metrics(self, learner: str, metrics: Mapping[str, float]) -> None:
+        candidate = self._candidate(learner)
+        self._known[learner] = replace(candidate, metrics={**candidate.metrics, **metrics})
 
     def _candidate(self, learner: str) -> Candidate:
         return self._known.get(learner) or Candidate(learner)
@@ -105,6 +108,8 @@ class Selector:
         if 2 * len(learners) < len(self._known):
             # Most learners that were ever known have left, as in a simulation of a large population.
             return [self._candidate(learner) for learner in by_number(learners)]
+
+        # Otherwise, filtering the cached order of all known learners is faster than sorting these.
         self._known |= {learner: Candidate(learner) for learner in learners if learner not in self._known}
         if len(self._order) != len(self._known):
             self._order = by_number(self._known)

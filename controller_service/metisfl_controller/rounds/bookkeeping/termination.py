@@ -31,11 +31,11 @@ class Termination:
 
     def __init__(self, plan: Plan, observed: Iterable[Observed] = ()) -> None:
         self._seen: list[Observed] = []
-        self._newest: dict[MetricSource, int] = {}
-        self._names: dict[MetricSource, set[str]] = {}
+        self._newest_versions: dict[MetricSource, int] = {}
+        self._metric_names: dict[MetricSource, set[str]] = {}
         self.adopt(plan)
-        for each in observed:
-            self.observe(each)
+        for version_metrics in observed:
+            self.observe(version_metrics)
 
     def adopt(self, plan: Plan) -> None:
         """Apply a changed plan, also to all earlier metrics."""
@@ -48,8 +48,8 @@ class Termination:
             self._watches.append(TargetMetric(plan.target))
         if plan.plateau is not None:
             self._watches.append(PlateauWatch(plan.plateau))
-        for each in self._seen:
-            self._watch(each)
+        for observed in self._seen:
+            self._pass_to_watches(observed)
 
     def by_rounds(self, version: int) -> Conclusion | None:
         """Return a conclusion if the newest version is the last one."""
@@ -66,18 +66,18 @@ class Termination:
     def observe(self, observed: Observed) -> Conclusion | None:
         """Return a conclusion if the metrics end the federation. For each source, each version counts once, and only if
         it is newer than the previous ones."""
-        if observed.version <= self._newest.get(observed.source, -1):
+        if observed.version <= self._newest_versions.get(observed.source, -1):
             return None
-        self._newest[observed.source] = observed.version
+        self._newest_versions[observed.source] = observed.version
         self._seen.append(observed)
-        self._names.setdefault(observed.source, set()).update(observed.values)
-        return self._watch(observed)
+        self._metric_names.setdefault(observed.source, set()).update(observed.values)
+        return self._pass_to_watches(observed)
 
     @property
     def remark(self) -> str:
         """A warning if a metric that a criterion needs is missing in all reports so far; empty otherwise."""
         for watch in self._watches:
-            reported = self._names.get(watch.source)
+            reported = self._metric_names.get(watch.source)
             if reported is not None and watch.metric not in reported:
                 names = ", ".join(metric_name(name, watch.source) for name in sorted(reported)) or "none"
                 return (
@@ -86,7 +86,8 @@ class Termination:
                 )
         return ""
 
-    def _watch(self, observed: Observed) -> Conclusion | None:
+    def _pass_to_watches(self, observed: Observed) -> Conclusion | None:
+        """Pass a version's metrics to every criterion that watches one of them, and return the first conclusion."""
         conclusions = [
             watch.observe(observed.version, observed.values[watch.metric])
             for watch in self._watches

@@ -46,7 +46,7 @@ class Evaluators:
         self.present: dict[str, Evaluator] = {}
         self._learners = learners
         self._emit = emit
-        self._first = self._newest = newest
+        self._first_version = self._newest = newest
         self._reports: dict[int, dict[str, EvaluationReport]] = {}
         """Reports of the newest version, and of those that evaluators are working on."""
         self._conclusive: list[Observed] = []
@@ -58,27 +58,27 @@ class Evaluators:
                 self._appeared(name, running)
             case m.EvaluatorLost(name) if name in self.present:
                 self.present[name].ready = False
-                self._released(name)
+                self._end_task(name)
             case m.EvaluatorReported(name, version, report) if name in self.present:
                 self._reported(name, version, report)
             case m.TaskFailed(task) if task.learner in self.present and self.present[task.learner].task == task:
-                self._released(task.learner)
-                self._offer(task.learner)
+                self._end_task(task.learner)
+                self._offer_newest_version(task.learner)
             case m.Committed(version):
                 self._committed(version)
             case _:
                 pass
 
     def conclusive(self) -> list[Observed]:
-        """Versions whose metrics have become conclusive since the last call."""
-        found = self._conclusive
+        """Return the metrics of the versions that have become conclusive since the last call, and forget them."""
+        observations = self._conclusive
         self._conclusive = []
-        return found
+        return observations
 
     @property
     def versions(self) -> Set[int]:
         """Versions that evaluators are working on."""
-        return {each.task.base_version for each in self.present.values() if each.task is not None}
+        return {evaluator.task.base_version for evaluator in self.present.values() if evaluator.task is not None}
 
     def reports(self, version: int) -> Mapping[str, EvaluationReport]:
         """The reports so far of this version, which must be the newest."""
@@ -86,27 +86,30 @@ class Evaluators:
 
     def still_expected(self, version: int) -> list[str]:
         """Connected evaluators that may still report this version, which must be the newest."""
-        return [name for name, each in self.present.items() if each.ready and self._may_report(each, version)]
+        return [
+            name for name, evaluator in self.present.items() if evaluator.ready and self._may_report(evaluator, version)
+        ]
 
     def not_reported(self, version: int, expected: Collection[str]) -> list[str]:
-        """Evaluators that have not reported this version, of those that are expected or have been connected, in natural
-        order."""
-        names = {*expected, *(name for name, each in self.present.items() if each.ready)}
-        reported = {name for name, each in self.present.items() if each.reported == version}
-        return by_number(names - reported)
+        """Return the `expected` or connected evaluators that have not reported this version, in natural order."""
+        expected_or_connected = {*expected, *(name for name, evaluator in self.present.items() if evaluator.ready)}
+        have_reported = {name for name, evaluator in self.present.items() if evaluator.reported == version}
+        return by_number(expected_or_connected - have_reported)
 
     # ---- events
 
     def _appeared(self, name: str, running: str) -> None:
+        """Let an evaluator that has connected continue its `running` task, or give it a new one, or tell it to wait."""
         evaluator = self.present.setdefault(name, Evaluator())
-        self._released(name)
+        self._end_task(name)
         evaluator.ready = True
         evaluator.asked = None
+
         task = self._still_wanted(name, running)
         if task is not None:
             evaluator.task = task
             evaluator.asked = task.base_version
-        elif not self._offer(name):
+        elif not self._offer_newest_version(name):
             self._emit(m.Wait(name, "waiting for a version to evaluate"))
 
     def _still_wanted(self, name: str, running: str) -> TaskId | None:
@@ -127,12 +130,12 @@ class Evaluators:
         return task if is_known_version and is_own_evaluation else None
 
     def _committed(self, version: int) -> None:
-        if self._first is None:
-            self._first = version
+        if self._first_version is None:
+            self._first_version = version
         self._newest = version
         self._forget_reports()
         for name in by_number(self.present):
-            self._offer(name)
+            self._offer_newest_version(name)
 
     def _reported(self, name: str, version: int, report: EvaluationReport) -> None:
         """Record an evaluator's report. Evaluations are sent again after an interrupted connection, so reports that
@@ -143,24 +146,24 @@ class Evaluators:
             return
 
         if evaluator.reported is None or version > evaluator.reported:
-            self._count(name, evaluator, version)
+            self._count_versions(name, evaluator, version)
         self._reports.setdefault(version, {})[name] = report
         if was_requested:
             evaluator.task = None
         self._publish_metrics(version)
-        self._offer(name)
+        self._offer_newest_version(name)
 
-    def _count(self, name: str, evaluator: Evaluator, version: int) -> None:
+    def _count_versions(self, name: str, evaluator: Evaluator, version: int) -> None:
         """Count a newly reported version, and those that the evaluator has missed before it."""
-        assert self._first is not None
-        first_unreported = self._first if evaluator.reported is None else evaluator.reported + 1
+        assert self._first_version is not None
+        first_unreported = self._first_version if evaluator.reported is None else evaluator.reported + 1
         if first_unreported < version:
             self._emit(m.VersionsMissed(name, first_unreported, version - 1))
         evaluator.missed += version - first_unreported
         evaluator.evaluated += 1
         evaluator.reported = version
 
-    def _released(self, name: str) -> None:
+    def _end_task(self, name: str) -> None:
         """End the task of an evaluator that has stopped working without a result."""
         evaluator = self.present[name]
         if evaluator.task is not None:
@@ -171,7 +174,7 @@ class Evaluators:
 
     # ---- work and metrics
 
-    def _offer(self, name: str) -> bool:
+    def _offer_newest_version(self, name: str) -> bool:
         """Give the newest version to an idle evaluator, once. Returns whether it got a task."""
         evaluator = self.present[name]
         version = self._newest
@@ -193,12 +196,17 @@ class Evaluators:
         conclusive = version not in self.versions
         means = combined_metrics(reports.values())
         if means:
-            self._emit(m.RecordMetrics(version, means, MetricSource.EVALUATORS, conclusive, dict(reports)))
+            self._emit(
+                m.RecordMetrics(
+                    version, means, source=MetricSource.EVALUATORS, conclusive=conclusive, reports=dict(reports)
+                )
+            )
         if conclusive:
             values = {name: mean.value for name, mean in means.items()}
             self._conclusive.append(Observed(MetricSource.EVALUATORS, version, values))
         self._forget_reports()
 
     def _forget_reports(self) -> None:
+        """Forget the reports of older versions that no evaluator is working on."""
         for version in self._reports.keys() - self.versions - {self._newest}:
             del self._reports[version]

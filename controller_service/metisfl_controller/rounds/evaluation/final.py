@@ -36,8 +36,8 @@ class LearnersPart:
         """Ask a learner to evaluate the version. After it has reconnected, it is asked again with the same task."""
         version = self.evaluation.version
         earlier_task = self._asked.get(learner)
-        kept_id = str(earlier_task) if earlier_task else None
-        self.learners.discard_others(kept_id, self.learners.take_reported(learner))
+        earlier_task_id = str(earlier_task) if earlier_task else None
+        self.learners.discard_others(earlier_task_id, self.learners.take_reported(learner))
 
         task = earlier_task or self.learners.task(Kind.EVALUATE, version, learner, 1)
         self._asked[learner] = task
@@ -119,13 +119,24 @@ class FinalEvaluation:
         `evaluation` collects those reports, and is None if they are already known. `returning` says that the controller
         was restarted, so that learners get some time to reconnect.
         """
-        grace = now + plan.gather_grace
-        evaluators_part = EvaluatorsPart(evaluators, version, plan.evaluators, grace, now + plan.evaluator_wait)
+        grace_ends_at = now + plan.gather_grace
+        evaluators_part = EvaluatorsPart(
+            evaluators,
+            version,
+            expected=plan.evaluators,
+            complete_at=grace_ends_at,
+            deadline_at=now + plan.evaluator_wait,
+        )
         if evaluation is None:
             return cls(conclusion, None, evaluators_part)
-        complete_at = grace if returning else now
-        deadline_at = now + plan.round_deadline
-        learners_part = LearnersPart(learners, evaluation, plan.expected_learners, complete_at, deadline_at)
+
+        learners_part = LearnersPart(
+            learners,
+            evaluation,
+            expected=plan.expected_learners,
+            complete_at=grace_ends_at if returning else now,
+            deadline_at=now + plan.round_deadline,
+        )
         for learner in by_number(learners.ready):
             learners_part.ask(learner)
         return cls(conclusion, learners_part, evaluators_part)

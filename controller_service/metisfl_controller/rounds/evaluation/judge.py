@@ -19,12 +19,12 @@ class EvaluationJudge:
     def __init__(self, termination: Termination, emit: Callable[[m.Command], None]) -> None:
         self._termination = termination
         self._emit = emit
-        self._known: int | None = None
-        self._warned = ""
+        self._newest_recorded_version: int | None = None
+        self._last_warning = ""
 
     def knows(self, version: int | None) -> bool:
         """Return whether `version` is the newest version for which this controller has recorded learners' metrics."""
-        return version is not None and self._known == version
+        return version is not None and self._newest_recorded_version == version
 
     def record(self, evaluation: Evaluation, conclusive: bool) -> Conclusion | None:
         """Record a version's final metrics, and return the conclusion if they end the federation.
@@ -33,17 +33,21 @@ class EvaluationJudge:
         """
         evaluation.settled = True
         if evaluation.reports:
-            self._known = max(evaluation.version, self._known or 0)
+            self._newest_recorded_version = max(evaluation.version, self._newest_recorded_version or 0)
+
+        # Private metrics are recorded even if the noise hides all of their means.
         means = evaluation.means()
         if not means and not any(NOISY_COUNTS in report.sums for report in evaluation.reports.values()):
             return None
         self._emit(
             m.RecordMetrics(evaluation.version, means, MetricSource.LEARNERS, conclusive, dict(evaluation.reports))
         )
+
         values = {name: mean.value for name, mean in means.items()}
-        seen = Observed(MetricSource.LEARNERS, evaluation.version, values)
-        conclusion = self._termination.observe(seen) if conclusive else None
-        if (remark := self._termination.remark) != self._warned:
-            self._warned = remark
+        observed = Observed(MetricSource.LEARNERS, evaluation.version, values)
+        conclusion = self._termination.observe(observed) if conclusive else None
+
+        if (remark := self._termination.remark) != self._last_warning:
+            self._last_warning = remark
             self._emit(m.Warn(WarningReason.TERMINATION_METRIC_MISSING, remark))
         return conclusion

@@ -87,7 +87,10 @@ class RollingEvaluation:
         """End and return the evaluation if all connected learners have reported or the time is over, and None
         otherwise."""
         evaluation = self._evaluation
-        if evaluation is None or (now < self._deadline_at and len(self._outstanding) > len(self._absent)):
+        if evaluation is None:
+            return None
+        awaits_connected_learner = len(self._outstanding) > len(self._absent)
+        if now < self._deadline_at and awaits_connected_learner:
             return None
         self._end()
         return evaluation

@@ -31,21 +31,26 @@ class Validation:
     def present(self) -> list[str]:
         """Evaluators that are connected, or have already reported."""
         return by_number(
-            name for name, each in self.evaluators.present.items() if each.ready or each.reported is not None
+            name
+            for name, evaluator in self.evaluators.present.items()
+            if evaluator.ready or evaluator.reported is not None
         )
 
     def awaited(self, plan: Validating) -> str:
         """Return a text that says which evaluators still have to connect. It is empty if there are enough."""
         if plan.enough is not None:
-            lacking = plan.enough - len(self.present)
-            return plural(lacking, "more evaluator") if lacking > 0 else ""
-        there = Counter(map(group_of, self.present))
-        groups = [group for group, count in plan.awaited.items() if there[group] < count]
-        return f"the evaluators of {listed(groups)}" if groups else ""
+            missing_count = plan.enough - len(self.present)
+            return plural(missing_count, "more evaluator") if missing_count > 0 else ""
+        present_by_group = Counter(map(group_of, self.present))
+        incomplete_groups = [group for group, count in plan.awaited.items() if present_by_group[group] < count]
+        return f"the evaluators of {listed(incomplete_groups)}" if incomplete_groups else ""
 
     def judge(self, plan: Validating, version: int, now: float, *, stopped: bool) -> Conclusion | None:
-        """Return a conclusion if the evaluation is over. Call this at every step. With `stopped`, a user wants the
-        result of those that have reported."""
+        """Return a conclusion if the evaluation is over, or else None. Call this at every step.
+
+        `stopped` says that a user has stopped the run, which then ends with the reports that have arrived.
+        """
+        # An evaluator has failed if it has no usable report, and is not working within its deadline.
         reports = self.evaluators.reports(version)
         expected = self.evaluators.still_expected(version)
         self._working_since = {name: self._working_since.get(name, now) for name in expected}
@@ -55,12 +60,18 @@ class Validation:
             return self._conclusion(plan, reports, RunReason.STOPPED)
         if working:
             return None
-        if failed and (plan.enough is None or plan.places - len(failed) < plan.enough):
+
+        cannot_spare_failed = plan.enough is None or plan.places - len(failed) < plan.enough
+        if failed and cannot_spare_failed:
             why = "failed, had no held-out examples, or did not finish within the round's deadline"
             return Conclusion(RunReason.EVALUATORS_FAILED, f"{listed(failed)} {why}", complete=False)
-        if self.awaited(plan) or len(self.present) - len(failed) < (plan.enough or 0):
+
+        successful_count = len(self.present) - len(failed)
+        if self.awaited(plan) or successful_count < (plan.enough or 0):
             self._enough_since = None
             return None
+
+        # There are enough reports, but further evaluators get some time to connect.
         if self._enough_since is None:
             self._enough_since = now
         if len(self.present) < plan.places and now - self._enough_since < plan.grace:
@@ -68,16 +79,18 @@ class Validation:
         return self._conclusion(plan, reports, RunReason.MODEL_EVALUATED)
 
     def _conclusion(self, plan: Validating, reports: Mapping[str, EvaluationReport], reason: RunReason) -> Conclusion:
-        counted = {name: report for name, report in reports.items() if _has_examples(report)}
-        if not combined_metrics(counted.values()):
+        """Return a conclusion that says how many evaluators have reported, or a failure if there are no metrics."""
+        usable_reports = {name: report for name, report in reports.items() if _has_examples(report)}
+        if not combined_metrics(usable_reports.values()):
             failure = reason if reason is RunReason.STOPPED else RunReason.EVALUATORS_FAILED
             return Conclusion(failure, "no evaluator has sent a metric", complete=False)
-        examples = plural(sum(report.examples for report in counted.values()), "example")
-        message = f"{plural(len(counted), 'evaluator')} evaluated the model on {examples}"
-        there = Counter(map(group_of, counted))
-        lacking = [group for group, size in plan.sizes.items() if there[group] < size]
-        if lacking:
-            message += f"; evaluators of {listed(lacking)} are missing"
+
+        examples = plural(sum(report.examples for report in usable_reports.values()), "example")
+        message = f"{plural(len(usable_reports), 'evaluator')} evaluated the model on {examples}"
+        reports_by_group = Counter(map(group_of, usable_reports))
+        incomplete_groups = [group for group, size in plan.sizes.items() if reports_by_group[group] < size]
+        if incomplete_groups:
+            message += f"; evaluators of {listed(incomplete_groups)} are missing"
         return Conclusion(reason, message)
 
 

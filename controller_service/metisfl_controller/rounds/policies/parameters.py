@@ -50,9 +50,13 @@ class Buffering:
     @classmethod
     def of(cls, spec: AsynchronousSpec, *, balanced: bool = False) -> Buffering:
         if not spec.uses_published_formula:
-            return cls(spec.buffer_size, 1.0, constant, spec.max_staleness, balanced)
+            return cls(
+                size=spec.buffer_size, mixing=1.0, weight=constant, max_staleness=spec.max_staleness, balanced=balanced
+            )
         weight = weight_of(spec.staleness_or_default)
-        return cls(spec.buffer_size, float(spec.mixing_or_default), weight, spec.max_staleness)
+        return cls(
+            size=spec.buffer_size, mixing=float(spec.mixing_or_default), weight=weight, max_staleness=spec.max_staleness
+        )
 
 
 @dataclass(frozen=True)
@@ -92,4 +96,5 @@ class Validating:
 
     @property
     def places(self) -> int:
+        """The maximum number of evaluators in all groups together."""
         return sum(self.sizes.values())

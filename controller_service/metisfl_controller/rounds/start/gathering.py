@@ -28,5 +28,5 @@ class Gathering:
             return False
         if self._enough_since is None:
             self._enough_since = now
-        everybody = len(self.learners.ready) >= self.plan.expected_learners
-        return everybody or now - self._enough_since >= self.plan.gather_grace
+        all_are_ready = len(self.learners.ready) >= self.plan.expected_learners
+        return all_are_ready or now - self._enough_since >= self.plan.gather_grace

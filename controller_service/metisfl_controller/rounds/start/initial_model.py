@@ -24,7 +24,7 @@ class InitialModel:
         candidates = by_number(set(self.learners.ready) - self._tried)
         if not candidates:
             return False
-        task = self.learners.task(Kind.INITIALISE, 0, candidates[0], len(self._tried) + 1)
+        task = self.learners.task(Kind.INITIALISE, version=0, learner=candidates[0], attempt=len(self._tried) + 1)
         self._asked = Dispatch(task, round=0, deadline=now + self.deadline)
         self.learners.emit(self._asked)
         return True
@@ -48,7 +48,7 @@ class InitialModel:
             self._asked = None
 
     def under_way(self, now: float) -> bool:
-        """Whether the learner that was asked may still deliver."""
+        """Return whether the learner that was asked may still deliver. If it is lost or late, its task is given up."""
         if self._asked is None or self._asked.task.learner not in self.learners.ready:
             self._asked = None
         elif self._asked.deadline is not None and now >= self._asked.deadline:

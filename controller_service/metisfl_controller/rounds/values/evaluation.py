@@ -37,10 +37,11 @@ class EvaluationReport:
     @property
     def own_metrics(self) -> dict[str, float]:
         """Return this learner's reported metrics, together with the pooled metrics of its examples alone."""
-        found = {**self.metrics, **values_of(self.sums)}
-        if CALIBRATION in found and AT_MOST in found:
-            found[CALIBRATION] = found[AT_MOST]
-        return found
+        metrics = {**self.metrics, **values_of(self.sums)}
+        # If the learner has sent an upper bound of its calibration error, that bound is shown as the error.
+        if CALIBRATION in metrics and AT_MOST in metrics:
+            metrics[CALIBRATION] = metrics[AT_MOST]
+        return metrics
 
 
 @dataclass(frozen=True)
@@ -69,7 +70,7 @@ def totals(reports: Iterable[EvaluationReport]) -> dict[str, Total]:
         if report.examples <= 0:
             continue
         for name, sums in report.sums.items():
-            parts_by_name.setdefault(name, []).append(Total(sums, _weight(report, name)))
+            parts_by_name.setdefault(name, []).append(Total(sums, _covered_examples(report, name)))
 
     totals_by_name = {}
     for name, parts in parts_by_name.items():
@@ -111,18 +112,18 @@ def _calibration_bound(reports: Iterable[EvaluationReport]) -> Mean:
             continue
         if AT_MOST not in report.metrics:
             error += TOLERANCE
-        own_errors.append(EvaluationReport(_weight(report, CALIBRATION), {CALIBRATION: error}))
+        own_errors.append(EvaluationReport(_covered_examples(report, CALIBRATION), {CALIBRATION: error}))
     return weighted_means(own_errors)[CALIBRATION]
 
 
 def noisy_counts(found: Mapping[str, Total]) -> NoisyCounts | None:
-    """The histogram behind private metrics, if the totals have one."""
+    """Return the noisy histogram from which private metrics are estimated, or None if the totals have none."""
     total = found.get(NOISY_COUNTS)
     return None if total is None else NoisyCounts(total.sums, total.examples)
 
 
 def private_means(found: Mapping[str, Total]) -> dict[str, Mean]:
-    """The private metrics that are exact enough to be shown."""
+    """Estimate the private metrics from the totals, and return those that are precise enough to be shown."""
     counts = noisy_counts(found)
     if counts is None:
         return {}
@@ -142,14 +143,15 @@ def weighted_means(reports: Iterable[EvaluationReport | TrainingReport]) -> dict
         if report.examples <= 0:
             continue
         for name, value in report.metrics.items():
+            # Move the running mean towards the value, by this report's share of the examples so far.
             mean = means.get(name, Mean(0.0, 0))
-            weight = _weight(report, name)
+            weight = _covered_examples(report, name)
             examples = mean.examples + weight
             means[name] = Mean(_interpolate(mean.value, value, weight / examples), examples)
     return means
 
 
-def _weight(report: EvaluationReport | TrainingReport, name: str) -> int:
+def _covered_examples(report: EvaluationReport | TrainingReport, name: str) -> int:
     """Return the number of examples that a metric of the report covers."""
     return min(report.metric_examples.get(name, report.examples), report.examples)
 

@@ -6,13 +6,13 @@ from collections.abc import Iterable, Mapping
 
 from metisfl.text import shortened
 
-_TOLD = 3
+_MAX_LISTED_FAILURES = 3
 """Maximum number of failures in a message, because there may be thousands of learners, with long error messages."""
 
 
 def by_number(learners: Iterable[str]) -> list[str]:
     """Learners in their natural order: `silo-a-2` before `silo-a-10`."""
-    return sorted(learners, key=_number)
+    return sorted(learners, key=_natural_sort_key)
 
 
 def group_of(learner: str) -> str:
@@ -22,11 +22,14 @@ def group_of(learner: str) -> str:
 
 def failures_in_words(failures: Mapping[str, str]) -> str:
     """The learners that have failed and the reasons, limited to the first few; empty if there are none."""
-    return "; ".join(shortened((f"{name}: {failures[name]}" for name in by_number(failures)), _TOLD))
+    return "; ".join(shortened((f"{name}: {failures[name]}" for name in by_number(failures)), _MAX_LISTED_FAILURES))
 
 
-def _number(learner: str) -> str:
-    """Return a learner's key for the natural order. Strings are compared much faster than tuples. A space comes before
-    every character of a name."""
+def _natural_sort_key(learner: str) -> str:
+    """Return a key that sorts learners by group, and then by the numeric value of their ordinal.
+
+    The key is a string, because strings are compared much faster than tuples. Its separator is a space, which sorts
+    before every character of a name.
+    """
     group, _, ordinal = learner.rpartition("-")
     return f"{group} {ordinal.zfill(20)}" if ordinal.isdigit() else learner

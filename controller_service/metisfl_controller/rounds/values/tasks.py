@@ -21,7 +21,8 @@ def incarnation(starts: int, now: float) -> int:
     It increases with each start, whatever happens to the clock. After a backup was restored, the same number of starts
     may occur again, but the time differs. `now`: seconds since the epoch.
     """
-    return starts * 10**13 + int(1000 * now)
+    milliseconds = int(1000 * now)  # These have 13 digits.
+    return starts * 10**13 + milliseconds
 
 
 @dataclass(frozen=True)

@@ -11,4 +11,5 @@ def uniform(seed: int, round: int, learner: str) -> float:
     If a learner joins or leaves, the numbers of the others do not change, so mostly the same learners are selected.
     """
     digest = hashlib.blake2b(f"{seed}/{round}/{learner}".encode(), digest_size=8).digest()
+    # Scale the 64 bits to the unit interval. Adding 0.5 keeps the result above 0.
     return (int.from_bytes(digest, "big") + 0.5) / 2**64

@@ -28,8 +28,8 @@ def selection_of(spec: SelectionSpec) -> Selection:
             return RoundRobin(spec.round_robin.learners)
         case SelectionType.POWER_OF_CHOICE:
             assert spec.power_of_choice is not None
-            chosen = spec.power_of_choice
-            return PowerOfChoice(chosen.candidates, chosen.learners, chosen.metric, chosen.seed)
+            settings = spec.power_of_choice
+            return PowerOfChoice(settings.candidates, settings.learners, settings.metric, settings.seed)
         case SelectionType.PER_GROUP:
             assert spec.per_group is not None
             return PerGroup(spec.per_group.learners)

@@ -33,17 +33,22 @@ class Custom:
     def replacements(
         self, idle: Sequence[Candidate], round: int, count: int, staying: Sequence[Candidate]
     ) -> list[str]:
+        """Let a new instance of the user's class choose `count` of the `idle` learners, and warn if that is slow."""
         count = min(count, len(idle))
         if not count:
             return []
-        policy = load(SELECTION, self.spec)(self.spec.parameters, round, self.spec.seed)
+
+        policy_class = load(SELECTION, self.spec)
+        policy = policy_class(self.spec.parameters, round, self.spec.seed)
         began = time.monotonic()
         try:
             with watching_shared_state(type(policy), _log_once):
                 chosen = selected(policy, idle, count)
         except ExtensionError as error:
             raise ExtensionError(f"round {round}: {error}") from error
-        if (seconds := time.monotonic() - began) > SLOW_SECONDS:
+
+        seconds = time.monotonic() - began
+        if seconds > SLOW_SECONDS:
             logger(__name__).warning(
                 "%s took %.1f s, in which the controller answered no learner", described(policy, "select"), seconds
             )

@@ -21,24 +21,25 @@ class PerGroup:
     metric: ClassVar[str | None] = None
 
     def select(self, ready: Sequence[Candidate], round: int, extra: int = 0) -> list[str]:
-        taken: dict[str, list[str]] = {}
+        chosen_by_group: dict[str, list[str]] = {}
         others: list[str] = []
         for candidate in longest_waiting(ready):
-            members = taken.setdefault(candidate.group, [])
+            members = chosen_by_group.setdefault(candidate.group, [])
             if len(members) < self.learners:
                 members.append(candidate.learner)
             else:
                 others.append(candidate.learner)
-        return [learner for members in taken.values() for learner in members] + others[:extra]
+        return [learner for members in chosen_by_group.values() for learner in members] + others[:extra]
 
     def replacements(
         self, idle: Sequence[Candidate], round: int, count: int, staying: Sequence[Candidate]
     ) -> list[str]:
         """Choose `count` replacements. Groups with the fewest participants come first, so a learner is replaced from
         its own group if possible."""
-        sizes = Counter(candidate.group for candidate in staying)
+        # A candidate's rank is the number of participants that its group would have with it.
+        participants_by_group = Counter(candidate.group for candidate in staying)
         rank_in_group: dict[str, int] = {}
         for candidate in longest_waiting(idle):
-            sizes[candidate.group] += 1
-            rank_in_group[candidate.learner] = sizes[candidate.group]
+            participants_by_group[candidate.group] += 1
+            rank_in_group[candidate.learner] = participants_by_group[candidate.group]
         return sorted(rank_in_group, key=rank_in_group.__getitem__)[:count]

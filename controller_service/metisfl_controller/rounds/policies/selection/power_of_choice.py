@@ -30,10 +30,11 @@ class PowerOfChoice:
     seed: int
 
     def select(self, ready: Sequence[Candidate], round: int, extra: int = 0) -> list[str]:
-        wanted = self.learners + extra
-        drawn = sorted(ready, key=lambda candidate: self._draw(candidate, round))[: max(self.candidates, wanted)]
+        wanted_count = self.learners + extra
+        in_random_order = sorted(ready, key=lambda candidate: self._draw(candidate, round))
+        drawn = in_random_order[: max(self.candidates, wanted_count)]
         worst_first = sorted(drawn, key=lambda candidate: -candidate.metrics.get(self.metric, math.inf))
-        return [candidate.learner for candidate in worst_first[:wanted]]
+        return [candidate.learner for candidate in worst_first[:wanted_count]]
 
     def replacements(
         self, idle: Sequence[Candidate], round: int, count: int, staying: Sequence[Candidate]

@@ -26,8 +26,9 @@ class Random:
     metric: ClassVar[str | None] = None
 
     def select(self, ready: Sequence[Candidate], round: int, extra: int = 0) -> list[str]:
-        drawn = sorted([candidate.learner for candidate in ready], key=partial(uniform, self.seed, round))
-        return drawn[: math.ceil(self.fraction * len(drawn)) + extra]
+        in_random_order = sorted([candidate.learner for candidate in ready], key=partial(uniform, self.seed, round))
+        count = math.ceil(self.fraction * len(in_random_order)) + extra
+        return in_random_order[:count]
 
     def replacements(
         self, idle: Sequence[Candidate], round: int, count: int, staying: Sequence[Candidate]

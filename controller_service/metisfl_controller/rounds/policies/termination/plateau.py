@@ -32,24 +32,30 @@ class PlateauWatch:
         self.source = plateau.source
         self._plateau = plateau
         self._best: tuple[int, float] | None = None
-        self._since = 0
+        self._versions_since_best = 0
 
     def observe(self, version: int, value: float) -> Conclusion | None:
-        """Add the metric of an evaluated version, which must be newer than the previous ones."""
-        if self._best is None or self._gain(value, self._best[1]) > self._plateau.min_delta:
+        """Record the metric of a version, and return a conclusion if it has not improved for too many versions.
+
+        The version must be newer than the previous ones.
+        """
+        if self._best is None or self._improvement(value, self._best[1]) > self._plateau.min_delta:
             self._best = (version, value)
-            self._since = 0
+            self._versions_since_best = 0
             return None
-        self._since += 1
-        if self._since < self._plateau.rounds:
+
+        self._versions_since_best += 1
+        if self._versions_since_best < self._plateau.rounds:
             return None
-        best_version, best = self._best
-        by = f" by more than {self._plateau.min_delta:g}" if self._plateau.min_delta else ""
+
+        best_version, best_value = self._best
+        margin_in_words = f" by more than {self._plateau.min_delta:g}" if self._plateau.min_delta else ""
         return Conclusion(
             RunReason.PLATEAU,
-            f"{metric_name(self.metric, self.source)} has not improved{by} in {self._since} evaluated versions: "
-            f"{best:.6g} at version {best_version}, {value:.6g} at version {version}",
+            f"{metric_name(self.metric, self.source)} has not improved{margin_in_words} in "
+            f"{self._versions_since_best} evaluated versions: "
+            f"{best_value:.6g} at version {best_version}, {value:.6g} at version {version}",
         )
 
-    def _gain(self, value: float, best: float) -> float:
+    def _improvement(self, value: float, best: float) -> float:
         return value - best if self._plateau.goal is Goal.MAXIMISE else best - value

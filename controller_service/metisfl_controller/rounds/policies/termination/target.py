@@ -39,11 +39,16 @@ class TargetMetric:
         self._in_a_row = 0
 
     def observe(self, version: int, value: float) -> Conclusion | None:
-        """Add the metric of an evaluated version, which must be newer than the previous ones."""
+        """Record the metric of a version, and return a conclusion if enough versions in a row have met the target.
+
+        The version must be newer than the previous ones.
+        """
         self._in_a_row = self._in_a_row + 1 if self._target.met_by(value) else 0
         if self._in_a_row < self._target.patience:
             return None
-        row = f", in {self._target.patience} evaluated versions in a row" if self._target.patience > 1 else ""
+        streak_in_words = (
+            f", in {self._target.patience} evaluated versions in a row" if self._target.patience > 1 else ""
+        )
         return Conclusion(
-            RunReason.TARGET_METRIC_REACHED, f"version {version} reached {self._target}: {value:.6g}{row}"
+            RunReason.TARGET_METRIC_REACHED, f"version {version} reached {self._target}: {value:.6g}{streak_in_words}"
         )

@@ -19,24 +19,27 @@ class TooFewLearners:
     minimum: int
     seconds: float | None
     """The limit in seconds; None if there is no limit."""
-    _since: float | None = None
+    _too_few_since: float | None = None
 
     def judge(self, ready: Collection[str], now: float, awaited: Collection[str] = ()) -> Conclusion | None:
         """Return a conclusion if the time is over. Call this at every step. `ready` are the learners that are connected
         and can work, and `awaited` the absent sites that an open round is waiting for."""
-        if self.seconds is None or (len(ready) >= self.minimum and not awaited):
-            self._since = None
+        has_enough = len(ready) >= self.minimum and not awaited
+        if self.seconds is None or has_enough:
+            self._too_few_since = None
             return None
-        if self._since is None:
-            self._since = now
-        if now - self._since < self.seconds:
+        if self._too_few_since is None:
+            self._too_few_since = now
+        if now - self._too_few_since < self.seconds:
             return None
+
         if awaited:
             message = f"for {self.seconds:g} seconds too few sites were there; missing: {listed(awaited)}"
             return Conclusion(RunReason.TOO_FEW_LEARNERS, message, complete=False)
-        there = f": {', '.join(by_number(ready))}" if ready else ""
+        ready_in_words = f": {', '.join(by_number(ready))}" if ready else ""
         return Conclusion(
             RunReason.TOO_FEW_LEARNERS,
-            f"for {self.seconds:g} seconds fewer than {self.minimum} learners were ready; now {len(ready)}{there}",
+            f"for {self.seconds:g} seconds fewer than {self.minimum} learners were ready; "
+            f"now {len(ready)}{ready_in_words}",
             complete=False,
         )

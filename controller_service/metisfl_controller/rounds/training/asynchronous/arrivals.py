@@ -94,12 +94,14 @@ class Arrivals:
             yield self._fold(arrival)
 
     def _fold(self, arrival: Arrival) -> m.Fold:
+        """Return the command that adds a result to the next version, scaled by its step size or its staleness."""
         buffering = self.buffering
         if buffering.balanced:
             # A step size includes the weight. The rule divides by the number of updates, and the scale undoes that.
-            return m.Fold(arrival.task, 1.0, arrival.batches, buffering.size * arrival.step)
+            return m.Fold(arrival.task, weight=1.0, steps=arrival.batches, scale=buffering.size * arrival.step)
         staleness = self.newest - arrival.task.base_version
-        return m.Fold(arrival.task, arrival.weight, arrival.batches, buffering.mixing * buffering.weight(staleness))
+        scale = buffering.mixing * buffering.weight(staleness)
+        return m.Fold(arrival.task, weight=arrival.weight, steps=arrival.batches, scale=scale)
 
     def committed(self, version: int) -> None:
         """Empty the buffer, which has been committed as this version."""

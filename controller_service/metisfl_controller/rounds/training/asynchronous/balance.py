@@ -48,11 +48,11 @@ class Balance:
         self._clock = 0.0
         self._members: OrderedDict[str, _Member] = OrderedDict()
         """The members by name, ordered by `since`."""
-        self._known = 0
+        self._known_count = 0
         """The number of members whose weight is known."""
-        self._weights = 0.0
-        self._squared_weights = 0.0
-        self._weighted_clocks = 0.0
+        self._sum_of_weights = 0.0
+        self._sum_of_squared_weights = 0.0
+        self._sum_of_weighted_clocks = 0.0
 
     def expect(self, learner: str, weight: float, now: float) -> None:
         """Reserve a share for a learner, unless it has one. `weight`: that of its next update, or 0 if unknown."""
@@ -62,7 +62,7 @@ class Balance:
     def release(self, learner: str) -> None:
         """Give a learner's share to the others, because its update may never come."""
         if learner in self._members:
-            self._count(self._members.pop(learner), -1)
+            self._update_sums(self._members.pop(learner), -1)
 
     def release_silent(self, since: float) -> None:
         """Release the members that have sent no update since this time."""
@@ -73,9 +73,14 @@ class Balance:
             self.release(learner)
 
     def step(self, learner: str, weight: float, now: float) -> float:
-        """The step size for an update that has just arrived, above 0 and at most 1. `weight` must be positive."""
+        """Record that an update has arrived, and return its step size, which is above 0 and at most 1.
+
+        The step size is the learner's share of all weights, times the rounds since its previous update. `weight` must
+        be positive.
+        """
         member = self._members.get(learner)
-        # Devices that connect for a single update take part equally often, however long their training takes.
+        # A first update counts as one round: devices that connect for a single update take part equally often, however
+        # long their training takes.
         rounds = 1.0
         if member is not None and member.has_delivered:
             self._advance_clock()
@@ -84,25 +89,28 @@ class Balance:
         self.release(learner)
         self._add(learner, _Member(weight, self._clock, now, has_delivered=True))
         # Members with an unknown weight are assumed to have the mean of the others.
-        total_weight = self._weights * len(self._members) / self._known
+        total_weight = self._sum_of_weights * len(self._members) / self._known_count
         if member is None:
             self.release(learner)  # Its update was not expected, so it is a member only for this step.
         return min(1.0, rounds * weight / total_weight)
 
     def _advance_clock(self) -> None:
-        """Solve the second equation in the module's docstring for the clock."""
-        mean_clock = self._weighted_clocks / self._weights
-        squared_shares = self._squared_weights / self._weights**2
+        """Set the clock so that the members' weighted mean lag behind it is (1 + Σ p_k²) / 2.
+
+        p_k is the share of member k in all weights. The module's docstring explains this constant.
+        """
+        mean_clock = self._sum_of_weighted_clocks / self._sum_of_weights
+        squared_shares = self._sum_of_squared_weights / self._sum_of_weights**2
         self._clock = mean_clock + (1 + squared_shares) / 2
 
     def _add(self, learner: str, member: _Member) -> None:
         self._members[learner] = member
-        self._count(member, 1)
+        self._update_sums(member, 1)
 
-    def _count(self, member: _Member, sign: int) -> None:
+    def _update_sums(self, member: _Member, sign: int) -> None:
         """Add a member to the running sums (`sign` 1), or take it out (-1). An unknown weight is not counted."""
         if member.weight:
-            self._known += sign
-            self._weights += sign * member.weight
-            self._squared_weights += sign * member.weight**2
-            self._weighted_clocks += sign * member.weight * member.clock
+            self._known_count += sign
+            self._sum_of_weights += sign * member.weight
+            self._sum_of_squared_weights += sign * member.weight**2
+            self._sum_of_weighted_clocks += sign * member.weight * member.clock

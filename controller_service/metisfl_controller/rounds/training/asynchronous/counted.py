@@ -39,4 +39,8 @@ class CountedUpdates:
     def __contains__(self, task: TaskId) -> bool:
         key = update_key(task)
         latest = self._latest.get(task.learner, set())
-        return key in latest or (len(latest) == self._remembered and key < min(latest))
+        if key in latest:
+            return True
+        # An update that is older than all remembered ones may have been forgotten, and is assumed to be counted.
+        may_have_forgotten = len(latest) == self._remembered
+        return may_have_forgotten and key < min(latest)

@@ -46,6 +46,7 @@ class RunningTasks:
 
 
 def _discard(index: dict[_Key, set[TaskId]], key: _Key, task: TaskId) -> None:
+    """Remove a task from the set under `key`, and remove the key if its set is empty then."""
     tasks = index.get(key, set())
     tasks.discard(task)
     if not tasks:

@@ -91,12 +91,13 @@ class BufferTraining:
     def status(self) -> RoundStatus | None:
         if not self._begun:
             return None
-        training = self._running.learners
-        others = self._evaluations.busy | {task.learner for task in self._arrivals.buffer}
+        trainers = self._running.learners
+        other_active = self._evaluations.busy | {task.learner for task in self._arrivals.buffer}
+        participant_count = len(trainers) + sum(learner not in trainers for learner in other_active)
         return RoundStatus(
             number=self._newest + 1,
             attempt=self._attempt,
-            participants=len(training) + sum(learner not in training for learner in others),
+            participants=participant_count,
             contributions=len(self._arrivals.buffer),
             quorum=self._arrivals.buffering.size,
             started_at=self._began_at,
@@ -289,7 +290,7 @@ class BufferTraining:
 
     def delivered(self, task: TaskId, report: TrainingReport, now: float) -> None:
         """Queue an update with its step size, and add it to the buffer if that is open."""
-        self._done(task)
+        self._end_task(task)
         if task.base_version == self._evaluations.version:
             self._evaluations.stop_waiting_for(task.learner)  # A learner evaluates before it trains.
 
@@ -313,7 +314,7 @@ class BufferTraining:
 
     def failed(self, task: TaskId, why: str) -> None:
         if self.expects(task) or self._evaluations.asks(task):
-            self._done(task)
+            self._end_task(task)
             self._evaluations.stop_waiting_for(task.learner)
             self._failed[task.learner] = why
             self._balance.release(task.learner)
@@ -334,7 +335,7 @@ class BufferTraining:
 
         reported = self._learners.take_reported(learner)
         for task_id in reported.tasks:
-            task = _parsed(task_id)
+            task = _parse_task_id(task_id)
             if task is not None and (self._arrivals.counted(task) or self._evaluations.asks(task)):
                 continue  # The learner keeps a counted result until its commit, and continues an evaluation.
             if task is None or not self._may_count(task, learner):
@@ -360,10 +361,10 @@ class BufferTraining:
     def _drop_old(self) -> None:
         """End tasks from versions that are too old, because their results would not count, and drop results that have
         become too old while they were waiting."""
-        too_old = [version for version in self._running.versions if version < self._arrivals.oldest_base]
-        for task in self._running.based_on(too_old):
+        old_versions = [version for version in self._running.versions if version < self._arrivals.oldest_base]
+        for task in self._running.based_on(old_versions):
             self._learners.discard(task, self.why_late(task))
-            self._done(task)
+            self._end_task(task)
             self._balance.release(task.learner)
             if task.learner in self._learners.ready:
                 self._warn_of_dropped(task)
@@ -389,7 +390,7 @@ class BufferTraining:
             for task in self._running.of(learner):
                 self._running.discard(task)
 
-    def _done(self, task: TaskId) -> None:
+    def _end_task(self, task: TaskId) -> None:
         self._running.discard(task)
         self._maybe_idle.add(task.learner)
 
@@ -407,6 +408,7 @@ class BufferTraining:
         self._dispatch(task)
 
     def _dispatch(self, task: TaskId, *, resend: bool = False) -> None:
+        """Send a training task with its own seed. It also asks for the metrics of its version if they are missing."""
         evaluate = self._evaluations.lacks(task.learner) and self._evaluations.version == task.base_version
         # With the same order of examples, training twice from one version would create the same update twice.
         seed = (task.base_version * _ATTEMPTS + task.attempt) % _SEEDS
@@ -425,7 +427,7 @@ class BufferTraining:
         return SettledEvaluation(evaluation, enough=len(evaluation.reports) >= self._plan.min_learners)
 
 
-def _parsed(text: str) -> TaskId | None:
+def _parse_task_id(text: str) -> TaskId | None:
     try:
         return TaskId.parse(text)
     except ValueError:

@@ -50,7 +50,7 @@ class KeyExchange:
         self._min_contributors = min_contributors
         self._largest_of = largest_examples
         self._emit = emit
-        self._step_at = now
+        self._step_began_at = now
         self._keys: dict[TaskId, Announcement] = {}
         self._announced: set[bytes] = set()
         """Every public key that was accepted."""
@@ -79,18 +79,21 @@ class KeyExchange:
             self._announced -= {keys.encryption_key, keys.mask_key}
 
     def advance(self, at_work: Set[TaskId], now: float) -> None:
-        """Take the next step if possible. `at_work`: tasks whose results may still arrive."""
-        overdue = now - self._step_at >= STEP_SECONDS
+        """Fix the roster, or pass on the shares, once all learners have done their part or the step is overdue.
+
+        `at_work` are the tasks whose results may still arrive.
+        """
+        overdue = now - self._step_began_at >= STEP_SECONDS
         if self.roster is None:
             with_keys = at_work & self._keys.keys()
             if len(with_keys) >= self._min_contributors and (overdue or with_keys == at_work):
                 self._fix_roster(with_keys)
-                self._step_at = now
+                self._step_began_at = now
         elif self.shared is None:
             in_roster = at_work & self._positions.keys()
             with_shares = {task for task in in_roster if self._positions[task] in self._shares}
             if overdue or with_shares == in_roster:
-                self._end(with_shares)
+                self._finish_exchange(with_shares)
 
     def repeat(self, task: TaskId) -> None:
         """Send again what a learner may have missed while its connection was interrupted."""
@@ -125,7 +128,8 @@ class KeyExchange:
         return self.roster.graph.can_unmask(contributors, self.shared) and self.roster.graph.connects(contributors)
 
     def _fix_roster(self, ready: Collection[TaskId]) -> None:
-        # In random order, because it determines the neighbours (`graph`).
+        """Create the roster from the keys of the `ready` tasks, and send it to their learners."""
+        # The order is random, because it determines the neighbours (`graph`).
         self.tasks = tuple(secrets.SystemRandom().sample(sorted(ready, key=str), len(ready)))
         self._positions = {task: position for position, task in enumerate(self.tasks)}
         self.roster = Roster(self._session, tuple(self._keys[task] for task in self.tasks), self._min_contributors)
@@ -133,7 +137,7 @@ class KeyExchange:
         for task in self.tasks:
             self._send_roster(task)
 
-    def _end(self, ready: Set[TaskId]) -> None:
+    def _finish_exchange(self, ready: Set[TaskId]) -> None:
         """Pass the shares on to the `ready` tasks, which have sent theirs, or set `failed` if they are too few."""
         assert self.roster is not None
         shared = frozenset(self._positions[task] for task in ready)

@@ -42,7 +42,7 @@ class Opening:
         self._contributors = masked.contributors
         self._positions = {masked.tasks[position].learner: position for position in self._contributors}
         self._deadline = now + ANSWER_SECONDS
-        self._enough_at: float | None = None
+        self._enough_since: float | None = None
         self._awaited = set(self._positions)
         """Learners that have not answered."""
         self._unable: set[str] = set()
@@ -63,12 +63,12 @@ class Opening:
 
     def appeared(self, learner: str) -> bool:
         """Ask a ready learner for what is still needed from it. Returns whether it was asked."""
-        asked = learner in self._awaited and learner in self._ready
-        if asked:
+        should_ask = learner in self._awaited and learner in self._ready
+        if should_ask:
             task = self.masked.tasks[self._positions[learner]]
             confirmations = self._confirmations if self._has_confirmations else {}
             self._emit(masks.AskForShares(task, self._contributors, confirmations))
-        return asked
+        return should_ask
 
     def confirmed(self, task: TaskId, signature: bytes) -> None:
         if not self._has_confirmations and task in self.masked.commit.tasks:
@@ -115,7 +115,7 @@ class Opening:
         if not enough or not self._is_settled(missing, now):
             return
         self._has_confirmations = True
-        self._enough_at = None
+        self._enough_since = None
 
         # The attestation that came with an update stands in for a missing confirmation.
         for task, report in self.masked.reports.items():
@@ -130,7 +130,7 @@ class Opening:
 
         It is only called once enough others have answered. The first such call starts the time.
         """
-        if self._enough_at is None:
-            self._enough_at = now
+        if self._enough_since is None:
+            self._enough_since = now
         still_connected = missing & self._ready.keys()
-        return not still_connected or now >= self._enough_at + SPARE_SECONDS
+        return not still_connected or now >= self._enough_since + SPARE_SECONDS

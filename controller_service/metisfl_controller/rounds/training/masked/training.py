@@ -62,9 +62,9 @@ class MaskedTraining(RoundTraining):
         """Number of key exchanges that were started. Each has its own tasks."""
         self._attempts = 0
         """Number of attempts at a round that has to be repeated because its sum could not be opened."""
-        self._given_up: OpenRound | None = None
+        self._round_to_repeat: OpenRound | None = None
         """The round that has to be repeated, if this controller ran it."""
-        self._required: frozenset[str] = frozenset()
+        self._required_contributors: frozenset[str] = frozenset()
         """The contributors of an earlier sum of this round, if there was one. See `_repeat`."""
         self._shifts: Shifts = ()
         self._wrapped: m.CommitRound | None = None
@@ -78,25 +78,27 @@ class MaskedTraining(RoundTraining):
         The first sum can still become known, because its shares may arrive late or may have reached an earlier
         controller. Training is repeatable, so comparing it with a sum of other learners would reveal single updates.
         """
-        self._required = frozenset(unopened.contributors)
+        self._required_contributors = frozenset(unopened.contributors)
         self._attempts = unopened.attempts
-        self._given_up = self.round
+        self._round_to_repeat = self.round
         self.round = None
         self._closed = True
 
     def committed(self, version: int) -> None:
         super().committed(version)
         self._attempts = 0
-        self._given_up = None
-        self._required = frozenset()
+        self._round_to_repeat = None
+        self._required_contributors = frozenset()
         self._last_tasks.clear()
 
     @property
     def _eligible(self) -> Set[str]:
-        return super()._eligible & self._required if self._required else super()._eligible
+        if self._required_contributors:
+            return super()._eligible & self._required_contributors
+        return super()._eligible
 
     def _choose(self, number: int) -> list[str]:
-        if not self._required:
+        if not self._required_contributors:
             return super()._choose(number)
         self._learners.dismiss_others(self._eligible, number)
         return by_number(self._eligible)
@@ -104,15 +106,16 @@ class MaskedTraining(RoundTraining):
     def _open_round(
         self, version: int, chosen: Set[str], reports: Mapping[str, EvaluationReport], now: float
     ) -> OpenRound:
+        """Open a round, and begin its key exchange. A repeated round keeps its start time and its evaluation."""
         opened = super()._open_round(version, chosen, reports, now)
         opened.attempt = self._attempts + 1
-        if self._given_up is not None:
-            opened.started_at = self._given_up.started_at
-            opened.evaluation = self._given_up.evaluation
+        if self._round_to_repeat is not None:
+            opened.started_at = self._round_to_repeat.started_at
+            opened.evaluation = self._round_to_repeat.evaluation
         self._begin_session(opened, now)
 
         # A repeated round also waits for those of its earlier contributors that are absent.
-        for learner in self._required - chosen:
+        for learner in self._required_contributors - chosen:
             opened.assign(self._task(opened, learner))
             opened.stands(learner, Standing.LOST)
         return opened
@@ -154,11 +157,15 @@ class MaskedTraining(RoundTraining):
         return step
 
     def _ask_again(self, open_round: OpenRound, now: float) -> None:
-        """Start another attempt with new keys. All updates have to be masked and sent again, so participants that have
-        left after delivering are replaced, too. Participants that only wait for the others' keys are not."""
+        """Start another attempt with new keys.
+
+        All updates have to be masked and sent again, so participants that have left after delivering are replaced, too.
+        Participants that only wait for the others' keys are not replaced.
+        """
         delivered = [name for name in open_round.having(Standing.DONE) if name in self._learners.ready]
         staying = [*delivered, *self._waiting_for_keys(open_round)]
-        self._restart_session(open_round, now, self._next_attempt(open_round, staying, now))
+        added = self._next_attempt(open_round, staying, now)
+        self._restart_session(open_round, now, added)
 
     def _explained(self, failure: GiveUp, open_round: OpenRound) -> GiveUp:
         """Return the failure of a round with a message that adds what went wrong in secure aggregation."""
@@ -170,7 +177,7 @@ class MaskedTraining(RoundTraining):
                 f"in {open_round.attempt} attempts of {self._plan.round_deadline:g} s, {open_round.quorum} are needed; "
                 f"missing: {', '.join(by_number(open_round.participants.keys() - waiting))}{failures}"
             )
-        if self._required:
+        if self._required_contributors:
             message += (
                 "; an earlier sum of this round could not be unmasked, and only the same contributors may repeat it"
             )
@@ -201,7 +208,7 @@ class MaskedTraining(RoundTraining):
         assert self._plan.min_contributors is not None
         self._sessions += 1
         session = str(self._task(open_round, "all"))
-        shifts = () if self._required else self._shifts
+        shifts = () if self._required_contributors else self._shifts
         self._exchange = KeyExchange(
             session=session,
             min_contributors=self._plan.min_contributors,
@@ -212,7 +219,7 @@ class MaskedTraining(RoundTraining):
         )
         self._reports = {}
         self._without_keys = set()
-        open_round.min_updates = max(self._plan.min_updates, len(self._required))
+        open_round.min_updates = max(self._plan.min_updates, len(self._required_contributors))
         if open_round.evaluation is not None and open_round.evaluation.settled:
             open_round.evaluation = None
 
@@ -304,6 +311,7 @@ class MaskedTraining(RoundTraining):
             open_round.min_updates = max(open_round.min_updates, exchange.roster.graph.threshold)
 
     def _exclude(self, open_round: OpenRound, task: TaskId, why: str) -> None:
+        """Exclude a learner that has no keys from this session, and tell it to discard its task."""
         open_round.stands(task.learner, Standing.EXCLUDED, why)
         self._without_keys.add(task.learner)
         self._learners.discard(task, why)
@@ -315,6 +323,7 @@ class MaskedTraining(RoundTraining):
         return self._opening is not None or self._wrapped is not None
 
     def commit(self) -> None:
+        """Close the round and store its masked sum at the first call. At the second, commit the unmasked sum."""
         if self._opened is None:
             super().commit()
         else:
@@ -434,7 +443,7 @@ class MaskedTraining(RoundTraining):
         super().delivered(task, report, now)
 
     def _weigh(self, report: TrainingReport) -> float:
-        """The weight that the learner has used for its update."""
+        """Return the relative weight with which the learner has scaled its update before masking it."""
         assert self._exchange is not None
         return relative_weight(report.examples, self._exchange.largest_examples)
 
@@ -442,16 +451,21 @@ class MaskedTraining(RoundTraining):
         """Return the number of examples that gets relative weight 1: the most that any of these learners is expected to
         report.
         """
-        announced = self._learners.selector.examples
-        reported = self._reported_examples
+        announced_examples = self._learners.selector.examples
+        reported_examples = self._reported_examples
         members = {task.learner for task in tasks}
 
         # Learners that have not reported yet are expected to be like the others that are connected.
-        all_have_reported = members <= reported.keys()
-        comparable = members if all_have_reported else reported.keys() & self._learners.ready.keys()
+        all_have_reported = members <= reported_examples.keys()
+        comparable = members if all_have_reported else reported_examples.keys() & self._learners.ready.keys()
 
-        sizes = [announced(learner) for learner in members]
-        sizes += [_GROWTH * reported[learner] for learner in comparable if reported[learner] > announced(learner)]
+        # A learner that has reported more examples than it announced may report even more next time.
+        sizes = [announced_examples(learner) for learner in members]
+        sizes += [
+            _GROWTH * reported_examples[learner]
+            for learner in comparable
+            if reported_examples[learner] > announced_examples(learner)
+        ]
         weights = [int(self._plan.weigh(TrainingReport(examples=size))) for size in sizes]
         return max(1, *weights)
 

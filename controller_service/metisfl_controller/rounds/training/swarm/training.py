@@ -36,11 +36,11 @@ class SwarmTraining(RoundTraining):
         """The weights of the round's updates."""
         self._closing = False
         self._closed_at = 0.0
-        self._merge: TaskId | None = None
+        self._merge_task: TaskId | None = None
         """The task of the learner whose turn it is."""
         self._merged = False
         """Whether the result of the MERGE task has arrived."""
-        self._tasks = 0
+        self._merge_task_count = 0
         """Number of MERGE tasks so far, which makes their ids unique."""
         self._deadline_at: float | None = None
         """The deadline of the MERGE task or, without one, of the wait for a learner that may merge."""
@@ -51,12 +51,14 @@ class SwarmTraining(RoundTraining):
         status = super().status
         if status is None or self._deadline_at is None:
             return status
-        return replace(status, merger=self._merge.learner if self._merge else "", deadline_at=self._deadline_at)
+        return replace(
+            status, merger=self._merge_task.learner if self._merge_task else "", deadline_at=self._deadline_at
+        )
 
     @property
     def awaited(self) -> Sequence[str]:
         """While nobody has the turn to merge, the absent sites that could take it."""
-        if not self._closing or self._merge is not None:
+        if not self._closing or self._merge_task is not None:
             return super().awaited
         return list(filter(self._plan.merging.allows, self._learners.sites.awaited()))
 
@@ -65,7 +67,7 @@ class SwarmTraining(RoundTraining):
         return self._closing
 
     def expects(self, task: TaskId) -> bool:
-        return super().expects(task) or (task == self._merge and not self._merged)
+        return super().expects(task) or (task == self._merge_task and not self._merged)
 
     def why_late(self, task: TaskId) -> str:
         return "the turn to merge has ended" if task.kind is Kind.MERGE else super().why_late(task)
@@ -87,7 +89,7 @@ class SwarmTraining(RoundTraining):
         assert self.round is not None
         if self._merged:
             return Close()
-        if self._merge is not None:
+        if self._merge_task is not None:
             assert self._deadline_at is not None
             if now < self._deadline_at:
                 return None
@@ -117,26 +119,27 @@ class SwarmTraining(RoundTraining):
             message = f"round {closed.number}: no learner has merged the updates ({self._last_failure})"
             return GiveUp(RunReason.AGGREGATION_FAILED, message)
 
-        self._tasks += 1
-        self._merge = self._learners.task(Kind.MERGE, closed.base_version, merger, self._tasks)
+        self._merge_task_count += 1
+        self._merge_task = self._learners.task(Kind.MERGE, closed.base_version, merger, self._merge_task_count)
         self._deadline_at = now + self._plan.merging.deadline
-        self._ask(now)
+        self._ask_to_merge(now)
         return None
 
-    def _ask(self, now: float) -> None:
+    def _ask_to_merge(self, now: float) -> None:
         """Ask the learner whose turn it is to merge the round's updates in the time that is left."""
-        assert self._merge is not None
+        assert self._merge_task is not None
         assert self._deadline_at is not None
         # Floating-point sums depend on the order of their terms, which must not depend on who merges.
         task_of_learner = {task.learner: task for task in self._weights}
         ordered_tasks = [task_of_learner[name] for name in by_number(task_of_learner)]
         weights = {task: self._weights[task] for task in ordered_tasks}
-        self._emit(swarm.AskToMerge(self._merge, weights, self._deadline_at - now))
+        self._emit(swarm.AskToMerge(self._merge_task, weights, self._deadline_at - now))
 
     def _miss_turn(self, why: str) -> None:
-        task = self._merge
+        """End the current turn to merge without a result, and tell its learner to discard the task."""
+        task = self._merge_task
         assert task is not None
-        self._merge = self._deadline_at = None
+        self._merge_task = self._deadline_at = None
         self._last_failure = f"{task.learner}: {why}"
         self._turns.missed(task.learner)
         self._emit(swarm.MergeFailed(task, why))
@@ -150,13 +153,13 @@ class SwarmTraining(RoundTraining):
             self._closing = True
             return
 
-        assert self._merge is not None
+        assert self._merge_task is not None
         self._closing = False
-        self._turns.merged(self._merge.learner)
+        self._turns.merged(self._merge_task.learner)
         commit = replace(
             self._commit_round(self.round),
-            before_finish=swarm.TakeMerged(self._merge),
-            merger=self._merge.learner,
+            before_finish=swarm.TakeMerged(self._merge_task),
+            merger=self._merge_task.learner,
             closed_at=self._closed_at,
         )
         self._emit(commit)
@@ -167,23 +170,23 @@ class SwarmTraining(RoundTraining):
 
     def abandon(self, reason: str) -> None:
         super().abandon(reason)
-        if self._merge is not None:
-            self._learners.discard(self._merge, reason)
+        if self._merge_task is not None:
+            self._learners.discard(self._merge_task, reason)
         self._end_merging()
 
     def _end_merging(self) -> None:
-        self._merge = self._deadline_at = None
+        self._merge_task = self._deadline_at = None
         self._closing = self._merged = False
 
     # ---- what learners do
 
     def _is_merging(self, learner: str) -> bool:
-        return self._merge is not None and self._merge.learner == learner and not self._merged
+        return self._merge_task is not None and self._merge_task.learner == learner and not self._merged
 
     def appeared(self, learner: str, now: float) -> bool:
         if not self._is_merging(learner):
             return super().appeared(learner, now)
-        self._ask(now)
+        self._ask_to_merge(now)
         return True
 
     def lost(self, learner: str) -> None:
@@ -209,15 +212,16 @@ class SwarmTraining(RoundTraining):
 
     def refused(self, task: TaskId, update: str, why: str) -> None:
         """Drop an update that the merging learner cannot use. The other updates are merged without it."""
-        refused = next((each for each in self._weights if str(each) == update), None)
-        if refused is None or not self.expects(task):
+        refused_task = next((update_task for update_task in self._weights if str(update_task) == update), None)
+        if refused_task is None or not self.expects(task):
             self.failed(task, why)
             return
+
         assert self.round is not None
         why = f"{task.learner} refused it: {why}"
-        del self._weights[refused]
-        self.round.renew(refused, Standing.EXCLUDED)
-        self.round.participants[refused.learner].why = why
-        self._merge = self._deadline_at = None
-        self._emit(swarm.UpdateRefused(refused, why))
-        self._emit(m.Drop(refused, why))
+        del self._weights[refused_task]
+        self.round.renew(refused_task, Standing.EXCLUDED)
+        self.round.participants[refused_task.learner].why = why
+        self._merge_task = self._deadline_at = None
+        self._emit(swarm.UpdateRefused(refused_task, why))
+        self._emit(m.Drop(refused_task, why))

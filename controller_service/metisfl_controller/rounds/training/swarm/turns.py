@@ -28,16 +28,18 @@ class Turns:
 
     def next(self, round: int, candidates: Collection[str], contributors: Collection[str]) -> str | None:
         """Return the learner whose turn it is, or None if all candidates have used their attempts."""
-        ordered = by_number(name for name in candidates if self._missed[name] < self._max_attempts)
-        if not ordered:
+        eligible = by_number(name for name in candidates if self._missed[name] < self._max_attempts)
+        if not eligible:
             return None
 
         def rank(name: str) -> tuple[int, bool, bool]:
+            """Return a key that is lowest for reliable contributors with the fewest missed turns in this round."""
             return self._missed[name], name in self._unreliable, name not in contributors
 
-        best = min(map(rank, ordered))
-        equals = [name for name in ordered if rank(name) == best]
-        return equals[(round - 1) % len(equals)]
+        best_rank = min(map(rank, eligible))
+        best_learners = [name for name in eligible if rank(name) == best_rank]
+        # Among equally good learners, the turn rotates with the round.
+        return best_learners[(round - 1) % len(best_learners)]
 
     def missed(self, learner: str) -> None:
         self._missed[learner] += 1

@@ -54,10 +54,15 @@ class Synchronous:
         pass
 
     def next_step(self, open_round: OpenRound, ready: Set[str], now: float) -> Step | AskAgain | None:
+        """Close the round if it has enough updates, or a quorum with no reason to wait longer.
+
+        Otherwise, return None to keep waiting, AskAgain for another attempt, or GiveUp.
+        """
         is_late = now >= open_round.deadline_at
         settles_for_quorum = open_round.all_reported or is_late
         if open_round.has_enough or (settles_for_quorum and open_round.has_quorum):
             return Close()
+
         is_overdue = is_late and now >= self.plan.overtime_until
         if open_round.waits and not is_overdue:
             return None
@@ -75,9 +80,9 @@ class Synchronous:
                 RunReason.LEARNERS_FAILED, f"every learner failed before any update had arrived: {open_round.failures}"
             )
 
-        retryable = frozenset() if is_last_attempt else frozenset(open_round.having(Standing.FAILED))
-        no_more_updates = open_round.no_more_updates and not retryable
-        can_retry_now = bool(retryable & ready)
+        retryable_learners = frozenset() if is_last_attempt else frozenset(open_round.having(Standing.FAILED))
+        no_more_updates = open_round.no_more_updates and not retryable_learners
+        can_retry_now = bool(retryable_learners & ready)
         needs_more_time = is_overdue and not no_more_updates
         if not is_last_attempt and (has_newcomers or can_retry_now or needs_more_time):
             return AskAgain()

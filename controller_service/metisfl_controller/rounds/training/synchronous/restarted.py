@@ -21,12 +21,14 @@ class RestartedTraining(RoundTraining):
         if open_round.evaluation is not None and open_round.evaluation.settled:
             open_round.evaluation = None
         self._emit(m.BeginRound(open_round.number))
-        for learner in by_number({*open_round.having(Standing.DONE, Standing.PENDING, Standing.LOST), *added}):
-            earlier = str(open_round.participants[learner].task) if learner in open_round.participants else ""
+
+        remaining_participants = open_round.having(Standing.DONE, Standing.PENDING, Standing.LOST)
+        for learner in by_number({*remaining_participants, *added}):
+            earlier_task_id = str(open_round.participants[learner].task) if learner in open_round.participants else ""
             task = self._learners.task(Kind.TRAIN, open_round.base_version, learner, open_round.attempt)
             open_round.assign(task)
             if learner in ready:
                 self._learners.selector.took_part(learner, open_round.number)
-                self._dispatch(open_round, task, continues=earlier)
+                self._dispatch(open_round, task, continues=earlier_task_id)
             else:
                 self.lost(learner)

@@ -34,25 +34,26 @@ class SemiSynchronous(Synchronous):
         self._batch_seconds: dict[str, float] = {}
         """Time per batch in each learner's last training."""
         self._epoch_batches: dict[str, int] = {}
-        self._limit: float | None = None
-        """t_max, in seconds."""
+        self._training_seconds: float | None = None
+        """The time for which each learner should train: t_max in the module's docstring."""
         self._steps: dict[str, int] = {}
-        self._computed_in = 0
+        self._computed_in_round = 0
         """The round in which the numbers of batches were computed."""
 
     def open(self, version: int, ready: Set[str], now: float) -> OpenRound:
         """Open a round, and compute the learners' numbers of batches from their timings if that is due."""
         opened = super().open(version, ready, now)
-        timed = ready & self._batch_seconds.keys()
-        due = opened.number - self._computed_in >= self._pacing.recompute_every
-        if timed and (self._limit is None or due):
-            slowest = max(map(self._epoch_seconds, timed))
-            self._limit = min(self._pacing.lambda_ * slowest, self.plan.round_deadline)
+        timed_learners = ready & self._batch_seconds.keys()
+        is_recomputation_due = opened.number - self._computed_in_round >= self._pacing.recompute_every
+        if timed_learners and (self._training_seconds is None or is_recomputation_due):
+            longest_epoch_seconds = max(map(self._epoch_seconds, timed_learners))
+            self._training_seconds = min(self._pacing.lambda_ * longest_epoch_seconds, self.plan.round_deadline)
             self._steps = {}
-            self._computed_in = opened.number
-        if self._limit is not None:
-            for learner in timed - self._steps.keys():
-                self._steps[learner] = self._steps_within(self._limit, learner)
+            self._computed_in_round = opened.number
+
+        if self._training_seconds is not None:
+            for learner in timed_learners - self._steps.keys():
+                self._steps[learner] = self._steps_within(self._training_seconds, learner)
         return opened
 
     def steps(self, learner: str) -> int | None:
@@ -71,5 +72,7 @@ class SemiSynchronous(Synchronous):
         return self._batch_seconds[learner] * self._epoch_batches[learner]
 
     def _steps_within(self, seconds: float, learner: str) -> int:
-        # Slightly more time, so that the slowest learner's own epoch is not rounded down to one batch less.
-        return max(1, min(_MAX_STEPS, math.floor(seconds / self._batch_seconds[learner] * (1 + 1e-9))))
+        """Return how many batches a learner can train in `seconds`, from 1 to _MAX_STEPS."""
+        # The tiny margin keeps the slowest learner's own epoch from being rounded down to one batch less.
+        batches = math.floor(seconds / self._batch_seconds[learner] * (1 + 1e-9))
+        return max(1, min(_MAX_STEPS, batches))

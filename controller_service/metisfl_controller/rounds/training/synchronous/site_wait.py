@@ -52,10 +52,10 @@ class SiteWait:
 
         # Count the updates that can arrive without the absent sites, including those of failed learners that may retry.
         absent = sites.absent_of(open_round.having(Standing.PENDING, Standing.LOST))
-        possible = open_round.count(Standing.DONE, Standing.PENDING, Standing.LOST) - len(absent)
+        possible_updates = open_round.count(Standing.DONE, Standing.PENDING, Standing.LOST) - len(absent)
         if open_round.attempt < plan.max_attempts:
-            possible += sum(name in self.learners.ready for name in open_round.having(Standing.FAILED))
-        if possible >= open_round.quorum:
+            possible_updates += sum(name in self.learners.ready for name in open_round.having(Standing.FAILED))
+        if possible_updates >= open_round.quorum:
             return ()
 
         # Masks and some rules need a number of updates that does not fall when a site leaves for good.

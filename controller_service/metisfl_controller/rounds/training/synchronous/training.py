@@ -32,8 +32,8 @@ class RoundTraining:
         self._emit = emit
         self._closed = True
         """Whether no more learners can take part in the round."""
-        self._wait = SiteWait(learners)
-        self._late: dict[str, TaskId] = {}
+        self._site_wait = SiteWait(learners)
+        self._late_tasks: dict[str, TaskId] = {}
         """Tasks of the last round that were not finished when it closed. Their results count in the next round."""
 
     # ---- what is shown and what is expected
@@ -50,12 +50,12 @@ class RoundTraining:
             quorum=self.round.quorum,
             started_at=self.round.started_at,
             deadline_at=self.round.deadline_at,
-            waited_until=self._wait.until,
+            waited_until=self._site_wait.until,
         )
 
     @property
     def awaited(self) -> Sequence[str]:
-        return self._wait.awaited
+        return self._site_wait.awaited
 
     @property
     def participants(self) -> Mapping[str, Participant]:
@@ -63,13 +63,14 @@ class RoundTraining:
 
     @property
     def versions(self) -> Set[int]:
-        versions = {task.base_version for task in self._late.values()}
+        versions = {task.base_version for task in self._late_tasks.values()}
         if self._open is not None:
             versions |= {participant.task.base_version for participant in self._open.participants.values()}
         return versions
 
     @property
     def _open(self) -> OpenRound | None:
+        """The current round while it accepts updates, or else None."""
         return None if self._closed else self.round
 
     @property
@@ -80,7 +81,7 @@ class RoundTraining:
         return self._open is not None and self._open.expects(task)
 
     def will_expect(self, task: TaskId, version: int | None) -> bool:
-        if self._late.get(task.learner) == task:
+        if self._late_tasks.get(task.learner) == task:
             return True
         return self.round is None and self._learners.trains_from(task, version)
 
@@ -96,7 +97,7 @@ class RoundTraining:
         chosen = self._choose(version + 1)
         self.round = self._open_round(version, set(chosen), reports, now)
         self._closed = False
-        self._wait = SiteWait(self._learners)
+        self._site_wait = SiteWait(self._learners)
         self._emit(m.BeginRound(self.round.number))
         for learner in chosen:
             self._assign(self.round, learner)
@@ -104,7 +105,7 @@ class RoundTraining:
     def _choose(self, number: int) -> list[str]:
         """Return the participants: the selected learners, and those that are still working on the previous round."""
         return self._learners.choose(
-            number, self._plan.over_select, also=self._late.keys(), at_least=self._plan.min_updates
+            number, self._plan.over_select, also=self._late_tasks.keys(), at_least=self._plan.min_updates
         )
 
     def _open_round(
@@ -118,8 +119,8 @@ class RoundTraining:
     def next_step(self, now: float, *, last: bool) -> Step | None:
         """Return the protocol's decision about the open round, or None to keep waiting. Further attempts start here."""
         assert self._open is not None
-        self._wait.update(self._open, self._plan, now)
-        if self._wait.awaited:
+        self._site_wait.update(self._open, self._plan, now)
+        if self._site_wait.awaited:
             step = self._step_without_sites(self._open, now)
         else:
             step = self._protocol.next_step(self._open, self._eligible, now)
@@ -127,7 +128,7 @@ class RoundTraining:
         if not isinstance(step, AskAgain):
             return step
         if not last:
-            self._wait.awaited = ()
+            self._site_wait.awaited = ()
             self._ask_again(self._open, now)
         return None
 
@@ -136,7 +137,7 @@ class RoundTraining:
 
         Replacements are allowed after the last attempt too, because absent sites do not make a round fail.
         """
-        if not self._wait.may_replace(open_round, now):
+        if not self._site_wait.may_replace(open_round, now):
             return None
         idle = self._eligible - open_round.participants.keys()
         done = open_round.having(Standing.DONE)
@@ -150,19 +151,24 @@ class RoundTraining:
         return self._learners.ready.keys()
 
     def _ask_again(self, open_round: OpenRound, now: float) -> None:
-        for learner in by_number(self._next_attempt(open_round, open_round.having(Standing.DONE), now)):
+        """Start another attempt at the round, and send tasks to the learners that need one for it."""
+        learners_to_ask = self._next_attempt(open_round, open_round.having(Standing.DONE), now)
+        for learner in by_number(learners_to_ask):
             self._assign(open_round, learner)
 
     def _next_attempt(self, open_round: OpenRound, staying: Collection[str], now: float) -> set[str]:
-        """Start another attempt, and return the learners that need a task for it. `staying`: the participants that need
-        no replacement. Those that have failed are asked again only if there are too few replacements."""
+        """Start another attempt, and return the learners that need a task for it.
+
+        `staying` are the participants that need no replacement. Participants that have failed are asked again only if
+        there are too few replacements.
+        """
         eligible = self._eligible
-        missing = open_round.wanted - len(staying)
+        missing_count = open_round.wanted - len(staying)
         idle = eligible - open_round.participants.keys()
-        replacements = self._learners.selector.replacements(idle, open_round.number, missing, staying)
+        replacements = self._learners.selector.replacements(idle, open_round.number, missing_count, staying)
         open_round.next_attempt(now + self._plan.round_deadline, len(replacements))
 
-        failed = open_round.having(Standing.FAILED) if len(replacements) < missing else ()
+        failed = open_round.having(Standing.FAILED) if len(replacements) < missing_count else ()
         candidates = (*replacements, *failed, *open_round.having(Standing.LOST))
         return {name for name in candidates if name in eligible}
 
@@ -172,16 +178,16 @@ class RoundTraining:
         self._close(self.round)
 
     def _close(self, closed: OpenRound) -> None:
-        """Accept no further updates."""
+        """Stop accepting updates. Unfinished tasks are discarded, unless their results may count in the next round."""
         self._closed = True
         if self._plan.late_updates:
             # A result that misses a second round is dropped.
             unfinished = {learner: closed.participants[learner].task for learner in self._unfinished(closed)}
-            self._late = {
+            self._late_tasks = {
                 learner: task for learner, task in unfinished.items() if task.base_version == closed.base_version
             }
         for learner in closed.having(Standing.PENDING):
-            if learner not in self._late:
+            if learner not in self._late_tasks:
                 self._learners.discard(closed.participants[learner].task, "the round closed without it")
 
     def _unfinished(self, closed: OpenRound) -> list[str]:
@@ -193,6 +199,7 @@ class RoundTraining:
         return self._commit_round(closed)
 
     def _commit_round(self, closed: OpenRound) -> m.CommitRound:
+        """Return the command that commits a closed round. Every participant that has not delivered counts as lost."""
         done = closed.having(Standing.DONE)
         return m.CommitRound(
             number=closed.number,
@@ -208,12 +215,12 @@ class RoundTraining:
         self.round = None
 
     def abandon(self, reason: str) -> None:
-        tasks = list(self._late.values())
+        tasks = list(self._late_tasks.values())
         if self._open is not None:
             tasks += [self._open.participants[name].task for name in self._open.having(Standing.PENDING)]
         for task in dict.fromkeys(tasks):
             self._learners.discard(task, reason)
-        self._late.clear()
+        self._late_tasks.clear()
         self.round = None
         self._closed = True
 
@@ -224,10 +231,10 @@ class RoundTraining:
 
         A learner that still has its late task of the previous round is always admitted.
         """
-        late_task = self._late.get(learner)
+        late_task = self._late_tasks.get(learner)
         has_late_task = late_task is not None and str(late_task) in self._learners.ready[learner].tasks
         if not has_late_task:
-            self._late.pop(learner, None)
+            self._late_tasks.pop(learner, None)
         if self._open is None:
             return False
 
@@ -257,7 +264,7 @@ class RoundTraining:
 
     def delivered(self, task: TaskId, report: TrainingReport, now: float) -> None:
         assert self._open is not None
-        self._late.pop(task.learner, None)
+        self._late_tasks.pop(task.learner, None)
         self._open.delivered(task.learner)
         self._protocol.delivered(task.learner, report)
         self._emit(self._adding_command(task, report))
@@ -277,8 +284,8 @@ class RoundTraining:
         self._stands(task.learner, Standing.EXCLUDED, why)
 
     def failed(self, task: TaskId, why: str) -> None:
-        if self._late.get(task.learner) == task:
-            del self._late[task.learner]
+        if self._late_tasks.get(task.learner) == task:
+            del self._late_tasks[task.learner]
         elif self.expects(task):
             self._stands(task.learner, Standing.FAILED, why)
 
@@ -292,7 +299,7 @@ class RoundTraining:
     def _assign(self, open_round: OpenRound, learner: str) -> None:
         """Give a ready learner its task: one that it already holds or works on, its earlier one, or a new one."""
         reported = self._learners.take_reported(learner)
-        late_task = self._late.pop(learner, None)
+        late_task = self._late_tasks.pop(learner, None)
         participant = open_round.participants.get(learner)
         earlier_task = participant.task if participant else late_task
         usable_ids = (task_id for task_id in reported.tasks if self._usable(task_id, learner, earlier_task))
@@ -328,7 +335,11 @@ class RoundTraining:
         )
 
     def _usable(self, text: str, learner: str, before: TaskId | None) -> bool:
-        """Whether an earlier task, possibly of an earlier controller, can be used for this round."""
+        """Return whether the task with the id `text`, which `learner` has reported, can be used for this round.
+
+        It can if it is the task `before`, or a training task of this learner from the round's base version, even one
+        of an earlier controller.
+        """
         try:
             task = TaskId.parse(text)
         except ValueError:
@@ -343,6 +354,7 @@ class RoundTraining:
             self.round.reported(learner, report)
 
     def settled_evaluation(self, now: float, *, closing: bool) -> SettledEvaluation | None:
+        """Return the base version's metrics once, when all participants have reported or the round is `closing`."""
         evaluation = self.round.evaluation if self.round is not None else None
         if self.round is None or evaluation is None or evaluation.settled:
             return None
