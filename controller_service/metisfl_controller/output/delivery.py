@@ -99,7 +99,7 @@ class Delivery:
         self._open = open_
         self._metrics = metrics
         self._log = log
-        self._more = asyncio.Event()
+        self._notified = asyncio.Event()
         self._settled = asyncio.Event()
         self._target: _Target | None = None
         self._pending = 0
@@ -114,7 +114,7 @@ class Delivery:
     def notify(self) -> None:
         """Wake the delivery, because a version was committed, the run has ended, or the spec has changed."""
         self._settled.clear()
-        self._more.set()
+        self._notified.set()
 
     async def finish(self, seconds: float = FINAL_SECONDS) -> None:
         """Wait until the model of a run that has ended is copied, but not for longer than `seconds`."""
@@ -166,7 +166,7 @@ class Delivery:
         """Copy what is missing after each notification, and retry with a growing delay after a failure."""
         retries = 0
         while True:
-            self._more.clear()
+            self._notified.clear()
             output = self._output
             if self._target is not None and self._target.output != output:
                 await self._close_target(self._target, _LEAVE_SECONDS)
@@ -176,7 +176,7 @@ class Delivery:
                 self._settled.set()
             elif await self._try_to_deliver(output):
                 retries = 0
-                if not self._more.is_set():
+                if not self._notified.is_set():
                     self._settled.set()
             else:
                 await asyncio.sleep(BACKOFF.delay(retries))
@@ -187,9 +187,10 @@ class Delivery:
             with contextlib.suppress(TimeoutError):
                 seconds = self._target.seconds_to_lineage(_now()) if self._target else None
                 async with asyncio.timeout(seconds):
-                    await self._more.wait()
+                    await self._notified.wait()
 
     async def _try_to_deliver(self, output: OutputSpec) -> bool:
+        """Copy what is missing, and return whether that has succeeded. An error is recorded instead of raised."""
         try:
             await self._deliver(output)
         except (DestinationError, TimeoutError) as error:
@@ -219,7 +220,7 @@ class Delivery:
             await self._write_lineage(target)
         await self._update_lineage(target)
 
-        while version := await self._next(target):
+        while version := await self._next_version(target):
             content = await asyncio.to_thread(self._committed.store.published, version)
             async with asyncio.timeout(_write_seconds(version.published.bytes)):
                 await target.destination.write(version.file, content)
@@ -234,6 +235,7 @@ class Delivery:
             await self._write_lineage(target)
 
     async def _write_results(self, target: _Target) -> None:
+        """Write the results of the analyses, if the spec has any. A complete study also gets its publication files."""
         analyses = self._federation().spec.analyses
         if analyses is None:
             return
@@ -257,14 +259,16 @@ class Delivery:
             self._log.warning("%s at %s lacks the latest entries: %s", LINEAGE_FILE, target.output.url, message)
 
     async def _open_target(self, output: OutputSpec) -> _Target:
+        """Open the destination, and read from its lineage file which versions it already has."""
         destination = self._open(output.url, self._folder)
         async with asyncio.timeout(_READ_SECONDS):
             try:
-                return _Target(output, destination, delivered_by(await destination.read(LINEAGE_FILE), self._uid))
+                lineage_text = await destination.read(LINEAGE_FILE)
+                return _Target(output, destination, delivered=delivered_by(lineage_text, self._uid))
             except ForbiddenError:
                 return _Target(output, destination, set(), readable=False)
 
-    async def _next(self, target: _Target) -> StoredVersion | None:
+    async def _next_version(self, target: _Target) -> StoredVersion | None:
         """Return the next version to copy, or None if the destination has all that it should have.
 
         This also updates the count of pending versions.
@@ -285,6 +289,7 @@ class Delivery:
         return missing[0] if missing else None
 
     async def _update_lineage(self, target: _Target) -> None:
+        """Write the lineage file if it is due."""
         if target.seconds_to_lineage(_now()) == 0:
             await self._write_lineage(target)
 
@@ -314,12 +319,13 @@ class Delivery:
             if target.readable:
                 await target.destination.write(LINEAGE_FILE, text)
             else:
-                await self._create(target, text)
+                await self._create_lineage(target, text)
         target.lineage_written_at = _now()
         target.outcome_written = outcome is not None
         target.lineage_outdated = False
 
-    async def _create(self, target: _Target, text: bytes) -> None:
+    async def _create_lineage(self, target: _Target, text: bytes) -> None:
+        """Create the lineage file without replacing an existing one. Raises DestinationError if there is one."""
         try:
             await target.destination.create(LINEAGE_FILE, text)
         except ExistsError as error:

@@ -64,8 +64,10 @@ def lineage(
         "published": outcome.published_version if outcome else None,
         "best": best and best.model_dump(),
         "outcome": outcome and {"state": outcome.state, "reason": outcome.reason, "message": outcome.message},
-        "versions": [_version(version, metrics, version.version in at_destination, epsilons) for version in versions],
-        "rounds": [_round(record) for record in rounds],
+        "versions": [
+            _version_entry(version, metrics, version.version in at_destination, epsilons) for version in versions
+        ],
+        "rounds": [_round_entry(record) for record in rounds],
     }
     return json.dumps(document, indent=1, ensure_ascii=False).encode() + b"\n"
 
@@ -93,7 +95,7 @@ def spec_digest(spec: FederationSpec) -> str:
     return hashlib.sha256(json.dumps(document, sort_keys=True, separators=(",", ":")).encode()).hexdigest()
 
 
-def _version(
+def _version_entry(
     version: StoredVersion, metrics: Mapping[int, Mapping[str, Mean]], is_delivered: bool, epsilons: Mapping[int, float]
 ) -> dict[str, Any]:
     entry: dict[str, Any] = {"version": version.version}
@@ -101,7 +103,7 @@ def _version(
         entry["file"] = version.file
     entry["sha256"] = version.published.sha256
     entry["bytes"] = version.published.bytes
-    entry["createdAt"] = _time(version.created_at)
+    entry["createdAt"] = _iso_timestamp(version.created_at)
     if version.version in epsilons:
         entry["epsilon"] = epsilons[version.version]
     means = metrics.get(version.version, {})
@@ -109,15 +111,15 @@ def _version(
     return entry
 
 
-def _round(record: RoundRecord) -> dict[str, Any]:
+def _round_entry(record: RoundRecord) -> dict[str, Any]:
     """Describe a round. Round r creates version r from version r − 1 and the contributors' updates."""
     entry: dict[str, Any] = {
         "number": record.number,
         "version": record.version,
-        "startedAt": _time(record.started_at),
-        "endedAt": _time(record.ended_at),
+        "startedAt": _iso_timestamp(record.started_at),
+        "endedAt": _iso_timestamp(record.ended_at),
         "attempts": record.attempts,
-        "contributors": {learner: _report(done) for learner, done in sorted(record.contributed.items())},
+        "contributors": {learner: _report_entry(report) for learner, report in sorted(record.contributed.items())},
         "lost": list(record.lost),
     }
     if record.merger:
@@ -125,10 +127,10 @@ def _round(record: RoundRecord) -> dict[str, Any]:
     return entry
 
 
-def _report(report: TrainingReport) -> dict[str, Any]:
+def _report_entry(report: TrainingReport) -> dict[str, Any]:
     """Describe a learner's report, without its attestation, which only serves to open the round's sum."""
     return {name: value for name, value in asdict(report).items() if name != "attestation"}
 
 
-def _time(seconds: float) -> str:
+def _iso_timestamp(seconds: float) -> str:
     return datetime.fromtimestamp(seconds, UTC).isoformat(timespec="milliseconds").replace("+00:00", "Z")

@@ -38,7 +38,7 @@ _PATIENT_RETRIES: RetryConfig = {
 """The retries for models, whose upload would have to start again from the beginning. Requests are repeated with the
 same signature, which is not valid for much longer."""
 
-_MAX_WORDS = 300
+_MAX_MESSAGE_CHARACTERS = 300
 
 
 class ObjectStore:
@@ -67,6 +67,7 @@ class ObjectStore:
             # An endpoint with http:// is intended, for example for a store in the cluster.
             "allow_http": True,
         }
+        # There is one client for small objects and one for models, because they differ in their retries.
         try:
             self._small = from_url(url, client_options=options, retry_config=_BRIEF_RETRIES)
             self._large = from_url(url, client_options=options, retry_config=_PATIENT_RETRIES)
@@ -75,8 +76,8 @@ class ObjectStore:
 
     async def read(self, name: str) -> bytes | None:
         try:
-            found = await self._obstore.get_async(self._small, f"{self._folder}/{name}")
-            return bytes(await found.bytes_async())
+            response = await self._obstore.get_async(self._small, f"{self._folder}/{name}")
+            return bytes(await response.bytes_async())
         except FileNotFoundError:
             return None
         except self._forbidden as error:
@@ -138,7 +139,8 @@ def _words(error: BaseException) -> str:
     Durations are removed, so that repeated errors have the same text. Query strings are removed, because signed URLs
     contain secrets there.
     """
-    text = re.sub(r"\?\S+", "?…", str(error).strip().partition("\n\n")[0])
-    text = re.sub(r" in [0-9.]+[mµn]?s\b(, after [^-]*[^- ])?", "", text)
+    first_paragraph = str(error).strip().partition("\n\n")[0]
+    text = re.sub(r"\?\S+", "?…", first_paragraph)
+    text = re.sub(r" in [0-9.]+[mµn]?s\b(, after [^-]*[^- ])?", "", text)  # such as " in 1.5ms, after 2 retries"
     text = re.sub(r"\s+", " ", text) or type(error).__name__
-    return text if len(text) <= _MAX_WORDS else f"{text[:_MAX_WORDS]}…"
+    return text if len(text) <= _MAX_MESSAGE_CHARACTERS else f"{text[:_MAX_MESSAGE_CHARACTERS]}…"
