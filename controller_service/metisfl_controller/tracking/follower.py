@@ -52,7 +52,7 @@ class Follower:
         self._settled_below = settled_below
         self._on_attempt = on_attempt
         self._opened_with: FederationSpec | None = None
-        self._known: set[tuple[str, int]] = set()
+        self._known_points: set[tuple[str, int]] = set()
         self._reader = PointReader()
         self._task = asyncio.create_task(self._run(), name="tracking")
 
@@ -77,6 +77,7 @@ class Follower:
             await self._pause(BACKOFF.delay(failures - 1) if failures else PAUSE_SECONDS)
 
     async def _pause(self, seconds: float) -> None:
+        """Wait for `seconds`, or until `hurry` is set. If it is already set, only a short, fixed pause is made."""
         if self.hurry.is_set():
             await asyncio.sleep(_FINAL_PAUSE_SECONDS if self.problem else 0.05)
             return
@@ -90,7 +91,7 @@ class Follower:
         privacy = committed.store.privacy if spec.differential_privacy else None
         if self._opened_with != spec:
             snapshot = await committed.in_store(committed.store.snapshot)
-            self._known = await self._tracker.open(spec, snapshot.started_at)
+            self._known_points = await self._tracker.open(spec, snapshot.started_at)
             self._reader = PointReader(privacy)
             self._opened_with = spec
 
@@ -103,7 +104,7 @@ class Follower:
 
         read = partial(self._reader.read, committed.store.history, settled_below, ended=outcome is not None)
         while points := await committed.in_store(read):
-            await write_missing(self._tracker, points, self._known)
+            await write_missing(self._tracker, points, self._known_points)
         if outcome is not None:
             await self._tracker.end(outcome, committed.best)
             self.done.set()

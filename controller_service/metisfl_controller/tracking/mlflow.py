@@ -49,24 +49,34 @@ class Mlflow:
         self._experiment = spec.experiment or name
         self._name = name
         self._uid = uid
-        self._run = ""
+        self._run_id = ""
         self._environment = environment
         self._client: httpx.AsyncClient | None = None
 
     async def open(self, spec: FederationSpec, started_at: float | None) -> set[tuple[str, int]]:
         """Find or create the run, log the spec, and return the name and step of each point that the run has."""
         run = await self._find_or_create_run(await self._experiment_id(), started_at or time.time())
-        self._run = run["info"]["run_id"]
+        self._run_id = run["info"]["run_id"]
         data = run.get("data", {})
         if run["info"].get("lifecycle_stage") == "deleted":
-            raise TrackingError(f"the run {self._run} at {self._url} was deleted: restore it, or remove spec.tracking")
-        await self._log_spec(spec, {entry["key"]: entry.get("value", "") for entry in data.get("params", [])})
-        return {(entry["key"], step) for entry in data.get("metrics", []) async for step in self._steps(entry["key"])}
+            raise TrackingError(
+                f"the run {self._run_id} at {self._url} was deleted: restore it, or remove spec.tracking"
+            )
+
+        logged_parameters = {entry["key"]: entry.get("value", "") for entry in data.get("params", [])}
+        await self._log_spec(spec, logged_parameters)
+
+        return {
+            (entry["key"], step) for entry in data.get("metrics", []) async for step in self._logged_steps(entry["key"])
+        }
 
     async def write(self, points: Sequence[Point]) -> None:
         # The server stores equal points once, so a request that was under way during a restart does no harm.
-        metrics = [{"key": p.key, "value": p.value, "step": p.step, "timestamp": int(1000 * p.time)} for p in points]
-        await self._log("metrics", metrics)
+        metrics = [
+            {"key": point.key, "value": point.value, "step": point.step, "timestamp": int(1000 * point.time)}
+            for point in points
+        ]
+        await self._log_in_batches("metrics", metrics)
 
     async def end(self, outcome: Outcome, best: BestVersion | None) -> None:
         tags = {
@@ -74,22 +84,25 @@ class Mlflow:
             "metisfl.publishedVersion": outcome.published_version,
             "metisfl.bestVersion": best and best.version,
         }
-        await self._log("tags", _pairs({key: str(value) for key, value in tags.items() if value is not None}))
+        await self._log_in_batches(
+            "tags", _key_value_list({key: str(value) for key, value in tags.items() if value is not None})
+        )
         status = "FINISHED" if outcome.state == FederationState.COMPLETE else "FAILED"
-        await self._post("runs/update", run_id=self._run, status=status, end_time=int(1000 * outcome.completed_at))
+        await self._post("runs/update", run_id=self._run_id, status=status, end_time=int(1000 * outcome.completed_at))
 
     async def close(self) -> None:
         if self._client is not None:
             await self._client.aclose()
 
     async def _experiment_id(self) -> str:
+        """Return the id of the experiment, which is created if necessary. Raises TrackingError if it was deleted."""
         try:
-            found = (await self._get("experiments/get-by-name", experiment_name=self._experiment))["experiment"]
+            experiment = (await self._get("experiments/get-by-name", experiment_name=self._experiment))["experiment"]
         except _NotFoundError:
-            found = await self._post("experiments/create", name=self._experiment)
-        if found.get("lifecycle_stage") == "deleted":
+            experiment = await self._post("experiments/create", name=self._experiment)
+        if experiment.get("lifecycle_stage") == "deleted":
             raise TrackingError(f"the experiment '{self._experiment}' was deleted: restore it, or choose another one")
-        return str(found["experiment_id"])
+        return str(experiment["experiment_id"])
 
     async def _find_or_create_run(self, experiment: str, started_at: float) -> Any:
         """Return the federation's run. It is searched first, because the server creates a run for every request, also
@@ -108,20 +121,32 @@ class Mlflow:
                 if tags.get(UID_TAG) == self._uid:
                     return candidate
 
-        new_run = {"run_name": self._name, "start_time": int(1000 * started_at), "tags": _pairs({UID_TAG: self._uid})}
+        new_run = {
+            "run_name": self._name,
+            "start_time": int(1000 * started_at),
+            "tags": _key_value_list({UID_TAG: self._uid}),
+        }
         return (await self._post("runs/create", experiment_id=experiment, **new_run))["run"]
 
     async def _log_spec(self, spec: FederationSpec, logged: Mapping[str, str]) -> None:
-        """Log the spec's fields as parameters. These cannot be changed, so later values become tags."""
-        fields = {_key(path): shown_value(path, value)[:_MAX_VALUE] for path, value in flat_fields(spec).items()}
-        await self._log("params", _pairs({key: value for key, value in fields.items() if key not in logged}))
-        tags = {f"metisfl.changed.{key}": value for key, value in fields.items() if logged.get(key, value) != value}
+        """Log the spec's fields as parameters of the run. `logged` are the parameters that the run already has.
+
+        MLflow cannot change a parameter, so a field that has another value by now is logged as a tag.
+        """
+        fields = {
+            _parameter_key(path): shown_value(path, value)[:_MAX_VALUE] for path, value in flat_fields(spec).items()
+        }
+        new_fields = {key: value for key, value in fields.items() if key not in logged}
+        await self._log_in_batches("params", _key_value_list(new_fields))
+
+        changed_fields = {key: value for key, value in fields.items() if key in logged and logged[key] != value}
+        tags = {f"metisfl.changed.{key}": value for key, value in changed_fields.items()}
         if guarantee := guarantee_text(spec):
             tags["metisfl.privacy"] = guarantee
-        await self._log("tags", _pairs(tags))
+        await self._log_in_batches("tags", _key_value_list(tags))
 
-    async def _steps(self, key: str) -> AsyncIterator[int]:
-        query = {"run_id": self._run, "metric_key": key, "max_results": _HISTORY_PAGE}
+    async def _logged_steps(self, key: str) -> AsyncIterator[int]:
+        query = {"run_id": self._run_id, "metric_key": key, "max_results": _HISTORY_PAGE}
         async for page in self._pages(self._get, "metrics/get-history", query):
             for metric in page.get("metrics", []):
                 yield int(metric.get("step", 0))
@@ -140,10 +165,10 @@ class Mlflow:
             page = await request(path, **query, page_token=token)
             yield page
 
-    async def _log(self, kind: str, entries: Sequence[Mapping[str, Any]]) -> None:
+    async def _log_in_batches(self, kind: str, entries: Sequence[Mapping[str, Any]]) -> None:
         size = _BATCH_SIZES[kind]
         for start in range(0, len(entries), size):
-            await self._post("runs/log-batch", run_id=self._run, **{kind: entries[start : start + size]})
+            await self._post("runs/log-batch", run_id=self._run_id, **{kind: entries[start : start + size]})
 
     async def _get(self, path: str, **query: Any) -> Any:
         return await self._request("GET", path, params=query)
@@ -152,7 +177,8 @@ class Mlflow:
         return await self._request("POST", path, json=body)
 
     async def _request(self, method: str, path: str, **content: Any) -> Any:
-        # Created here, so that a wrong variable becomes a warning and does not end the federation.
+        """Send a request to the REST API, and return the JSON object of its response. Raises TrackingError."""
+        # The client is created here, so that a wrong variable becomes a warning and does not end the federation.
         self._client = self._client or client_for(self._environment)
         try:
             response = await self._client.request(method, f"{self._url}/api/2.0/mlflow/{path}", **content)
@@ -177,10 +203,10 @@ class Mlflow:
         raise error_type(f"{self._url} answered {response.status_code} {response.reason_phrase}: {explanation}")
 
 
-def _key(path: str) -> str:
+def _parameter_key(path: str) -> str:
     """Return the path of a field as a key. The server only accepts names that could be file names."""
     return re.sub(r"[^\w.-]|\.(?=\.)", "_", path)[:_MAX_KEY]
 
 
-def _pairs(values: Mapping[str, str]) -> list[dict[str, str]]:
+def _key_value_list(values: Mapping[str, str]) -> list[dict[str, str]]:
     return [{"key": key, "value": value} for key, value in values.items()]

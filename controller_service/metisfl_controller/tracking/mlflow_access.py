@@ -27,15 +27,17 @@ def client_for(environment: Mapping[str, str]) -> httpx.AsyncClient:
         raise TrackingError(f"MLFLOW_TRACKING_AUTH is not supported: unset it, and set {CREDENTIALS}")
     if _is_true(values, "MLFLOW_TRACKING_AWS_SIGV4"):
         raise TrackingError(f"MLFLOW_TRACKING_AWS_SIGV4 is not supported: unset it, and set {CREDENTIALS}")
+
     headers = {}
-    if token := _header(values, "MLFLOW_TRACKING_TOKEN"):
+    if token := _header_value(values, "MLFLOW_TRACKING_TOKEN"):
         headers["Authorization"] = f"Bearer {token}"
-    if workspace := _header(values, "MLFLOW_WORKSPACE"):
+    if workspace := _header_value(values, "MLFLOW_WORKSPACE"):
         headers["X-MLFLOW-WORKSPACE"] = workspace
+
     user = values.get("MLFLOW_TRACKING_USERNAME")
     password = values.get("MLFLOW_TRACKING_PASSWORD")
     return httpx.AsyncClient(
-        transport=ProxyTransport(environment, _tls(values)),
+        transport=ProxyTransport(environment, _tls_context(values)),
         auth=(user, password) if user and password else None,
         headers=headers,
         timeout=_REQUEST_SECONDS,
@@ -43,7 +45,7 @@ def client_for(environment: Mapping[str, str]) -> httpx.AsyncClient:
     )
 
 
-def _tls(values: Mapping[str, str]) -> ssl.SSLContext | None:
+def _tls_context(values: Mapping[str, str]) -> ssl.SSLContext | None:
     """Return the TLS settings that the variables ask for, or None for the defaults."""
     authority = values.get(_SERVER_CERTIFICATE)
     client_certificate = values.get(_CLIENT_CERTIFICATE)
@@ -75,7 +77,7 @@ def _tls(values: Mapping[str, str]) -> ssl.SSLContext | None:
     return context
 
 
-def _header(values: Mapping[str, str], name: str) -> str:
+def _header_value(values: Mapping[str, str], name: str) -> str:
     value = values.get(name, "")
     if not (value.isascii() and value.isprintable()):
         raise TrackingError(f"{name} must be one line of ASCII characters")

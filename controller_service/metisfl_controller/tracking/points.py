@@ -25,7 +25,7 @@ class PointReader:
     privacy: PrivacyTable | None = None
     """The record of the spent privacy, if the federation has differential privacy."""
 
-    _round: int = 0
+    _last_read_round: int = 0
     _next_version: dict[MetricSource, int] = field(default_factory=lambda: dict.fromkeys(MetricSource, 0))
 
     def read(self, history: HistoryReader, settled_below: Mapping[MetricSource, int], *, ended: bool) -> list[Point]:
@@ -33,9 +33,9 @@ class PointReader:
 
         `settled_below` has, for each source, the first version whose metrics may still be replaced.
         """
-        records = history.rounds(self._round, _ROUNDS_AT_ONCE)
+        records = history.rounds(self._last_read_round, _ROUNDS_AT_ONCE)
         if records:
-            self._round = records[-1].number
+            self._last_read_round = records[-1].number
         points = [point for record in records for point in _round_points(record)]
         if records and self.privacy is not None:
             epsilons = self.privacy.epsilons(records[0].version)
@@ -54,6 +54,7 @@ class PointReader:
 
 
 def _round_points(record: RoundRecord) -> Iterator[Point]:
+    """Return the points of one round: its training metrics, duration, contributors and traffic."""
     values = {
         **{f"training/{name}": mean.value for name, mean in record.training_means.items()},
         "round/seconds": record.ended_at - record.started_at,

@@ -26,7 +26,7 @@ EVENT_FILE = "events.out.tfevents.metisfl"
 _HEADER_BYTES = 12
 _CHECKSUM_BYTES = 4
 _GUARANTEE = "privacy/guarantee"
-_STRING = 7
+_STRING_DTYPE = 7
 
 
 class TensorBoard:
@@ -37,10 +37,12 @@ class TensorBoard:
         self._file = folder / EVENT_FILE
 
     async def open(self, spec: FederationSpec, started_at: float | None) -> set[tuple[str, int]]:
-        known = await self._in_thread(self._open)
-        if (guarantee := guarantee_text(spec)) and (_GUARANTEE, 0) not in known:
+        """Open the event file, add the privacy guarantee once, and return the name and step of each earlier point."""
+        known_points = await self._in_thread(self._open)
+        guarantee = guarantee_text(spec)
+        if guarantee and (_GUARANTEE, 0) not in known_points:
             await self._in_thread(lambda: self._append([_text_event(_GUARANTEE, guarantee)]))
-        return known
+        return known_points
 
     async def write(self, points: Sequence[Point]) -> None:
         await self._in_thread(lambda: self._append([_event(point) for point in points]))
@@ -56,8 +58,10 @@ class TensorBoard:
         self._file.parent.mkdir(parents=True, exist_ok=True)
         self._file.touch()
         records = list(_complete_records(self._file.read_bytes()))
+
         # A controller that was killed may have written a part of a record.
-        os.truncate(self._file, sum(_HEADER_BYTES + len(record) + _CHECKSUM_BYTES for record in records))
+        intact_bytes = sum(_HEADER_BYTES + len(record) + _CHECKSUM_BYTES for record in records)
+        os.truncate(self._file, intact_bytes)
         if not records:
             self._append([Event(file_version="brain.Event:2")])
         return {(value.tag, event.step) for event in map(Event.FromString, records) for value in event.summary.value}
@@ -81,7 +85,7 @@ def _event(point: Point) -> Event:
 
 
 def _text_event(tag: str, text: str) -> Event:
-    tensor = Text(dtype=_STRING, string_val=[text])
+    tensor = Text(dtype=_STRING_DTYPE, string_val=[text])
     metadata = Metadata(plugin_data=Plugin(plugin_name="text"))
     return Event(summary=Summary(value=[Scalar(tag=tag, tensor=tensor, metadata=metadata)]))
 
@@ -93,12 +97,18 @@ def _record(data: bytes) -> bytes:
 
 
 def _complete_records(content: bytes) -> Iterator[bytes]:
-    """The data of each record, up to the first one that is cut short or damaged."""
+    """Yield the data of each record in an event file, up to the first record that is cut short or damaged."""
     start = 0
     while start + _HEADER_BYTES <= len(content):
         (length,) = struct.unpack_from("<Q", content, start)
-        data = content[start + _HEADER_BYTES : start + _HEADER_BYTES + length]
-        if len(data) < length or not content.startswith(record := _record(data), start):
+        data_start = start + _HEADER_BYTES
+        data = content[data_start : data_start + length]
+        if len(data) < length:
+            return
+
+        # Encoding the data again and comparing the result verifies both checksums.
+        record = _record(data)
+        if not content.startswith(record, start):
             return
         start += len(record)
         yield data

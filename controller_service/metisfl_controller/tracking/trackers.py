@@ -34,41 +34,45 @@ class Trackers:
     def amend(self, federation: Federation) -> None:
         """Start and stop followers as the spec says. A tracker that is added gets the whole history."""
         spec = federation.spec
-        wanted = spec.tracking.trackers if spec.tracking else []
-        for removed in self._followers.keys() - wanted:
-            self._closing.append(asyncio.create_task(self._followers.pop(removed).close()))
+        tracker_specs = spec.tracking.trackers if spec.tracking else []
+        for removed_spec in self._followers.keys() - tracker_specs:
+            self._closing.append(asyncio.create_task(self._followers.pop(removed_spec).close()))
 
-        for tracker_spec in wanted:
+        for tracker_spec in tracker_specs:
             if tracker_spec not in self._followers:
                 tracker = tracker_of(tracker_spec, federation.metadata.name, self._uid, self._committed.store.directory)
                 self._followers[tracker_spec] = Follower(
-                    tracker, spec, self._committed, self._settled_below, self._report
+                    tracker, spec, self._committed, self._settled_below, self._update_warning
                 )
             self._followers[tracker_spec].spec = spec
-        self._report()
+        self._update_warning()
 
     async def finish(self, seconds: float | None = None) -> None:
         """Wait until the trackers have all of a run that has ended, by default for at most FINAL_SECONDS."""
         followers = list(self._followers.values())
         for follower in followers:
             follower.hurry.set()
+
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(FINAL_SECONDS if seconds is None else seconds):
                 for follower in followers:
                     await follower.done.wait()
+
         for follower in followers:
             follower.hurry.clear()
             if not follower.done.is_set():
                 follower.problem = follower.problem or "a tracker is too slow, and lacks the last metrics"
-        self._report()
+        self._update_warning()
 
     async def close(self) -> None:
-        if self._committed.outcome is not None and not any(each.problem for each in self._followers.values()):
+        """Stop all followers. After the end of the run, they first get a few seconds, unless one is failing."""
+        has_problem = any(follower.problem for follower in self._followers.values())
+        if self._committed.outcome is not None and not has_problem:
             # A controller that was restarted after the end may be stopped at once.
             await self.finish(_CLOSE_SECONDS)
         await asyncio.gather(*self._closing, *(follower.close() for follower in self._followers.values()))
 
-    def _report(self) -> None:
+    def _update_warning(self) -> None:
         problems = [follower.problem for follower in self._followers.values() if follower.problem]
         if problems:
             self._committed.warnings.add(WarningReason.TRACKING_FAILED, "; ".join(problems))
