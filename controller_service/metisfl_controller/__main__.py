@@ -67,6 +67,7 @@ def _has_rounds(file: Path) -> bool:
 
 
 async def _run(settings: Settings, compiler: CompilerProcess | None) -> int:
+    """Serve until SIGTERM or SIGINT, and return the exit status."""
     # Imported after the variables for Numba have been set.
     from metisfl.spec import SpecError
     from metisfl_controller.security.credentials import CredentialsError

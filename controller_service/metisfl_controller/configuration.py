@@ -57,7 +57,7 @@ class ConfigurationFiles:
         plan_text = self._plan_text()
         federation = FederationFile(federation_text).federation()
         _load_custom_classes(federation)
-        plan = PartitionPlan.of(federation.spec) if self.plan is None else _parsed(self.plan, plan_text)
+        plan = PartitionPlan.of(federation.spec) if self.plan is None else _parse_partition_plan(self.plan, plan_text)
         return Configuration(federation, plan, configuration_digest(federation_text, plan_text))
 
     def _federation_text(self) -> str:
@@ -77,7 +77,7 @@ def _load_custom_classes(federation: Federation) -> None:
             raise SettingsError(str(error)) from error
 
 
-def _parsed(file: Path, text: str) -> PartitionPlan:
+def _parse_partition_plan(file: Path, text: str) -> PartitionPlan:
     try:
         return PartitionPlan.of_controller(text)
     except ValueError as error:

@@ -23,6 +23,7 @@ def available_cpus(root: Path = cgroups.ROOT, proc: Path = cgroups.PROC) -> int:
 
 
 def _quota_v2(folder: Path) -> float | None:
+    """Return the number of CPUs that a cgroup of version 2 allows, or None if it has no readable limit."""
     try:
         quota, period = (folder / "cpu.max").read_text().split()
         return None if quota == "max" else int(quota) / int(period)
@@ -31,6 +32,7 @@ def _quota_v2(folder: Path) -> float | None:
 
 
 def _quota_v1(folder: Path) -> float | None:
+    """Return the number of CPUs that a cgroup of version 1 allows, or None if it has no readable limit."""
     try:
         quota = int((folder / "cpu.cfs_quota_us").read_text())
         period = int((folder / "cpu.cfs_period_us").read_text())

@@ -86,11 +86,13 @@ def _safe_folder(environment: Mapping[str, str]) -> Path:
     """Return the folder for this release's kernels. Numba unpickles what it finds in its cache, so a folder that
     another user may have made is never used."""
     seed = environment.get(Variable.KERNEL_SEED)
-    chosen = environment.get(Variable.KERNEL_CACHE)
+    configured_folder = environment.get(Variable.KERNEL_CACHE)
     try:
-        return _release_folder(Path(chosen) if chosen else user_cache("kernels", environment), seed)
+        return _release_folder(
+            Path(configured_folder) if configured_folder else user_cache("kernels", environment), seed
+        )
     except OSError as error:
-        if chosen and not isinstance(error, UnsafeFolderError):
+        if configured_folder and not isinstance(error, UnsafeFolderError):
             raise
         logger("metisfl.controller").warning(
             "compiled kernels are not kept for the next start: %s. Set %s to a folder that only this user can write to",
@@ -151,13 +153,15 @@ def _remove_unused(folder: Path) -> None:
     has its kernels in memory, and Numba creates the folder again if necessary."""
     with suppress(OSError):
         os.utime(folder)
-        since = time.time() - UNUSED_SECONDS
+        cutoff_time = time.time() - UNUSED_SECONDS
         for other in folder.parent.iterdir():
-            if _RELEASE.fullmatch(other.name) and other != folder and other.stat().st_mtime < since:
+            is_other_release = _RELEASE.fullmatch(other.name) is not None and other != folder
+            if is_other_release and other.stat().st_mtime < cutoff_time:
                 shutil.rmtree(other, ignore_errors=True)
 
 
 def _has_baseline(processor: Path) -> bool:
+    """Return whether the processor has all features of BASELINE. `processor` is the path of /proc/cpuinfo."""
     try:
         lines = processor.read_text().splitlines()
     except OSError:
@@ -193,16 +197,18 @@ def _compile_in_two_processes(kernels: Iterable[Kernel]) -> None:
     # This also initialises the compiler, for both processes.
     first.compile()
     print(flush=True)
-    # Each process takes the next kernel from this pipe, until it is empty.
-    numbers, fill = os.pipe()
-    os.write(fill, bytes(range(len(others))))
-    os.close(fill)
-    child = os.fork()
-    while number := os.read(numbers, 1):
-        others[number[0]].compile()
+
+    # The pipe holds the index of each remaining kernel as one byte. Both processes read from it until it is empty.
+    read_end, write_end = os.pipe()
+    os.write(write_end, bytes(range(len(others))))
+    os.close(write_end)
+
+    child_pid = os.fork()
+    while index_byte := os.read(read_end, 1):
+        others[index_byte[0]].compile()
         print(flush=True)
-    if child:
-        os.waitpid(child, 0)
+    if child_pid:
+        os.waitpid(child_pid, 0)
 
 
 if __name__ == "__main__":

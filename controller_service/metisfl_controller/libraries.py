@@ -27,7 +27,8 @@ def configure_libraries(environment: MutableMapping[str, str]) -> None:
     """
     environment.setdefault("OMP_WAIT_POLICY", "passive")
     environment.setdefault("OPENBLAS_NUM_THREADS", "1")
-    if tuple(map(int, version("grpcio").split(".")[:2])) >= _OFFLOADING_SINCE:
+    grpc_major_minor = tuple(map(int, version("grpcio").split(".")[:2]))
+    if grpc_major_minor >= _OFFLOADING_SINCE:
         environment.setdefault("GRPC_EXPERIMENTS", ",".join(_OFFLOADING))
     environment.setdefault("PYDANTIC_DISABLE_PLUGINS", "__all__")
     # Makes `import scipy` raise ModuleNotFoundError.
@@ -36,5 +37,6 @@ def configure_libraries(environment: MutableMapping[str, str]) -> None:
 
 def allow_scipy() -> None:
     """Let users' code import SciPy, after the controller's own imports."""
-    if sys.modules.get("scipy", sys) is None:
+    is_blocked = "scipy" in sys.modules and sys.modules["scipy"] is None
+    if is_blocked:
         del sys.modules["scipy"]

@@ -15,12 +15,12 @@ def available_memory(root: Path = cgroups.ROOT, proc: Path = cgroups.PROC) -> in
     """The machine's memory, or the smallest cgroup limit (version 1 or 2) of this process, in bytes."""
     limits = [physical_memory()]
     for version, folder in cgroups.folders("memory", root, proc):
-        if (limit := _limit(folder / _FILES[version])) is not None:
+        if (limit := _read_limit_bytes(folder / _FILES[version])) is not None:
             limits.append(limit)
     return min(limits)
 
 
-def _limit(file: Path) -> int | None:
+def _read_limit_bytes(file: Path) -> int | None:
     try:
         text = file.read_text().strip()
     except OSError:

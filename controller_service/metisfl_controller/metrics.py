@@ -31,11 +31,12 @@ class ControllerMetrics:
     ) -> None:
         self.registry = registry
         self.secret_rounds = secret_rounds
-        of_rounds = None if secret_rounds else registry
+        # A metric without a registry can be updated, but is not exported.
+        round_registry = None if secret_rounds else registry
         self._log = log
         self._model_metrics: dict[str, set[str]] = {}
         """Names that have a series, by source."""
-        self._complete: set[str] = set()
+        self._full_sources: set[str] = set()
         """Sources that have reached the maximum number of names."""
         labels = {"federation": federation}
 
@@ -46,7 +47,7 @@ class ControllerMetrics:
             return Counter(name, text, ("federation", *names), registry=registry)
 
         def histogram(name: str, text: str) -> Histogram:
-            return Histogram(name, text, ("federation",), registry=of_rounds, buckets=_SECONDS).labels(**labels)
+            return Histogram(name, text, ("federation",), registry=round_registry, buckets=_SECONDS).labels(**labels)
 
         self.round = gauge("metisfl_round", "Current round, or the last committed one if none is open").labels(**labels)
         self.model_version = gauge("metisfl_model_version", "Newest committed model version").labels(**labels)
@@ -59,7 +60,7 @@ class ControllerMetrics:
             "Start of the open round, or end of its wait for sites, plus roundDeadlineSeconds, in seconds since the "
             "epoch; 0 if none is open",
             ("federation",),
-            registry=of_rounds,
+            registry=round_registry,
         ).labels(**labels)
         self.aggregation_seconds = histogram(
             "metisfl_aggregation_seconds", "Time spent aggregating the updates of a round"
@@ -69,9 +70,10 @@ class ControllerMetrics:
             "metisfl_update_staleness",
             "Number of versions that were committed while an update was trained; 0 in synchronous rounds",
             ("federation",),
-            registry=of_rounds,
+            registry=round_registry,
             buckets=_STALENESS,
         ).labels(**labels)
+
         self._learners = gauge(
             "metisfl_learners",
             "Learners that train, by state: desired (expected), connected (with an open task stream), ready (able to "
@@ -81,24 +83,26 @@ class ControllerMetrics:
         self._awaited_sites = gauge(
             "metisfl_awaited_sites", "Absent learners of an external group that training is waiting for", "group"
         )
-        transferred = counter(
+
+        transfer_bytes = counter(
             "metisfl_transfer_bytes",
             "Bytes of models after encoding and compression, by direction: sent to learners, received from them",
             "direction",
-            registry=of_rounds,
+            registry=round_registry,
         )
         # Looked up once, because these two are updated for every chunk.
-        self._sent = transferred.labels(federation, "sent")
-        self._received = transferred.labels(federation, "received")
+        self._sent = transfer_bytes.labels(federation, "sent")
+        self._received = transfer_bytes.labels(federation, "received")
         self._uploads = counter(
             "metisfl_uploads",
             "Finished uploads by outcome: accepted, duplicate, late, rejected",
             "outcome",
-            registry=of_rounds,
+            registry=round_registry,
         )
         # Start at 0, because a rate needs a value before the first event.
         for outcome in ("accepted", "duplicate", "late", "rejected"):
             self._uploads.labels(federation, outcome)
+
         self.output_pending = gauge(
             "metisfl_output_pending", "Model versions still to be copied to spec.output"
         ).labels(**labels)
@@ -107,6 +111,7 @@ class ControllerMetrics:
         )
         for outcome in ("delivered", "failed"):
             self._output_uploads.labels(federation, outcome)
+
         self.undefined = counter(
             "metisfl_undefined_metrics", "Values of model metrics that were not finite, and left out of the means"
         ).labels(**labels)
@@ -129,10 +134,12 @@ class ControllerMetrics:
             "learner",
             "metric",
         )
+
         self._privacy = gauge(
             "metisfl_privacy_epsilon", "Epsilon of differential privacy by kind: spent, budget", "kind"
         )
         self._privacy_incomplete = gauge("metisfl_privacy_incomplete", "1 if the spent epsilon is only a lower bound")
+
         self._learner_series: set[tuple[str, str]] = set()
         self._federation = federation
         self.bytes_sent = 0
@@ -176,17 +183,17 @@ class ControllerMetrics:
 
         Earlier metrics that it lacks become NaN, so that a diverged model does not show an old loss.
         """
-        lacking = dict.fromkeys(self._model_metrics.get(source, ()), math.nan)
-        for name, value in {**lacking, **values}.items():
+        earlier_as_nan = dict.fromkeys(self._model_metrics.get(source, ()), math.nan)
+        for name, value in {**earlier_as_nan, **values}.items():
             self.model_metric(name, value, source)
 
     def model_metric(self, name: str, value: float, source: str) -> None:
         """Export one metric of the model. Learners choose the names of metrics, and Prometheus keeps a series for each
         name. So only the first MAX_METRIC_SERIES names are exported."""
-        shown = self._model_metrics.setdefault(source, set())
-        if name not in shown and len(shown) >= MAX_METRIC_SERIES:
-            if source not in self._complete:
-                self._complete.add(source)
+        exported_names = self._model_metrics.setdefault(source, set())
+        if name not in exported_names and len(exported_names) >= MAX_METRIC_SERIES:
+            if source not in self._full_sources:
+                self._full_sources.add(source)
                 self._log.warning(
                     "%s report more than %d metrics: '%s' and other new ones are not exported to Prometheus; the "
                     "history contains them",
@@ -195,7 +202,7 @@ class ControllerMetrics:
                     name,
                 )
             return
-        shown.add(name)
+        exported_names.add(name)
         self._model_metric.labels(self._federation, name, source).set(value)
 
     def end_series_of_others(self, members: Container[str]) -> None:

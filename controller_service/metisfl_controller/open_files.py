@@ -28,11 +28,13 @@ def raise_limit() -> None:
 def max_connections() -> int:
     """Maximum number of connections from learners."""
     limit, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
-    return (1 << 31) - 1 if limit == resource.RLIM_INFINITY else limit - _reserved(limit)
+    if limit == resource.RLIM_INFINITY:
+        return (1 << 31) - 1  # The largest 32-bit integer, because this becomes an option of gRPC.
+    return limit - _reserved(limit)
 
 
 def max_rest_connections() -> int:
-    """Maximum number of connections to the REST API, which use reserved files."""
+    """Return the maximum number of connections to the REST API, which may use a quarter of the reserved files."""
     limit, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
     return RESERVED // 4 if limit == resource.RLIM_INFINITY else _reserved(limit) // 4
 
@@ -42,10 +44,11 @@ def _reserved(limit: int) -> int:
 
 
 def wait_for_free_files() -> None:
-    """Return when enough files can be opened for a commit. Blocks. Raises OSError after FREE_SECONDS."""
+    """Block until enough files can be opened for a commit. Raises OSError after FREE_SECONDS."""
     deadline = time.monotonic() + FREE_SECONDS
     while True:
         try:
+            # Test this by opening so many files, and closing them again.
             with ExitStack() as opened:
                 for _ in range(FREE):
                     opened.callback(os.close, os.open(os.devnull, os.O_RDONLY))

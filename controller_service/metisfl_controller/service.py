@@ -111,6 +111,7 @@ async def serve(
     federation = configuration.federation
     uid = settings.federation_uid or _stored_uid(settings.state_dir, new=settings.adopt_state)
     log = log.bind(federation=federation.metadata.name)
+
     conductor = await create_conductor(settings, configuration, uid, clock, log, compiler)
     try:
         await conductor.start()
@@ -184,8 +185,8 @@ async def create_conductor(
         configuration = configuration.with_earlier_defaults()
     spec = configuration.federation.spec
     transport = transport_of(spec)
-    available = available_memory()
-    budget = _budget(federation, available, log)
+    available_bytes = available_memory()
+    budget = _memory_budget(federation, available_bytes, log)
     memory = ModelMemory(
         budget=budget,
         directory=settings.state_dir / "staging",
@@ -194,8 +195,8 @@ async def create_conductor(
         travelling=travelling_models(transport, spec.protocol),
         stored=transport.stored,
         stored_updates=stored_updates(aggregation, spec.total_learners),
-        streams=streams_that_fit(available, budget),
-        limit=available,
+        streams=streams_that_fit(available_bytes, budget),
+        limit=available_bytes,
     )
 
     committed = CommittedState(store, memory, transport, Weighing.of(spec))
@@ -227,15 +228,15 @@ async def create_conductor(
         code_sha256=settings.code_sha256,
         code_folders=settings.code_folders,
         log=log,
-        open_given_model=_given_model(federation, settings, memory.directory, log),
+        open_given_model=_given_model_opener(federation, settings, memory.directory, log),
         requested=RequestedRound.stored(request, clock()) if request else None,
     )
 
 
-def _given_model(
+def _given_model_opener(
     federation: Federation, settings: Settings, folder: Path, log: ContextLogger
 ) -> Callable[[], Coroutine[Any, Any, BinaryIO]] | None:
-    """A function that opens the initial model in the spec; None if a learner creates it."""
+    """Return a function that opens the initial model that the spec names, or None if a learner creates the model."""
     spec = federation.spec.initial_model
     address = settings.earlier_controller
     if spec.from_ is InitialModelSource.FIRST_LEARNER:
@@ -264,6 +265,7 @@ async def _serve_until_stopped(
 ) -> None:
     """Run the servers and the conductor until `stop` is set. `background_tasks` must not end before the controller
     stops. Raises the error of a task that does."""
+    # The HTTP socket is closed again if the gRPC server cannot start.
     with contextlib.ExitStack() as undo:
         listener = undo.enter_context(_listen(settings.http_address))
         grpc_server, grpc_address = await _start_grpc(conductor, security, settings.grpc_address)
@@ -308,8 +310,9 @@ def _rest_app(conductor: Conductor, security: Security, settings: Settings, even
 
 
 async def _start_grpc(conductor: Conductor, security: Security, address: Address) -> tuple[grpc.aio.Server, Address]:
-    connections = (("grpc.max_allowed_incoming_connections", max_connections()),)
-    server = grpc.aio.server(options=(*rpc.SERVER_OPTIONS, *connections))
+    """Start the gRPC server for learners, and return it with the address on which it listens. Raises SettingsError."""
+    connection_options = (("grpc.max_allowed_incoming_connections", max_connections()),)
+    server = grpc.aio.server(options=(*rpc.SERVER_OPTIONS, *connection_options))
     servicer = Servicer(conductor, security.authorizer, security.audit)
     limits = CallLimits(security.authorizer)
     handlers = {
@@ -322,6 +325,7 @@ async def _start_grpc(conductor: Conductor, security: Security, address: Address
         rpc.LEAVE.name: limits.unary(servicer.leave),
     }
     server.add_generic_rpc_handlers((rpc.generic_handler(handlers),))
+
     try:
         port = security.listen(server, str(address))
     except RuntimeError as error:
@@ -345,21 +349,21 @@ def _not_listening(setting: str, address: Address, why: str) -> SettingsError:
     return SettingsError(f"{setting}: cannot listen on {address}: {why}; port 0 picks a free one")
 
 
-def _budget(federation: Federation, available: int, log: ContextLogger) -> int:
+def _memory_budget(federation: Federation, available: int, log: ContextLogger) -> int:
     """Return the memory budget for models in a process that may use `available` bytes."""
-    wanted = federation.spec.controller.memory_budget
-    if wanted is None:
+    requested_budget = federation.spec.controller.memory_budget
+    if requested_budget is None:
         return default_budget(available)
-    largest = largest_budget(available)
-    if quantity_bytes(wanted) <= largest:
-        return quantity_bytes(wanted)
+    largest_bytes = largest_budget(available)
+    if quantity_bytes(requested_budget) <= largest_bytes:
+        return quantity_bytes(requested_budget)
     log.warning(
         "memoryBudget %s is lowered to %dMi, because this process may use only %dMi in all",
-        wanted,
-        largest >> 20,
+        requested_budget,
+        largest_bytes >> 20,
         available >> 20,
     )
-    return largest
+    return largest_bytes
 
 
 def _stored_uid(state_dir: Path, new: bool) -> str:

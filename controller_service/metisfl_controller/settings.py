@@ -85,7 +85,7 @@ class Settings:
             continue_before=reader.parsed(Variable.CONTINUE_BEFORE, None, float, "seconds since the epoch"),
             source_sha256=reader.text(Variable.SOURCE_SHA256),
             code_sha256=reader.text(Variable.CODE_SHA256),
-            code_folders=tuple(Path(each) for each in reader.text(Variable.CODE_FOLDERS).split(os.pathsep) if each),
+            code_folders=tuple(Path(path) for path in reader.text(Variable.CODE_FOLDERS).split(os.pathsep) if path),
             partition_plan=reader.path(Variable.PARTITION_PLAN),
             federation_uid=reader.text(Variable.FEDERATION_UID) or None,
             endpoint_file=reader.path(Variable.ENDPOINT_FILE),
