@@ -73,7 +73,7 @@ class Changes(Mapping[str, Array]):
 
     def __getitem__(self, name: str) -> Array:
         tensor = self._ranges[name]
-        values = _decoded(tensor, self._content)
+        values = _decode_tensor(tensor, self._content)
         if self._base is not None:
             values = values - self._base[name].reshape(-1)
         return read_only(values.reshape(tensor.shape))
@@ -85,7 +85,7 @@ class Changes(Mapping[str, Array]):
         return len(self._ranges)
 
 
-def _decoded(tensor: TensorRange, content: Buffer) -> Array:
+def _decode_tensor(tensor: TensorRange, content: Buffer) -> Array:
     """Decode one tensor to the shape (elements,). The result may be a view of `content`."""
     encoded, start, stop, _ = tensor
     values: Array
@@ -99,11 +99,10 @@ def _decoded(tensor: TensorRange, content: Buffer) -> Array:
         case Form.INT8:
             # Elements share a scale with their block, so decoding begins at the start of a block.
             first_block = start // BLOCK
-            values = np.empty(stop - first_block * BLOCK, tensor.dtype)
-            narrowing.from_int8(
-                encoded.codes(content)[first_block * BLOCK : stop], encoded.scales(content)[first_block:], values
-            )
-            return values[start - first_block * BLOCK :]
+            block_start = first_block * BLOCK
+            values = np.empty(stop - block_start, tensor.dtype)
+            narrowing.from_int8(encoded.codes(content)[block_start:stop], encoded.scales(content)[first_block:], values)
+            return values[start - block_start :]
         case Form.INT4:
             block_start = start - start % BLOCK
             values = np.empty(stop - block_start, tensor.dtype)
@@ -112,6 +111,7 @@ def _decoded(tensor: TensorRange, content: Buffer) -> Array:
         case Form.TOPK:
             indices = encoded.indices(content)
             values = np.empty(stop - start, tensor.dtype)
-            kept = slice(*np.searchsorted(indices, [start, stop]))
-            narrowing.from_topk(indices[kept] - np.uint32(start), encoded.values(content)[kept], values)
+            # The indices are sorted, so those of this tensor are next to each other.
+            in_tensor = slice(*np.searchsorted(indices, [start, stop]))
+            narrowing.from_topk(indices[in_tensor] - np.uint32(start), encoded.values(content)[in_tensor], values)
             return values

@@ -41,13 +41,17 @@ class EncryptedSum(Rule):
         self._count += len(uploads)
 
     def finish(self, base: Buffer | None, last: Sequence[Staged]) -> Buffer:
+        """Add the `last` uploads, and return the encrypted sum of the round.
+
+        Raises ValueError if there are no updates, or more than CKKS can add.
+        """
         self.fold(last)
-        version = self._sum
+        encrypted_sum = self._sum
         count = self._count
         self.reset()
-        if version is None or not 0 < count <= ckks.MAX_SUMMANDS:
+        if encrypted_sum is None or not 0 < count <= ckks.MAX_SUMMANDS:
             raise ValueError(f"CKKS adds 1 to {ckks.MAX_SUMMANDS} updates, and there are {count}")
-        return version
+        return encrypted_sum
 
 
 def flaw(task_id: str, content: Buffer) -> str | None:

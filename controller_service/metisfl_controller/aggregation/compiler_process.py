@@ -55,10 +55,11 @@ class CompilerProcess:
         assert self._process.stdout is not None
         output = self._process.stdout.fileno()
         while select.select([output], [], [], LIMIT_SECONDS)[0]:
-            lines = os.read(output, 1 << 10)
-            if not lines:
+            # The process writes one byte, a newline, for each kernel.
+            newlines = os.read(output, 1 << 10)
+            if not newlines:
                 return
-            yield len(lines)
+            yield len(newlines)
         self._process.kill()
 
 

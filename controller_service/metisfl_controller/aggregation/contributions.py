@@ -44,36 +44,40 @@ class Contributions:
         make_directory(directory)
         self._directory = directory
         self._nbytes = nbytes
-        self._of: dict[str, Contribution] = {}
-        self._number = 0
+        self._by_learner: dict[str, Contribution] = {}
+        self._last_file_number = 0
         self._unsynced: set[str] = set()
 
     def __getitem__(self, learner: str) -> Contribution:
-        return self._of[learner]
+        return self._by_learner[learner]
 
     def get(self, learner: str) -> Contribution | None:
-        return self._of.get(learner)
+        return self._by_learner.get(learner)
 
     @property
     def learners(self) -> list[str]:
         """All learners that have contributed, ordered by name."""
-        return sorted(self._of)
+        return sorted(self._by_learner)
 
     def weighted_largest(self, segments: int) -> list[float]:
         """Return, for each segment, an upper bound of the weighted sum of these models: Σ_k p_k · max |w_k|."""
         bounds = []
         for segment in range(segments):
-            bounds.append(math.fsum(kept.weight * kept.largest[segment] for kept in self._of.values()))
+            bounds.append(math.fsum(entry.weight * entry.largest[segment] for entry in self._by_learner.values()))
         return bounds
 
     @property
     def weights(self) -> list[float]:
-        return [self._of[learner].weight for learner in self.learners]
+        return [self._by_learner[learner].weight for learner in self.learners]
 
     def put(self, learner: str, model: Buffer, weight: float, largest: Sequence[float] = ()) -> None:
-        """Replace the learner's latest model. Raises OSError."""
-        self._number += 1
-        name = f"{learner}.{self._number:06}"
+        """Write `model` to a new file, and record it as the learner's latest model.
+
+        `largest` is the largest absolute value in each segment of the model. Raises OSError.
+        """
+        self._last_file_number += 1
+        name = f"{learner}.{self._last_file_number:06}"
+
         digest = xxhash.xxh3_64()
         with (self._directory / name).open("wb") as file:
             for start in range(0, self._nbytes, WRITTEN_BACK_BYTES):
@@ -85,12 +89,13 @@ class Contributions:
                     # Otherwise, dirty pages of a large model could fill a container's memory.
                     file.flush()
                     sync_data(file.fileno())
+
         self._unsynced.add(name)
-        self._of[learner] = Contribution(name, weight, digest.hexdigest(), tuple(largest))
+        self._by_learner[learner] = Contribution(name, weight, digest.hexdigest(), tuple(largest))
 
     def model(self, learner: str) -> Buffer:
         """The learner's latest model, as a read-only memory map. Raises OSError or ValueError."""
-        return mapped_file(self._directory / self._of[learner].file, self._nbytes)
+        return mapped_file(self._directory / self._by_learner[learner].file, self._nbytes)
 
     def sync(self) -> Buffer:
         """Make all files durable. Returns the manifest. Raises OSError."""
@@ -99,42 +104,45 @@ class Contributions:
                 sync(path)
         sync(self._directory)
         self._unsynced.clear()
-        text = json.dumps({learner: asdict(kept) for learner, kept in self._of.items()})
+        text = json.dumps({learner: asdict(entry) for learner, entry in self._by_learner.items()})
         return np.frombuffer(text.encode(), np.uint8)
 
     def restore(self, manifest: Buffer) -> None:
-        """Return to the files in a manifest. Raises ValueError if the manifest is invalid."""
+        """Return to the models that a manifest from `sync` lists. Raises ValueError if the manifest is invalid."""
         try:
             entries: Mapping[str, Mapping[str, Any]] = json.loads(manifest.tobytes())
-            self._of = {
+            self._by_learner = {
                 learner: Contribution(
-                    str(kept["file"]),
-                    float(kept["weight"]),
-                    str(kept["checksum"]),
-                    tuple(map(float, kept["largest"])),
+                    file=str(entry["file"]),
+                    weight=float(entry["weight"]),
+                    checksum=str(entry["checksum"]),
+                    largest=tuple(map(float, entry["largest"])),
                 )
-                for learner, kept in entries.items()
+                for learner, entry in entries.items()
             }
         except (AttributeError, KeyError, TypeError) as error:
             raise ValueError(f"invalid manifest of contributions: {error}") from error
-        self._number = max((int(kept.file.rpartition(".")[2]) for kept in self._of.values()), default=0)
+
+        # A file's name ends with a dot and its number.
+        file_numbers = [int(entry.file.rpartition(".")[2]) for entry in self._by_learner.values()]
+        self._last_file_number = max(file_numbers, default=0)
         self._unsynced.clear()
 
     def check(self) -> None:
         """Read all files. Raises OSError or ValueError if one is missing or damaged."""
-        for learner, kept in self._of.items():
+        for learner, entry in self._by_learner.items():
             model = self.model(learner)
             digest = xxhash.xxh3_64()
             for start in range(0, model.size, WRITTEN_BACK_BYTES):
                 piece = model[start : start + WRITTEN_BACK_BYTES]
                 digest.update(piece.data)
                 release(piece, written=False)
-            if digest.hexdigest() != kept.checksum:
-                raise ValueError(f"{kept.file}, the last model of {learner}, is damaged")
+            if digest.hexdigest() != entry.checksum:
+                raise ValueError(f"{entry.file}, the last model of {learner}, is damaged")
 
     def remove_all_but(self, *manifests: Buffer) -> None:
         """Remove files that are neither in use nor listed in one of the manifests."""
-        needed_files = {entry.file for entry in self._of.values()}
+        needed_files = {entry.file for entry in self._by_learner.values()}
         for manifest in manifests:
             needed_files |= {entry["file"] for entry in json.loads(manifest.tobytes()).values()}
         for path in self._directory.iterdir():

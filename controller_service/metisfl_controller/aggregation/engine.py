@@ -75,7 +75,7 @@ class Engine:
         self._rule: Rule | None = None
         self._base: Buffer | None = None
         self._waiting: list[_Fold] = []
-        self._patience = 0.0
+        self._patience_seconds = 0.0
         self.seconds = 0.0
         """Time spent on folding and finishing since the round began."""
         self.compiling: Compiling | None = None
@@ -85,7 +85,7 @@ class Engine:
         self._ready = self._submit(lambda: runtime.configure(threads))
 
     def ready(self) -> asyncio.Future[str]:
-        """Done once kernels can run. The result is the threading layer that `runtime.configure` has found."""
+        """Return a future that is done once kernels can run. Its result is the name of Numba's threading layer."""
         return asyncio.wrap_future(self._ready)
 
     def compile(self, kernels: Iterable[Kernel]) -> asyncio.Future[None]:
@@ -106,7 +106,7 @@ class Engine:
         return asyncio.wrap_future(self._submit(compile_all))
 
     def begin(self, rule: Rule, base: Buffer | None = None) -> asyncio.Future[None]:
-        """Start a round. `base`: the model that its updates refer to."""
+        """Start a round with this rule. `base` is the model from which the round's updates were trained."""
 
         def start() -> None:
             self._rule = rule
@@ -117,7 +117,10 @@ class Engine:
         return asyncio.wrap_future(self._submit(start, barrier=True))
 
     def fold(self, upload: Staged) -> asyncio.Future[None]:
-        """Add a verified upload, encoded as the rule expects. Done when its memory can be reused."""
+        """Queue a verified upload to be added to the sums. The future is done when its memory can be reused.
+
+        The upload must be encoded as the rule expects.
+        """
         item = _Fold(upload)
         self._queue.put(item)
         return asyncio.wrap_future(item.done)
@@ -149,19 +152,23 @@ class Engine:
         self._thread.join()
 
     def _submit(self, call: Callable[[], T], *, barrier: bool = False) -> Future[T]:
+        """Queue a call for the aggregation thread, and return its future. With `barrier`, earlier folds run first."""
         future: Future[T] = Future()
-        self._queue.put(_Call(lambda: _complete(future, call), barrier))
+        self._queue.put(_Call(lambda: _run_unless_cancelled(future, call), barrier))
         return future
 
     def _run(self) -> None:
-        while self._take_one():
+        while self._handle_next_item():
             pass
         self._fold_waiting()
 
-    def _take_one(self) -> bool:
-        """Handle one item of the queue, or fold those that have waited long enough. Returns False at the end. A
-        separate method, so that references to the item's models are dropped when it returns."""
-        match self._next():
+    def _handle_next_item(self) -> bool:
+        """Handle one item of the queue, or fold the uploads that have waited long enough.
+
+        Returns False once the engine has been closed. This is a separate method so that references to the item's models
+        are dropped when it returns.
+        """
+        match self._wait_for_item():
             case None:
                 self._fold_waiting()
             case _Fold() as item:
@@ -178,23 +185,25 @@ class Engine:
                 run()
         return True
 
-    def _next(self) -> _Item | None:
+    def _wait_for_item(self) -> _Item | None:
         """The next item, or None if the waiting folds have waited long enough."""
         try:
-            return self._queue.get(timeout=self._patience if self._waiting else None)
+            return self._queue.get(timeout=self._patience_seconds if self._waiting else None)
         except queue.Empty:
             return None
 
     def _take_waiting(self) -> list[_Fold]:
-        taken = self._waiting
+        """Empty the list of waiting folds, and return those that were not cancelled, marked as running."""
+        folds = self._waiting
         self._waiting = []
-        return [item for item in taken if item.done.set_running_or_notify_cancel()]
+        return [item for item in folds if item.done.set_running_or_notify_cancel()]
 
     def _fold_waiting(self) -> None:
         """Add the waiting uploads to the sums in one pass, and complete their futures."""
         batch = self._take_waiting()
         if not batch:
             return
+
         started = time.perf_counter()
         try:
             assert self._rule is not None, "fold without begin"
@@ -205,9 +214,10 @@ class Engine:
         else:
             for item in batch:
                 item.done.set_result(None)
-        took = time.perf_counter() - started
-        self.seconds += took
-        self._patience = min(took, MAX_PATIENCE_SECONDS)
+
+        elapsed_seconds = time.perf_counter() - started
+        self.seconds += elapsed_seconds
+        self._patience_seconds = min(elapsed_seconds, MAX_PATIENCE_SECONDS)
 
     def _finish(self, last: Sequence[Staged], done: Future[Buffer]) -> None:
         """Compute the new model with the waiting and the `last` uploads, and make it the result of `done`."""
@@ -222,19 +232,20 @@ class Engine:
             return self._rule.finish(base, [*(item.upload for item in waiting), *last])
 
         started = time.perf_counter()
-        _settle(done, end)
+        _run_and_set_outcome(done, end)
         # The error belongs to the round, not to the last uploads.
         for item in waiting:
             item.done.set_result(None)
         self.seconds += time.perf_counter() - started
 
 
-def _complete(future: Future[T], call: Callable[[], T]) -> None:
+def _run_unless_cancelled(future: Future[T], call: Callable[[], T]) -> None:
     if future.set_running_or_notify_cancel():
-        _settle(future, call)
+        _run_and_set_outcome(future, call)
 
 
-def _settle(future: Future[T], call: Callable[[], T]) -> None:
+def _run_and_set_outcome(future: Future[T], call: Callable[[], T]) -> None:
+    """Run `call`, and complete the future with its result or its exception."""
     try:
         result = call()
     except BaseException as error:  # noqa: BLE001 - it belongs to whoever awaits the future

@@ -49,10 +49,12 @@ class Gathered:
         return len(self.contents)
 
     def inner_products(self) -> Floats:
-        """The inner products of all pairs of updates, (K, K), in one pass over the uploads. If the norm of an update is
-        out of the range of float64, its row and column contain infinities or NaN."""
+        """Return the inner products of all pairs of updates, shape (K, K). The uploads are read once.
+
+        If the norm of an update is out of the range of float64, its row and column contain infinities or NaN.
+        """
         gram_matrix = np.zeros((len(self), len(self)))
-        for encoded in self._stepped():
+        for encoded in self._update_segments():
             base = None if self.encoding.updates else self._base_of(encoded)
             source = Source.of(encoded, self.contents, [1.0] * len(self))
             for start, stop in self._tiles(encoded, read=[base]):
@@ -64,15 +66,17 @@ class Gathered:
 
         One pass over the uploads whose weight is not 0. Weights (K,) are not negative.
         """
-        chosen = self._only(np.flatnonzero(weights))
+        weighted_uploads = self._subset(np.flatnonzero(weights))
         weights = weights[weights != 0]
-        share = 1.0 if self.encoding.updates else 1.0 - float(weights.sum()) / total
+
+        # A weighted sum of whole models already contains a share of the base, so only the missing share is added.
+        base_share = 1.0 if self.encoding.updates else 1.0 - float(weights.sum()) / total
 
         def write(source: Source, start: int, stop: int, out: Array, base: Array | None) -> int:
-            return finish(_NO_SUMS, source, start, stop, empty=True, total=total, out=out, base=base, share=share)
+            return finish(_NO_SUMS, source, start, stop, empty=True, total=total, out=out, base=base, share=base_share)
 
-        for encoded in self._stepped():
-            chosen._write(encoded, weights, model, write, with_base=share != 0)
+        for encoded in self._update_segments():
+            weighted_uploads._write_segment(encoded, weights, model, write, with_base=base_share != 0)
 
     def mean_of_ranks(self, low: int, high: int, model: Buffer, segments: Sequence[EncodedSegment]) -> None:
         """Sort the uploads' values of each coordinate, and write the mean of a range of them to `model`.
@@ -83,7 +87,7 @@ class Gathered:
         def sum_of(source: Source, start: int, stop: int, sums: Floats) -> None:
             ranks.sum_ranks(source, start, stop, low, high, sums)
 
-        self._rank(segments, model, sum_of, high - low)
+        self._write_means(segments, model, sum_of, high - low)
 
     def mean_around_median(self, chosen: Sequence[int], width: int, model: Buffer) -> None:
         """Write to `model`, for each coordinate, the mean of the `width` values that are closest to the median.
@@ -95,24 +99,30 @@ class Gathered:
         def sum_of(source: Source, start: int, stop: int, sums: Floats) -> None:
             ranks.sum_around_median(source, start, stop, width, sums)
 
-        self._only(chosen)._rank(self._stepped(), model, sum_of, width)
+        self._subset(chosen)._write_means(self._update_segments(), model, sum_of, width)
 
     def median(self, model: Buffer, segments: Sequence[EncodedSegment]) -> None:
         """Write the median of each coordinate. For an even number of values, this is the mean of the middle two."""
-        self.mean_of_ranks((len(self) - 1) // 2, len(self) // 2 + 1, model, segments)
+        lower_middle = (len(self) - 1) // 2
+        upper_middle = len(self) // 2
+        self.mean_of_ranks(lower_middle, upper_middle + 1, model, segments)
 
     def write_other_tensors(self, model: Buffer) -> None:
-        """Write the tensors that are not part of updates: the median of each coordinate over all uploads, so that
-        selected updates cannot bring in harmful values in other tensors."""
+        """Write the median of all uploads to the tensors of `model` that are not part of updates.
+
+        The median keeps an upload that a rule has selected from bringing in harmful values through these tensors.
+        """
         self.median(model, [encoded for encoded in self.encoding.segments if not encoded.differs])
 
-    def _stepped(self) -> list[EncodedSegment]:
+    def _update_segments(self) -> list[EncodedSegment]:
+        """Return the segments that are part of updates: those of trainable floating-point tensors."""
         return [encoded for encoded in self.encoding.segments if encoded.differs]
 
-    def _only(self, chosen: Iterable[int]) -> Gathered:
+    def _subset(self, chosen: Iterable[int]) -> Gathered:
         return replace(self, contents=[self.contents[k] for k in chosen])
 
     def _base_of(self, encoded: EncodedSegment) -> Array:
+        """Return a segment of the base model. Raises ValueError if there is no base."""
         if self.base is None:
             raise ValueError("updates are differences: the model that they were made from is needed")
         return encoded.segment.of(self.base)
@@ -130,7 +140,7 @@ class Gathered:
         tile = min(TILE, pieces_per_tile * products.PIECE)
         return tiles(elements, read=[*planes_in_files(encoded, self.contents), *read], written=written, tile=tile)
 
-    def _rank(self, segments: Sequence[EncodedSegment], model: Buffer, sum_of: _SumOf, count: int) -> None:
+    def _write_means(self, segments: Sequence[EncodedSegment], model: Buffer, sum_of: _SumOf, count: int) -> None:
         """Write the means of selected values to `model`. `sum_of` adds up `count` values for each coordinate."""
         longest_segment = max((encoded.segment.elements for encoded in segments), default=0)
         scratch = np.empty(min(TILE, longest_segment))
@@ -145,19 +155,22 @@ class Gathered:
 
         for encoded in segments:
             with_base = self.encoding.updates and encoded.differs
-            self._write(encoded, np.ones(len(self)), model, write, with_base=with_base)
+            self._write_segment(encoded, np.ones(len(self)), model, write, with_base=with_base)
 
-    def _write(
+    def _write_segment(
         self, encoded: EncodedSegment, weights: Floats, model: Buffer, write: _Write, *, with_base: bool
     ) -> None:
-        """Write a segment of a model. Raises ValueError if a result is not finite."""
+        """Fill one segment of `model` by calling `write` for each of its tiles.
+
+        `write` returns how many of its results are not finite. Raises ValueError if there are any.
+        """
         source = Source.of(encoded, self.contents, weights.tolist())
         out = encoded.segment.of(model)
         base = self._base_of(encoded) if with_base else None
-        bad = 0
+        non_finite_count = 0
         for start, stop in self._tiles(encoded, read=[base], written=[out]):
-            bad += write(source, start, stop, out, base)
-        require_finite(bad, out)
+            non_finite_count += write(source, start, stop, out, base)
+        require_finite(non_finite_count, out)
 
 
 _NO_SUMS = np.empty(0)

@@ -169,16 +169,18 @@ def tiles(
         stop = min(elements, start + tile)
         yield start, stop
         for array in written_files:
-            release(_part(array, start, stop, elements), written=True)
+            release(_proportional_part(array, start, stop, elements), written=True)
         for array in read_files:
-            release(_part(array, start, stop, elements), written=False)
+            release(_proportional_part(array, start, stop, elements), written=False)
 
 
-def _part(array: Array, start: int, stop: int, elements: int) -> Array:
+def _proportional_part(array: Array, start: int, stop: int, elements: int) -> Array:
+    """Return the part of `array` that corresponds to the range `start` … `stop` of `elements` elements."""
     return array[start * array.size // elements : stop * array.size // elements]
 
 
 def _mapping_of(array: Array) -> _Mapping | None:
+    """Return the memory map of this module that `array` is a view of, or None if it is in other memory."""
     owner: object = array
     while isinstance(owner, np.ndarray):
         owner = owner.base

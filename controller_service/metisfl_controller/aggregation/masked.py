@@ -94,7 +94,7 @@ class MaskedMean(Rule):
 
     def fold(self, uploads: Sequence[Staged], base: Buffer | None = None) -> None:
         """Add masked uploads to the sum. The unsigned words wrap around, so that the masks can cancel."""
-        values, check = self._parts()
+        values, check = self._values_and_check()
         vectors = [masked_values(upload.content[: values.nbytes + check.nbytes]) for upload in uploads]
 
         # The check words follow the values in each upload, and are added as 64-bit integers.
@@ -114,15 +114,17 @@ class MaskedMean(Rule):
                     np.add(block, vector[block_start : block_start + len(block)], out=block)
         self._empty = False
 
-    def _parts(self) -> tuple[NDArray[np.uint32], NDArray[np.uint32]]:
+    def _values_and_check(self) -> tuple[NDArray[np.uint32], NDArray[np.uint32]]:
         """Return the two parts of the masked sum: its values, and its check values, which only packing has."""
         if (packing := self._packing) is None:
             return self._sum[: self._words], self._sum[:0]
-        return self._sum[: packing.words - CHECK_WORDS], self._sum[packing.words - CHECK_WORDS : packing.words]
+        check_start = packing.words - CHECK_WORDS
+        return self._sum[:check_start], self._sum[check_start : packing.words]
 
     def masked_sum(self) -> Buffer:
         """The sum with its masks. It must not be modified."""
-        return self._sum[: sum(map(len, self._parts()))].view(np.uint8)
+        values, check = self._values_and_check()
+        return self._sum[: len(values) + len(check)].view(np.uint8)
 
     def take_sum(self, masked_sum: Buffer) -> None:
         """Continue with a stored sum."""
@@ -148,6 +150,8 @@ class MaskedMean(Rule):
         quantisation = shared or Quantisation(self._clipping_range, learners, 1 << max((0, *shifts)))
 
         total_weight = sum(contribution.weight for contribution in contributions)
+
+        # With FedNova, learners have divided their updates by their steps. The mean is multiplied by the mean steps.
         scale = 1.0
         if self._local_momentum is not None:
             momentum = self._local_momentum
@@ -169,7 +173,7 @@ class MaskedMean(Rule):
 
     def _unmask(self, masks: Sequence[Mask]) -> None:
         """Remove the masks from the sum. Afterwards, the sum has 32 bits for each value."""
-        values, check = self._parts()
+        values, check = self._values_and_check()
         for start, stop in tiles(values.size, written=[values]):
             apply_masks(values[start:stop], masks, start=start, threads=self._threads)
         if self._packing is not None:
@@ -178,12 +182,12 @@ class MaskedMean(Rule):
 
     def magnitudes(self) -> list[Magnitude]:
         """Return the magnitude of each trained tensor in the sum that was opened."""
-        found = []
+        magnitudes = []
         for position in quantised_tensors(self._encoding.layout):
             values = self._sum[position].view(np.int32)
             blocks = tiles(values.size, read=[values], tile=_BLOCK)
-            found.append(Magnitude.together([Magnitude.of(values[start:stop]) for start, stop in blocks]))
-        return found
+            magnitudes.append(Magnitude.together([Magnitude.of(values[start:stop]) for start, stop in blocks]))
+        return magnitudes
 
     def finish(self, base: Buffer | None, last: Sequence[Staged]) -> Buffer:
         if not self._opened or last:

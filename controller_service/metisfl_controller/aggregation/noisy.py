@@ -67,8 +67,11 @@ class NoisyMean(WeightedMean):
                 self._add_difference(upload, base)
 
     def _add_difference(self, upload: Staged, base: Buffer | None) -> None:
-        """Add the clipped difference between a whole model and its base. A sum of whole models has rounding errors that
-        depend on the participants, and that a small noise would not cover. So the base is subtracted first."""
+        """Add the clipped difference between a whole model and its base to the sums.
+
+        The base is subtracted first, because a sum of whole models has rounding errors that depend on the participants,
+        and that a small noise would not cover.
+        """
         assert self._clip is not None
         scale = upload.scale * self._clip.scale(upload.content, base)
         assert base is not None
@@ -91,11 +94,13 @@ class NoisyMean(WeightedMean):
         self._noise_multiplier = None
         if noise_multiplier is None:
             raise ValueError("the round has not been charged to the privacy budget")
+
         self.fold(last, base)
         for sums in self._sums:
             for start, stop in tiles(sums.values.size, written=[sums.values], tile=_TILE):
                 noise = PrivateRng().normal(scale=noise_multiplier * self._clip_norm, size=stop - start)
                 sums.values[start:stop] = noise if sums.empty else sums.values[start:stop] + noise
             sums.empty = False
+
         self._total = self._expected  # a round without updates has a result, too
         return super().finish(base)

@@ -32,15 +32,18 @@ _USUAL_LAYOUT = Layout.of({"weights": np.zeros(1, np.float32)})
 @cache
 def rule_classes() -> Mapping[AggregationRule, type[ConfiguredRule]]:
     """The rule classes in the modules of `rules`, by the rule that they implement."""
-    return {found.implements: found for found in _declared()}
+    return {rule_class.implements: rule_class for rule_class in _find_rule_classes()}
 
 
-def _declared() -> Iterator[type[ConfiguredRule]]:
+def _find_rule_classes() -> Iterator[type[ConfiguredRule]]:
+    """Import all modules of `rules`, and yield the classes in them that implement a rule of the spec."""
     for module in iter_modules(rules.__path__, f"{rules.__name__}."):
-        for found in vars(import_module(module.name)).values():
-            # Only classes that declare it themselves, not those that inherit it.
-            if isinstance(found, type) and issubclass(found, ConfiguredRule) and "implements" in vars(found):
-                yield found
+        for member in vars(import_module(module.name)).values():
+            if not isinstance(member, type) or not issubclass(member, ConfiguredRule):
+                continue
+            # Only classes that set `implements` themselves count, not those that inherit it.
+            if "implements" in vars(member):
+                yield member
 
 
 def rule_of(context: RuleContext) -> Rule:
@@ -54,7 +57,14 @@ def masked_rule_of(context: RuleContext, clipping_range: float, threads: int) ->
     spec = context.spec.model_copy(update={"clip_norm": None})
     momentum = float(spec.fed_nova_or_default.local_momentum) if spec.rule is AggregationRule.FED_NOVA else None
     rule = rule_of(replace(context, spec=spec))
-    return MaskedMean(rule, context.encoding, context.allocate, clipping_range, momentum, threads)
+    return MaskedMean(
+        rule,
+        context.encoding,
+        context.allocate,
+        clipping_range=clipping_range,
+        local_momentum=momentum,
+        threads=threads,
+    )
 
 
 def kernels_of(spec: AggregationSpec, transport: Transport, layout: Layout, learners: int) -> Iterator[Kernel]:
@@ -77,13 +87,13 @@ def every_kernel() -> Iterator[Kernel]:
     """The kernels that any federation could need: for every rule, codec and dtype, and for large models."""
     # Large enough for the kernels to use several threads.
     arrays = {name: np.zeros(ALONE, numpy_dtype(name)) for name in kinds.DTYPES}
-    options = [{}, {"clip_norm": "1", "server_optimizer": ServerOptimizerSpec(type=ServerOptimizerType.ADAM)}]
+    settings_choices = [{}, {"clip_norm": "1", "server_optimizer": ServerOptimizerSpec(type=ServerOptimizerType.ADAM)}]
     frozen_choices = ((), set(arrays) - {"float32"})
     for frozen, codec, updates in product(frozen_choices, Codec, (False, True)):
         layout = Layout.of(arrays, frozen)
         transport = Transport(codec, updates=updates)
-        for rule, more in product(AggregationRule, options):
-            yield from kernels_of(AggregationSpec(rule=rule, **more), transport, layout, learners=8)
+        for rule, settings in product(AggregationRule, settings_choices):
+            yield from kernels_of(AggregationSpec(rule=rule, **settings), transport, layout, learners=8)
 
 
 def kept_bytes(spec: AggregationSpec, layout: Layout, learners: int, transport: Transport = LOSSLESS) -> int:
@@ -99,7 +109,9 @@ def kept_bytes(spec: AggregationSpec, layout: Layout, learners: int, transport: 
 def stored_updates(spec: AggregationSpec, learners: int) -> int:
     """Maximum number of whole models that the updates of a round add to the disk. The files that they replace are only
     removed afterwards."""
-    return learners * (rule_classes()[spec.rule].stores_updates + bool(spec.keep_updates))
+    copies_for_rule = 1 if rule_classes()[spec.rule].stores_updates else 0
+    copies_for_inspection = 1 if spec.keep_updates else 0
+    return learners * (copies_for_rule + copies_for_inspection)
 
 
 def max_slots(spec: AggregationSpec) -> int:

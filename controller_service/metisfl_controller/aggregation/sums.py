@@ -37,12 +37,14 @@ class SegmentSums:
         """Whether the sums are 0, whatever their memory contains."""
 
     def add(self, terms: Sequence[Term], encoded: EncodedSegment | None = None) -> None:
-        """Add terms to the sums. Several terms at once cost less than one at a time. `encoded`: the segment in these
-        terms, if they have another encoding than the others."""
+        """Add terms to the sums. Several terms at once cost less than one at a time.
+
+        Pass `encoded` if the segment has another encoding in these terms than in the others.
+        """
         if not terms:
             return
-        source, files = _source(encoded or self.encoded, terms)
-        for start, stop in tiles(self.values.size, read=files, written=[self.values]):
+        source, mapped_arrays = _source_and_mapped_arrays(encoded or self.encoded, terms)
+        for start, stop in tiles(self.values.size, read=mapped_arrays, written=[self.values]):
             fold(self.values, source, start, stop, empty=self.empty)
         self.empty = False
 
@@ -54,14 +56,14 @@ class SegmentSums:
         `out` and `base` have shape (elements,) and the segment's dtype; `base` is for floating point. Raises ValueError
         when a result is not finite.
         """
-        source, files = _source(self.encoded, terms)
-        added = base if share else None
-        bad = 0
-        for start, stop in tiles(self.values.size, read=[self.values, *files, added], written=[out]):
-            bad += finish(
-                self.values, source, start, stop, empty=self.empty, total=divisor, out=out, base=added, share=share
+        source, mapped_arrays = _source_and_mapped_arrays(self.encoded, terms)
+        added_base = base if share else None
+        non_finite_count = 0
+        for start, stop in tiles(self.values.size, read=[self.values, *mapped_arrays, added_base], written=[out]):
+            non_finite_count += finish(
+                self.values, source, start, stop, empty=self.empty, total=divisor, out=out, base=added_base, share=share
             )
-        require_finite(bad, out)
+        require_finite(non_finite_count, out)
 
 
 def write_scaled(
@@ -69,12 +71,12 @@ def write_scaled(
 ) -> None:
     """Write scale · content + share · base into `out`, for a floating-point segment. Raises ValueError if a result is
     not finite."""
-    nothing = np.empty(0)
-    source, files = _source(encoded, [Term(content, scale)])
-    bad = 0
-    for start, stop in tiles(out.size, read=[base, *files], written=[out]):
-        bad += finish(nothing, source, start, stop, empty=True, total=1.0, out=out, base=base, share=share)
-    require_finite(bad, out)
+    no_sums = np.empty(0)
+    source, mapped_arrays = _source_and_mapped_arrays(encoded, [Term(content, scale)])
+    non_finite_count = 0
+    for start, stop in tiles(out.size, read=[base, *mapped_arrays], written=[out]):
+        non_finite_count += finish(no_sums, source, start, stop, empty=True, total=1.0, out=out, base=base, share=share)
+    require_finite(non_finite_count, out)
 
 
 def largest_of(values: NDArray[Any]) -> float:
@@ -96,7 +98,8 @@ def _largest_of(piece: NDArray[Any]) -> float:
     return float(largest_bits.reshape(1).view(piece.dtype)[0])
 
 
-def _source(encoded: EncodedSegment, terms: Sequence[Term]) -> tuple[Source, list[NDArray[Any]]]:
+def _source_and_mapped_arrays(encoded: EncodedSegment, terms: Sequence[Term]) -> tuple[Source, list[NDArray[Any]]]:
+    """Return the terms as the input of a kernel, and those of their arrays that are in mapped files."""
     contents = [term.content for term in terms]
     return Source.of(encoded, contents, [term.weight for term in terms]), planes_in_files(encoded, contents)
 

@@ -65,7 +65,7 @@ class TokenGuard:
         self._token = token
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
-        if scope["type"] == "http" and scope["path"] not in OPEN and not self._knows(scope):
+        if scope["type"] == "http" and scope["path"] not in OPEN and not self._has_valid_token(scope):
             refusal = JSONResponse(
                 {"detail": f"a token is required: send it as 'Authorization: Bearer …' or '{TOKEN_HEADER}: …'"},
                 status_code=401,
@@ -75,11 +75,12 @@ class TokenGuard:
             return
         await self._app(scope, receive, send)
 
-    def _knows(self, scope: Scope) -> bool:
+    def _has_valid_token(self, scope: Scope) -> bool:
+        """Return whether a request carries the API token, as a bearer token or else in the token header."""
         headers = {name.lower(): value for name, value in scope["headers"]}
         scheme, _, bearer = headers.get(b"authorization", b"").partition(b" ")
-        given = bearer.strip() if scheme.lower() == b"bearer" else headers.get(TOKEN_HEADER.lower().encode(), b"")
-        return hmac.compare_digest(given, self._token().encode())
+        given_token = bearer.strip() if scheme.lower() == b"bearer" else headers.get(TOKEN_HEADER.lower().encode(), b"")
+        return hmac.compare_digest(given_token, self._token().encode())
 
 
 def token_source(file: Path) -> Callable[[], str]:

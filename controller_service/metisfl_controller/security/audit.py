@@ -56,10 +56,18 @@ class Audit:
         self._failing = False
 
     def record(self, action: Action, learner: str, peer: str, detail: str = "") -> None:
-        entry = AuditEntry(self._clock(), action, _line(learner[:80]), peer[:200], _line(detail[:MAX_WORDS]))
+        """Log an entry now, and queue it for the database. Long texts are shortened."""
+        entry = AuditEntry(
+            at=self._clock(),
+            action=action,
+            learner=_printable(learner[:80]),
+            peer=peer[:200],
+            detail=_printable(detail[:MAX_WORDS]),
+        )
         self._waiting.append(entry)
-        tell = self._log.warning if action.refusal else self._log.info
-        tell(
+
+        log = self._log.warning if action.refusal else self._log.info
+        log(
             "audit: %s %s",
             action,
             entry.learner,
@@ -84,14 +92,16 @@ class Audit:
             if not self._failing:
                 self._log.warning("the audit trail cannot be written, retrying: %s", error)
             self._failing = True
-            newer = list(self._waiting)
+
+            # Put the entries back in front of those that were recorded during the write.
+            newer_entries = list(self._waiting)
             self._waiting.clear()
-            self._waiting.extend([*entries, *newer])
+            self._waiting.extend([*entries, *newer_entries])
         else:
             self._failing = False
 
 
-def _line(text: str) -> str:
+def _printable(text: str) -> str:
     """Replace unprintable characters. Some of the text comes from clients, which must not be able to write log lines of
     their own."""
     return "".join(character if character.isprintable() else "?" for character in text)

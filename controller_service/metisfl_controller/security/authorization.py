@@ -53,22 +53,26 @@ class CertificateAuthorizer:
     audit: Audit
 
     def caller(self, context: grpc.aio.ServicerContext) -> str:
-        name = ""
+        client_name = ""
         try:
-            known = peer(context)
-            name = known.name if known else ""
-            return self._recognised(known)
+            client = peer(context)
+            client_name = client.name if client else ""
+            return self._learner_of(client)
         except (IdentityError, RevokedError) as error:
-            self._refuse(grpc.StatusCode.PERMISSION_DENIED, str(error), name, context)
+            self._refuse(grpc.StatusCode.PERMISSION_DENIED, str(error), client_name, context)
         except UnknownCertificateError as error:
-            self._refuse(grpc.StatusCode.UNAUTHENTICATED, str(error), name, context)
+            self._refuse(grpc.StatusCode.UNAUTHENTICATED, str(error), client_name, context)
 
     def admit(self, learner: str, context: grpc.aio.ServicerContext) -> None:
         if (caller := self.caller(context)) != learner:
-            words = f"the certificate belongs to {caller} and cannot be used for {learner[:80]}"
-            self._refuse(grpc.StatusCode.PERMISSION_DENIED, words, learner, context)
+            message = f"the certificate belongs to {caller} and cannot be used for {learner[:80]}"
+            self._refuse(grpc.StatusCode.PERMISSION_DENIED, message, learner, context)
 
-    def _recognised(self, caller: Peer | None) -> str:
+    def _learner_of(self, caller: Peer | None) -> str:
+        """Return the id of the learner to which the client's certificate was issued.
+
+        Raises IdentityError, UnknownCertificateError or RevokedError if the certificate is not accepted.
+        """
         if caller is None:
             raise IdentityError("this controller requires a certificate from every learner")
         identity = caller.identity

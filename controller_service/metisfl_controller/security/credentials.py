@@ -44,7 +44,7 @@ class TlsFolder:
         )
         self._issuer = _Watched(
             [folder / name for name in (ISSUER_CERTIFICATE_FILE, ISSUER_KEY_FILE, CA_FILE)],
-            partial(_authority, federation),
+            partial(_load_issuer, federation),
             log,
         )
 
@@ -67,20 +67,24 @@ class _Watched(Generic[T]):
         self._files = files
         self._read = read
         self._log = log
-        self._seen = self._signature()
+        self._last_signature = self._signature()
         try:
             self.value = read(*(file.read_bytes() for file in files))
         except (OSError, PemError) as error:
             raise CredentialsError(f"TLS files {', '.join(map(str, files))}: {error}") from error
 
     def changed(self) -> bool:
-        return self._signature() != self._seen
+        return self._signature() != self._last_signature
 
     def newest(self) -> T:
+        """Return the value, after reading the files again if they have changed.
+
+        If the changed files cannot be used, the error is logged and the previous value is returned.
+        """
         signature = self._signature()
-        if signature != self._seen:
+        if signature != self._last_signature:
             # Not retried until the files change again.
-            self._seen = signature
+            self._last_signature = signature
             try:
                 self.value = self._read(*(file.read_bytes() for file in self._files))
                 self._log.info("certificates were renewed", extra={"file": str(self._files[0])})
@@ -89,10 +93,11 @@ class _Watched(Generic[T]):
         return self.value
 
     def _signature(self) -> tuple[tuple[int, int, int] | None, ...]:
-        return tuple(map(_stat, self._files))
+        return tuple(map(_file_signature, self._files))
 
 
-def _stat(file: Path) -> tuple[int, int, int] | None:
+def _file_signature(file: Path) -> tuple[int, int, int] | None:
+    """Return the modification time, inode and size of a file, or None if they cannot be read."""
     try:
         stat = os.stat(file)  # noqa: PTH116 - in every handshake
     except OSError:
@@ -101,6 +106,7 @@ def _stat(file: Path) -> tuple[int, int, int] | None:
 
 
 def _server_configuration(ca: bytes, certificate: bytes, key: bytes) -> Any:
+    """Return gRPC's configuration for the server's PEM files. Raises PemError if they are invalid or expired."""
     server = KeyPair(certificate, key)
     read_certificates(ca)
     leaf = server.authority().certificate
@@ -109,7 +115,8 @@ def _server_configuration(ca: bytes, certificate: bytes, key: bytes) -> Any:
     return grpc.ssl_server_certificate_configuration([(key, certificate)], root_certificates=ca)
 
 
-def _authority(federation: str, certificate: bytes, key: bytes, ca: bytes) -> Authority:
+def _load_issuer(federation: str, certificate: bytes, key: bytes, ca: bytes) -> Authority:
+    """Return the client issuer in these PEM files. Raises PemError if its certificates would be refused."""
     issuer = KeyPair(certificate, key).authority()
     if flaw := issuer_flaw(issuer, read_certificates(ca), federation, datetime.now(UTC)):
         raise PemError(f"learners with certificates of this issuer would be refused: {flaw}")

@@ -33,7 +33,7 @@ ANNOUNCEMENT_SECONDS = 10.0
 """How long the enrolment of a pod waits for the operator to announce the pod. After that, the learner is asked to try
 again."""
 
-_LOOK_SECONDS = 0.1
+_POLL_SECONDS = 0.1
 MAX_INSTANCE_CHARACTERS = 64
 
 
@@ -65,23 +65,23 @@ class Enrolment:
 
     async def enroll(self, request: pb.EnrollRequest, context: grpc.aio.ServicerContext) -> pb.EnrollResponse:
         """Answer an Enroll call with a new certificate, or abort it with the reason for the refusal."""
-        caller = ""
+        client_name = ""
         try:
-            known = peer(context)
-            if known is None or known.identity.federation != self.federation:
+            client = peer(context)
+            if client is None or client.identity.federation != self.federation:
                 raise EnrolmentRefusedError("the certificate does not belong to this federation")
-            caller = known.name
+            client_name = client.name
             key = requested_key(request.certificate_request)
-            grant = await self._grant(known, request, fingerprint(key))
+            grant = await self._grant(client, request, fingerprint(key))
             return await self._issue(grant, key, context)
         except (EnrolmentRefusedError, RevokedError, IdentityError) as error:
-            self.audit.record(Action.ENROLMENT_REFUSED, caller, context.peer(), str(error))
+            self.audit.record(Action.ENROLMENT_REFUSED, client_name, context.peer(), str(error))
             await context.abort(grpc.StatusCode.PERMISSION_DENIED, str(error))
         except RequestError as error:
-            self.audit.record(Action.ENROLMENT_REFUSED, caller, context.peer(), str(error))
+            self.audit.record(Action.ENROLMENT_REFUSED, client_name, context.peer(), str(error))
             await context.abort(grpc.StatusCode.INVALID_ARGUMENT, str(error))
         except UnknownCertificateError as error:
-            self.audit.record(Action.ENROLMENT_REFUSED, caller, context.peer(), str(error))
+            self.audit.record(Action.ENROLMENT_REFUSED, client_name, context.peer(), str(error))
             await context.abort(grpc.StatusCode.UNAUTHENTICATED, str(error))
         except (NotAnnouncedError, StateError) as error:
             await context.abort(grpc.StatusCode.UNAVAILABLE, str(error))
@@ -92,12 +92,13 @@ class Enrolment:
         identity = caller.identity
         if isinstance(identity, LearnerIdentity):
             renewed = self.certificates.renew(caller.serial, caller.key, key, self.clock())
-            return Grant(renewed.group, renewed.ordinal, renewed.instance, caller.serial)
+            return Grant(renewed.group, renewed.ordinal, renewed.instance, renews=caller.serial)
 
         self._check_bootstrap(caller.certificate)
         instance = request.instance[:MAX_INSTANCE_CHARACTERS]
-        ordinal = request.ordinal if request.HasField("ordinal") else None
-        return Grant(identity.group, await self._enrol(identity, ordinal, instance, key), instance)
+        requested_ordinal = request.ordinal if request.HasField("ordinal") else None
+        ordinal = await self._enrol(identity, requested_ordinal, instance, key)
+        return Grant(identity.group, ordinal, instance)
 
     def _check_bootstrap(self, certificate: x509.Certificate) -> None:
         """Check that a bootstrap certificate has not expired, and was signed by this federation's client issuer.
@@ -105,9 +106,9 @@ class Enrolment:
         The TLS handshake ensures neither: connections can outlive certificates, and the root may have signed other
         authorities.
         """
-        ends = certificate.not_valid_after_utc
-        if self.clock() >= ends.timestamp():
-            raise EnrolmentRefusedError(f"the bootstrap certificate expired at {ends:%Y-%m-%d %H:%M:%S} UTC")
+        expires_at = certificate.not_valid_after_utc
+        if self.clock() >= expires_at.timestamp():
+            raise EnrolmentRefusedError(f"the bootstrap certificate expired at {expires_at:%Y-%m-%d %H:%M:%S} UTC")
         if not issued_by(certificate, self.issuer().certificate):
             # In a cluster, the certificate is about to be renewed, so the learner should try again.
             raise UnknownCertificateError(
@@ -126,17 +127,18 @@ class Enrolment:
         except NotAnnouncedError as error:
             if self._waiting[group] >= self.certificates.group_sizes[group]:
                 raise NotAnnouncedError(f"{error}; {self._waiting[group]} of the group are already waiting") from None
+
         self._waiting[group] += 1
         try:
-            return await self._announced(group, ordinal, instance, key)
+            return await self._enrol_once_announced(group, ordinal, instance, key)
         finally:
             self._waiting[group] -= 1
 
-    async def _announced(self, group: str, ordinal: int | None, instance: str, key: str) -> int:
+    async def _enrol_once_announced(self, group: str, ordinal: int | None, instance: str, key: str) -> int:
         """Retry the enrolment until the operator has announced the pod, and return the learner's ordinal."""
         began = asyncio.get_running_loop().time()
         while True:
-            await asyncio.sleep(_LOOK_SECONDS)
+            await asyncio.sleep(_POLL_SECONDS)
             try:
                 return self.certificates.enrol(group, ordinal, instance, key, self.clock())
             except NotAnnouncedError:
@@ -148,16 +150,18 @@ class Enrolment:
         issuer = self.issuer()
         now = self.clock()
         identity = LearnerIdentity(self.federation, grant.group, grant.ordinal)
-        made = datetime.fromtimestamp(now, UTC)
-        certificate = issue_client(issuer, identity, key, self.lifetime, made)
-        issued = _entry(certificate, grant, fingerprint(key), now)
+        issued_at = datetime.fromtimestamp(now, UTC)
+        certificate = issue_client(issuer, identity, key, self.lifetime, issued_at)
+        issued = _issued_entry(certificate, grant, fingerprint(key), now)
+
         # Recorded before the first await, so that concurrent requests see it.
-        changed = self.certificates.add(issued, now)
+        changed_entries = self.certificates.add(issued, now)
         try:
-            await asyncio.to_thread(self.store, changed)
+            await asyncio.to_thread(self.store, changed_entries)
         except StateError:
             self.certificates.withdraw(issued)
             raise
+
         self.audit.record(
             Action.RENEWED if grant.renews else Action.ENROLLED,
             identity.learner,
@@ -171,7 +175,7 @@ class Enrolment:
         )
 
 
-def _entry(certificate: x509.Certificate, grant: Grant, key: str, now: float) -> Issued:
+def _issued_entry(certificate: x509.Certificate, grant: Grant, key: str, now: float) -> Issued:
     return Issued(
         serial=f"{certificate.serial_number:x}",
         group=grant.group,

@@ -73,13 +73,13 @@ class IssuedCertificates:
     announced_groups: Collection[str] = frozenset()
     revoked: Collection[str] = frozenset()
     _issued: dict[str, Issued] = field(default_factory=dict)
-    _of_learner: dict[str, list[str]] = field(default_factory=dict)
+    _serials_by_learner: dict[str, list[str]] = field(default_factory=dict)
     _instances: Mapping[str, str] = field(default_factory=dict)
 
     def load(self, issued: Iterable[Issued], now: float) -> list[Issued]:
         """Load the entries of an earlier controller. Returns entries to store, like `amend`."""
         for entry in issued:
-            self._keep(entry)
+            self._put_entry(entry)
         return self._revoke(now)
 
     def amend(
@@ -104,17 +104,17 @@ class IssuedCertificates:
             raise EnrolmentRefusedError(
                 f"there is no learner group '{group}'; the groups are {', '.join(self.group_sizes)}"
             )
-        chosen = self._free(group, key, now) if ordinal is None else ordinal
-        learner = self._learner_id(group, chosen)
+        chosen_ordinal = self._choose_ordinal(group, key, now) if ordinal is None else ordinal
+        learner = self._learner_id(group, chosen_ordinal)
         if group in self.announced_groups:
             self._check_pod(learner, instance, key, now)
-        elif any(entry.key != key for entry in self._live(learner, now)):
+        elif any(entry.key != key for entry in self._live_certificates(learner, now)):
             raise EnrolmentRefusedError(
                 f"{learner} is already enrolled: use its existing key and certificate. If they are lost, add "
                 f"{learner} to spec.security.revoked and remove it again; then it can enrol again"
             )
         self._check_count(learner, now)
-        return chosen
+        return chosen_ordinal
 
     def renew(self, serial: str, held: str, key: str, now: float) -> Issued:
         """Check that a certificate may be renewed, and return its entry.
@@ -122,14 +122,14 @@ class IssuedCertificates:
         `held` is the fingerprint of its current key, and `key` that of the new one. Raises UnknownCertificateError,
         RevokedError or EnrolmentRefusedError.
         """
-        present = self.recognise(serial, held, now)
-        self._check_count(self._learner_id(present.group, present.ordinal), now)
-        if any(entry.renews == serial and entry.key != key for entry in self._live(present.learner, now)):
+        current = self.recognise(serial, held, now)
+        self._check_count(self._learner_id(current.group, current.ordinal), now)
+        if any(entry.renews == serial and entry.key != key for entry in self._live_certificates(current.learner, now)):
             raise EnrolmentRefusedError(
-                f"this certificate of {present.learner} was already renewed with another key: somebody may have a "
-                f"copy. Add {present.learner} to spec.security.revoked"
+                f"this certificate of {current.learner} was already renewed with another key: somebody may have a "
+                f"copy. Add {current.learner} to spec.security.revoked"
             )
-        return present
+        return current
 
     def recognise(self, serial: str, key: str, now: float) -> Issued:
         """Check that a certificate is valid and was issued for this key, and return its entry.
@@ -147,38 +147,47 @@ class IssuedCertificates:
         """Record a signed certificate. Returns the entries to store: this one, and those that it makes invalid."""
         superseded = [
             replace(entry, revoked_at=now)
-            for entry in self._live(issued.learner, now)
+            for entry in self._live_certificates(issued.learner, now)
             if entry.instance != issued.instance
         ]
         for entry in (*superseded, issued):
-            self._keep(entry)
+            self._put_entry(entry)
         self._forget_expired(issued.learner, now)
         return [*superseded, issued]
 
     def withdraw(self, issued: Issued) -> None:
         """Forget a certificate that was added but could not be stored, so that it is not issued."""
-        self._of_learner[issued.learner].remove(issued.serial)
+        self._serials_by_learner[issued.learner].remove(issued.serial)
         del self._issued[issued.serial]
 
     def _check_pod(self, learner: str, instance: str, key: str, now: float) -> None:
+        """Check that the pod with the UID `instance` may enrol as this learner.
+
+        Raises NotAnnouncedError if the operator has not announced it, and EnrolmentRefusedError if it has already
+        enrolled with another key.
+        """
         if not instance or self._instances.get(learner) != instance:
             raise NotAnnouncedError(
                 f"the operator has not announced pod {instance or '(without a UID)'} of {learner}; try again"
             )
-        if any(entry.instance == instance and entry.key != key for entry in self._live(learner, now)):
+        if any(entry.instance == instance and entry.key != key for entry in self._live_certificates(learner, now)):
             raise EnrolmentRefusedError(
                 f"this pod of {learner} is already enrolled with another key: delete the pod so that it can enrol "
                 "again, and find out who else has the bootstrap certificate"
             )
 
     def _check_count(self, learner: str, now: float) -> None:
-        if len(self._live(learner, now)) >= MAX_LIVE:
+        if len(self._live_certificates(learner, now)) >= MAX_LIVE:
             raise EnrolmentRefusedError(
                 f"{learner} has {MAX_LIVE} certificates that have not expired: check its machine's clock, or add it "
                 "to spec.security.revoked"
             )
 
     def _learner_id(self, group: str, ordinal: int) -> str:
+        """Return the id of a group's learner.
+
+        Raises EnrolmentRefusedError if the group has no such ordinal, and RevokedError if the learner is revoked.
+        """
         learner = f"{group}-{ordinal}"
         size = self.group_sizes.get(group, 0)
         if ordinal >= size:
@@ -189,38 +198,42 @@ class IssuedCertificates:
             raise RevokedError(f"{learner} is listed in spec.security.revoked")
         return learner
 
-    def _free(self, group: str, key: str, now: float) -> int:
+    def _choose_ordinal(self, group: str, key: str, now: float) -> int:
         """Return the ordinal that already belongs to this key, or else the group's first one without a certificate."""
         first_free = None
         for ordinal in range(self.group_sizes[group]):
-            live_certificates = self._live(f"{group}-{ordinal}", now)
+            learner = f"{group}-{ordinal}"
+            live_certificates = self._live_certificates(learner, now)
             if any(entry.key == key for entry in live_certificates):
                 return ordinal
-            if first_free is None and not live_certificates and f"{group}-{ordinal}" not in self.revoked:
+            is_free = not live_certificates and learner not in self.revoked
+            if is_free and first_free is None:
                 first_free = ordinal
         if first_free is None:
             raise EnrolmentRefusedError(f"all {self.group_sizes[group]} ordinals of group '{group}' are taken")
         return first_free
 
-    def _live(self, learner: str, now: float) -> list[Issued]:
-        entries = (self._issued[serial] for serial in self._of_learner.get(learner, ()))
+    def _live_certificates(self, learner: str, now: float) -> list[Issued]:
+        """Return the learner's certificates that have neither expired nor been revoked."""
+        entries = (self._issued[serial] for serial in self._serials_by_learner.get(learner, ()))
         return [entry for entry in entries if entry.live(now)]
 
     def _revoke(self, now: float) -> list[Issued]:
         """Mark the valid certificates of all revoked learners as revoked, and return the changed entries."""
-        still_valid = [entry for learner in sorted(self.revoked) for entry in self._live(learner, now)]
+        still_valid = [entry for learner in sorted(self.revoked) for entry in self._live_certificates(learner, now)]
         revoked = [replace(entry, revoked_at=now) for entry in still_valid]
         for entry in revoked:
-            self._keep(entry)
+            self._put_entry(entry)
         return revoked
 
-    def _keep(self, entry: Issued) -> None:
+    def _put_entry(self, entry: Issued) -> None:
         if entry.serial not in self._issued:
-            self._of_learner.setdefault(entry.learner, []).append(entry.serial)
+            self._serials_by_learner.setdefault(entry.learner, []).append(entry.serial)
         self._issued[entry.serial] = entry
 
     def _forget_expired(self, learner: str, now: float) -> None:
-        serials = self._of_learner[learner]
-        for serial in [serial for serial in serials if now >= self._issued[serial].expires_at]:
+        serials = self._serials_by_learner[learner]
+        expired_serials = [serial for serial in serials if now >= self._issued[serial].expires_at]
+        for serial in expired_serials:
             serials.remove(serial)
             del self._issued[serial]

@@ -36,11 +36,11 @@ def peer(context: grpc.aio.ServicerContext) -> Peer | None:
     """Return the client of a call, or None without TLS. Raises IdentityError if the certificate is not for a
     learner."""
     pem = context.auth_context().get("x509_pem_cert")
-    return _read(bytes(pem[0])) if pem else None
+    return _parse_peer(bytes(pem[0])) if pem else None
 
 
 @lru_cache(maxsize=16_384)
-def _read(pem: bytes) -> Peer:
+def _parse_peer(pem: bytes) -> Peer:
     certificate = x509.load_pem_x509_certificate(pem)
     key = fingerprint(certificate.public_key())
-    return Peer(identity_of(certificate), certificate, f"{certificate.serial_number:x}", key)
+    return Peer(identity_of(certificate), certificate, serial=f"{certificate.serial_number:x}", key=key)

@@ -42,32 +42,47 @@ class Security:
         store = SecurityStore(settings.state_dir)
         audit = Audit(store.record, clock, log)
         certificates = IssuedCertificates()
-        certificates.amend(_group_sizes(spec), _announced(settings, spec), spec.security.revoked, clock())
+        certificates.amend(_group_sizes(spec), _announced_groups(settings, spec), spec.security.revoked, clock())
         security = cls(OpenAuthorizer(), audit, certificates, store, clock)
+
+        # Learners may have been revoked while no controller was running.
         revoked = certificates.load(store.certificates(clock()), clock())
         store.keep(revoked)
-        security._record(revoked)
+        security._audit_revocations(revoked)
+
         if tls is None:
             log.warning("TLS is disabled: traffic is not encrypted, and anyone who can reach this port can join")
             return security
+
         lifetime = timedelta(seconds=settings.certificate_seconds or spec.security.tls.certificate_seconds)
-        enrolment = Enrolment(uid, certificates, tls.issuer, lifetime, store.keep, clock, audit)
-        return cls(
-            CertificateAuthorizer(uid, certificates, clock, audit), audit, certificates, store, clock, tls, enrolment
+        enrolment = Enrolment(
+            federation=uid,
+            certificates=certificates,
+            issuer=tls.issuer,
+            lifetime=lifetime,
+            store=store.keep,
+            clock=clock,
+            audit=audit,
         )
+        authorizer = CertificateAuthorizer(uid, certificates, clock, audit)
+        return cls(authorizer, audit, certificates, store, clock, tls=tls, enrolment=enrolment)
 
     async def amend(self, settings: Settings, spec: FederationSpec) -> None:
         """Apply a changed spec. Changes of groups and revocations take effect immediately, and are durable when this
         returns."""
         now = self.clock()
-        revoked = self.certificates.amend(_group_sizes(spec), _announced(settings, spec), spec.security.revoked, now)
+        revoked = self.certificates.amend(
+            _group_sizes(spec), _announced_groups(settings, spec), spec.security.revoked, now
+        )
         await asyncio.to_thread(self.store.keep, revoked)
-        self._record(revoked)
+        self._audit_revocations(revoked)
 
-    def _record(self, revoked: list[Issued]) -> None:
+    def _audit_revocations(self, revoked: list[Issued]) -> None:
         for entry in revoked:
-            made = datetime.fromtimestamp(entry.issued_at, UTC)
-            self.audit.record(Action.REVOKED, entry.learner, "", f"certificate {entry.serial} of {made:%Y-%m-%d %H:%M}")
+            issued_at = datetime.fromtimestamp(entry.issued_at, UTC)
+            self.audit.record(
+                Action.REVOKED, entry.learner, "", f"certificate {entry.serial} of {issued_at:%Y-%m-%d %H:%M}"
+            )
 
     async def enroll(self, request: pb.EnrollRequest, context: grpc.aio.ServicerContext) -> pb.EnrollResponse:
         if self.enrolment is None:
@@ -92,6 +107,10 @@ class Security:
 
 
 def _tls_folder(settings: Settings, spec: FederationSpec, uid: str, log: ContextLogger) -> TlsFolder | None:
+    """Read the controller's certificates, or return None if TLS is disabled.
+
+    Raises SettingsError if their folder is not set, and CredentialsError if they cannot be used.
+    """
     if not spec.security.tls.enabled:
         return None
     if settings.tls_dir is None:
@@ -106,7 +125,7 @@ def _group_sizes(spec: FederationSpec) -> dict[str, int]:
     return {group.name: group.size for group in spec.learner_groups}
 
 
-def _announced(settings: Settings, spec: FederationSpec) -> frozenset[str]:
+def _announced_groups(settings: Settings, spec: FederationSpec) -> frozenset[str]:
     """Return the groups whose pods the operator announces, which are all except the external ones.
 
     For an aggregator, it announces the Federation of its group.

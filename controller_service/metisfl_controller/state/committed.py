@@ -132,7 +132,7 @@ class CommittedState:
 
         await self._load_metrics()
         for record in await self.in_store(self.store.history.rounds):
-            self._count(record)
+            self._account_for_round(record)
 
         self.members = Members(await self.in_store(self.store.history.members))
         if self.outcome is None:
@@ -142,6 +142,7 @@ class CommittedState:
         return snapshot
 
     async def _load_metrics(self) -> None:
+        """Load the metrics of all versions, and each source's totals for the newest version that it evaluated."""
         history = self.store.history
         self.version_metrics = await self.in_store(history.metrics)
         self.evaluator_metrics = await self.in_store(lambda: history.metrics(MetricSource.EVALUATORS))
@@ -163,6 +164,10 @@ class CommittedState:
         self.weights = weights
 
     async def _restore_key_fingerprint(self) -> None:
+        """Read the fingerprint of the model key from the newest version, if versions are encrypted.
+
+        Raises StateError if the file cannot be read or has another scheme.
+        """
         encryption = self.store.encryption
         latest = self.latest
         if encryption is None or latest is None:
@@ -179,11 +184,11 @@ class CommittedState:
 
     def _warn_of_changed_code(self, sources: list[Source]) -> None:
         """Warn if the run has used more than one edition of the learners' code, and otherwise withdraw the warning."""
-        known = [source for source in sources if source.sha256]
-        if len(known) < 2:
+        known_sources = [source for source in sources if source.sha256]
+        if len(known_sources) < 2:
             self.warnings.withdraw(WarningReason.CODE_CHANGED, "")
             return
-        editions = ", ".join(f"{source.sha256[:10]} from round {source.first_round}" for source in known)
+        editions = ", ".join(f"{source.sha256[:10]} from round {source.first_round}" for source in known_sources)
         self.warnings.add(WarningReason.CODE_CHANGED, f"the learners' code has changed during the run: {editions}")
 
     async def read_latest(self) -> Buffer:
@@ -215,8 +220,10 @@ class CommittedState:
         store = self.store
 
         def read() -> Buffer | None:
-            found = store.history.version(version)
-            return store.read(found, layout, self.allocate_mapped) if found and found.stored else None
+            record = store.history.version(version)
+            if record is None or not record.stored:
+                return None
+            return store.read(record, layout, self.allocate_mapped)
 
         return await self.in_store(read)
 
@@ -280,24 +287,31 @@ class CommittedState:
     async def commit_round(
         self, stored: StoredVersion, record: RoundRecord, state: StoredState | None, keep: Set[int]
     ) -> None:
+        """Commit a round with its version and any unsaved warnings. The files of the versions in `keep` stay."""
         await self.save_code()
         warnings = self.warnings.unsaved()
         await self.in_store(lambda: self.store.commit_round(stored, record, state, keep, warnings))
-        self._count(record)
+        self._account_for_round(record)
 
     def metrics_of(self, source: MetricSource) -> dict[int, dict[str, Mean]]:
         return self.version_metrics if source is MetricSource.LEARNERS else self.evaluator_metrics
 
     async def record_metrics(self, known: RecordMetrics) -> None:
+        """Record a version's metrics in memory and in the history, and determine the best version again."""
         self.metrics_of(known.source)[known.version] = dict(known.means)
-        if known.source not in self.totals or known.version >= self.totals[known.source][0]:
+
+        # Totals are only kept in memory for the newest version that the source has evaluated.
+        is_newest = known.source not in self.totals or known.version >= self.totals[known.source][0]
+        if is_newest:
             self.totals[known.source] = known.version, totals(known.reports.values())
+
         await self.in_store(
             lambda: self.store.record_metrics(known.version, known.means, known.source, known.conclusive, known.reports)
         )
         await self.find_best()
 
     async def find_best(self) -> None:
+        """Set `best` and `best_version` from the history."""
         self.best, self.best_version = await self.in_store(self._best_with_file)
 
     def _best_with_file(self) -> tuple[BestVersion | None, StoredVersion | None]:
@@ -308,17 +322,18 @@ class CommittedState:
 
     async def warn_if_best_is_missing(self) -> None:
         """Warn if the metric of `evaluation.best` was never reported, or if the best version is no longer stored."""
-        by = self.store.best_by
-        if by is None or self.latest is None:
+        criterion = self.store.best_by
+        if criterion is None or self.latest is None:
             return
         await self.find_best()
         best_ever = await self.in_store(lambda: self.store.best(stored=False))
         if best_ever is None:
-            message = f"there is no best version: {by.source.lower()} have not reported {by.metric}"
+            message = f"there is no best version: {criterion.source.lower()} have not reported {criterion.metric}"
             self.warnings.add(WarningReason.BEST_VERSION_MISSING, message)
         elif self.best is None or best_ever.value != self.best.value:
             message = (
-                f"version {best_ever.version} had the best {by.metric}, {best_ever.value:.6g}, but is no longer stored"
+                f"version {best_ever.version} had the best {criterion.metric}, {best_ever.value:.6g}, "
+                "but is no longer stored"
             )
             self.warnings.add(WarningReason.BEST_VERSION_MISSING, message)
 
@@ -372,7 +387,7 @@ class CommittedState:
         await self.in_store(self.store.close)
         self._thread.shutdown()
 
-    def _count(self, record: RoundRecord) -> None:
+    def _account_for_round(self, record: RoundRecord) -> None:
         """Add a committed round to what is known of each learner: its weight, contributions, history and last task."""
         self.weights.add(record)
         for learner, contribution in record.contributed.items():
@@ -380,13 +395,13 @@ class CommittedState:
             self.contributions[learner] = self.contributions.get(learner, 0) + 1
 
         for learner in (*record.contributed, *record.lost):
-            earlier = self.learners.get(learner, History())
+            earlier_history = self.learners.get(learner, History())
             report = record.contributed.get(learner)
             self.learners[learner] = History(
                 last_round=record.number,
-                rounds=earlier.rounds + 1,
-                metrics={**earlier.metrics, **report.metrics} if report else dict(earlier.metrics),
-                seconds=report.seconds if report else earlier.seconds,
+                rounds=earlier_history.rounds + 1,
+                metrics={**earlier_history.metrics, **report.metrics} if report else dict(earlier_history.metrics),
+                seconds=report.seconds if report else earlier_history.seconds,
             )
 
         # In this order, each learner's latest task is assigned last.

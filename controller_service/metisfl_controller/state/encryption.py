@@ -25,17 +25,17 @@ class StoredEncryption:
         """The layout and the additional metadata for the file of a version of this model."""
         if version == 0:
             return layout, {_KEY_FINGERPRINT: self.key_fingerprint}
-        described = EncryptedModel(self.scheme, self.key_fingerprint, layout, ties)
-        return encrypted_layout(self.scheme, layout), described.metadata
+        encrypted_model = EncryptedModel(self.scheme, self.key_fingerprint, layout, ties)
+        return encrypted_layout(self.scheme, layout), encrypted_model.metadata
 
     def restore(self, version: int, metadata: Mapping[str, str]) -> None:
         """Read the key's fingerprint from a version's metadata. Raises ValueError if the version has another scheme."""
         if version == 0:
             self.key_fingerprint = metadata.get(_KEY_FINGERPRINT, "")
             return
-        found = encryption_in(metadata)
-        if found is None or found.scheme is not self.scheme:
+        encrypted_model = encryption_in(metadata)
+        if encrypted_model is None or encrypted_model.scheme is not self.scheme:
             raise ValueError(
                 f"it is not encrypted for {self.scheme}; start a new federation with the model as its initialModel"
             )
-        self.key_fingerprint = found.key_fingerprint
+        self.key_fingerprint = encrypted_model.key_fingerprint

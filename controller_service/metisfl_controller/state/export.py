@@ -66,8 +66,8 @@ def export(store: Store, federation: str, uid: str, plan: PartitionPlan) -> Expo
 
     Raises StateError if there is neither a model nor a result, or if the files cannot be read.
     """
-    stored = store.history.stored()
-    if not stored and not store.analyses.results().root:
+    stored_versions = store.history.stored()
+    if not stored_versions and not store.analyses.results().root:
         raise StateError("no model version has been committed yet, so there is nothing to export")
 
     history_copy = store.directory / _COPY
@@ -79,9 +79,10 @@ def export(store: Store, federation: str, uid: str, plan: PartitionPlan) -> Expo
         try:
             history_copy.unlink(missing_ok=True)
             store.copy_history(history_copy)
-            states = _leave_out(history_copy, models, state_copy)
+            state_files = _remove_untransferable(history_copy, models, state_copy)
             history = undo.enter_context(history_copy.open("rb"))
-            model_files = [_File(version.file, models / version.file, version.sha256) for version in stored] + states
+            model_files = [_File(version.file, models / version.file, version.sha256) for version in stored_versions]
+            model_files += state_files
             if frozen_sha256 := store.frozen_sha256:
                 model_files.append(_File(FROZEN_FILE, models / FROZEN_FILE, frozen_sha256))
             open_files = [undo.enter_context(file.path.open("rb")) for file in model_files]
@@ -101,7 +102,7 @@ def export(store: Store, federation: str, uid: str, plan: PartitionPlan) -> Expo
             created=datetime.now(UTC),
             federation=federation,
             uid=uid,
-            version=stored[-1].version if stored else None,
+            version=stored_versions[-1].version if stored_versions else None,
             plan=plan,
             members=members,
         )
@@ -114,22 +115,25 @@ def plan_of(plan: PartitionPlan, spec: FederationSpec, learners: Iterable[str]) 
 
     `learners` are the ids of all learners that have ever taken part.
     """
-    most = {group.name: group.size for group in spec.training_groups}
+    used_by_group = {group.name: group.size for group in spec.training_groups}
     for learner in learners:
         group, _, ordinal = learner.rpartition("-")
-        most[group] = max(most.get(group, 0), int(ordinal) + 1)
-    return plan.used_by(most)
+        used_by_group[group] = max(used_by_group.get(group, 0), int(ordinal) + 1)
+    return plan.used_by(used_by_group)
 
 
 def _member(name: str, file: BinaryIO, sha256: str) -> Member:
     return Member(name=name, bytes=os.fstat(file.fileno()).st_size, sha256=sha256)
 
 
-def _leave_out(copy: Path, models: Path, state_copy: Path) -> list[_File]:
-    """Delete certificates, because their root is not exported, and what the rule keeps about single learners. Returns
-    the file with the rest of the rule's newest state, if there is any.
+def _remove_untransferable(copy: Path, models: Path, state_copy: Path) -> list[_File]:
+    """Remove from a copy of the history what another federation must not get.
 
-    Deleted data are also removed from the free space of the file.
+    That is the certificates, because their root is not exported, and what the rule keeps about single learners. Deleted
+    data are also removed from the free space of the file.
+
+    Returns a list with the file that holds the rest of the rule's newest state, or an empty list. If the state has to
+    be rewritten, that file is `state_copy`.
     """
     with closing(sqlite3.connect(copy, isolation_level=None)) as database:
         database.execute("DROP TABLE IF EXISTS certificates")

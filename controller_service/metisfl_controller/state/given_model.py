@@ -72,17 +72,17 @@ def read_given_model(
     }
 
     missing = [f"tensor '{name}' is missing" for name in expected if name not in arrays]
-    different = _differences(arrays, expected)
-    if missing or different:
+    mismatches = _differences(arrays, expected)
+    if missing or mismatches:
         # A surplus tensor may be a missing one under another name.
-        raise ValueError("; ".join(_listed(problems) for problems in (missing, surplus, different) if problems))
+        raise ValueError("; ".join(_join_problems(problems) for problems in (missing, surplus, mismatches) if problems))
 
     if unsent.frozen is not None:
         tensors = {tensor.name: arrays[tensor.name] for tensor in unsent.frozen.layout.tensors}
         sha256, nbytes = write_tensors(frozen, tensors, {})
         unsent = replace(unsent, frozen=FrozenTensors(unsent.frozen.layout, sha256, nbytes))
     model = layout.pack({tensor.name: arrays[tensor.name] for tensor in layout.tensors}, allocate(layout.nbytes))
-    return GivenModel(model, unsent, _listed(surplus), input_names)
+    return GivenModel(model, unsent, _join_problems(surplus), input_names)
 
 
 def read_travelling(file: BinaryIO, layout: Layout, unsent: UnsentTensors, allocate: Allocate) -> Buffer:
@@ -92,13 +92,14 @@ def read_travelling(file: BinaryIO, layout: Layout, unsent: UnsentTensors, alloc
     the same as the group's.
     """
     ties = unsent.tied_to(tensor.name for tensor in layout.tensors)
-    given = read_given_model(file, layout, UnsentTensors(ties=ties), ties, allocate, Path())
+    # There are no frozen tensors, so nothing is written to the path.
+    given = read_given_model(file, layout, UnsentTensors(ties=ties), ties, allocate, frozen=Path())
     if given.skipped:
         raise ValueError(given.skipped)
     return given.model
 
 
-def _listed(problems: Sequence[str]) -> str:
+def _join_problems(problems: Sequence[str]) -> str:
     return "; ".join(shortened(problems, MAX_PROBLEMS))
 
 

@@ -39,8 +39,8 @@ class HistoryReader:
         return read_versions(self._database, "WHERE stored ORDER BY version")
 
     def version(self, number: int) -> StoredVersion | None:
-        found = read_versions(self._database, "WHERE version = ?", number)
-        return found[0] if found else None
+        matches = read_versions(self._database, "WHERE version = ?", number)
+        return matches[0] if matches else None
 
     def newest_number(self) -> int | None:
         """Return the number of the newest version, or None if there is none yet."""
@@ -51,16 +51,16 @@ class HistoryReader:
 
     def metrics(self, source: MetricSource = MetricSource.LEARNERS) -> dict[int, dict[str, Mean]]:
         """Metrics of every evaluated version, from learners or evaluators."""
-        found: dict[int, dict[str, Mean]] = {}
+        means_by_version: dict[int, dict[str, Mean]] = {}
         for version, name, value, examples, pooled in self._database.execute(
             "SELECT version, name, value, evaluations.examples, sums IS NOT NULL FROM evaluations "
             "LEFT JOIN metric_totals USING (version, source, name) WHERE source = ? ORDER BY version, name",
             (source,),
         ):
-            found.setdefault(version, {})[name] = Mean(value, examples, bool(pooled))
+            means_by_version.setdefault(version, {})[name] = Mean(value, examples, bool(pooled))
         for version, means in self._private_metrics(source, range(sys.maxsize)).items():
-            found.setdefault(version, {}).update(means)
-        return found
+            means_by_version.setdefault(version, {}).update(means)
+        return means_by_version
 
     def _private_metrics(self, source: MetricSource, versions: range) -> dict[int, dict[str, Mean]]:
         """Return the private metrics of these versions with their errors, which are computed from the stored totals."""
@@ -82,10 +82,12 @@ class HistoryReader:
 
         With `stored`, only versions whose file is kept count. Returns None if no version has that metric.
         """
+        # The sign sorts the best value first. `stored >= 0` is true of all versions.
+        sign = -1 if by.goal is Goal.MAXIMISE else 1
         row = self._database.execute(
             "SELECT version, value FROM versions CROSS JOIN evaluations USING (version) "
             "WHERE stored >= ? AND source = ? AND name = ? AND conclusive ORDER BY value * ?, version LIMIT 1",
-            (stored, by.source, by.metric, -1 if by.goal is Goal.MAXIMISE else 1),
+            (stored, by.source, by.metric, sign),
         ).fetchone()
         return BestVersion(version=row[0], metric=by.metric, source=by.source, value=row[1]) if row else None
 
@@ -119,13 +121,13 @@ class HistoryReader:
 
     def observed(self, before: int) -> list[Observed]:
         """Conclusive metrics of versions before this one, oldest first."""
-        found: dict[tuple[int, MetricSource], dict[str, float]] = {}
+        values_by_evaluation: dict[tuple[int, MetricSource], dict[str, float]] = {}
         for version, source, name, value in self._database.execute(
             "SELECT version, source, name, value FROM evaluations WHERE conclusive AND version < ? ORDER BY version",
             (before,),
         ):
-            found.setdefault((version, MetricSource(source)), {})[name] = value
-        return [Observed(source, version, values) for (version, source), values in found.items()]
+            values_by_evaluation.setdefault((version, MetricSource(source)), {})[name] = value
+        return [Observed(source, version, values) for (version, source), values in values_by_evaluation.items()]
 
     # ---- rounds
 
@@ -167,7 +169,7 @@ class HistoryReader:
         rows = self._database.execute(
             "SELECT round, learner, examples FROM used_examples WHERE round BETWEEN ? AND ?", (first, last)
         )
-        used = {(number, learner): examples for number, learner, examples in rows}
+        used_by_participant = {(number, learner): examples for number, learner, examples in rows}
         contributed: dict[int, dict[str, TrainingReport]] = {}
         lost: dict[int, list[str]] = {}
         for number, learner, standing, examples, batches, seconds, metrics in self._database.execute(
@@ -176,7 +178,7 @@ class HistoryReader:
             (first, last),
         ):
             if standing == "contributed":
-                used_examples = used.get((number, learner), 0)
+                used_examples = used_by_participant.get((number, learner), 0)
                 report = TrainingReport(examples, batches, seconds, json.loads(metrics), used_examples=used_examples)
                 contributed.setdefault(number, {})[learner] = report
             else:
@@ -184,6 +186,7 @@ class HistoryReader:
         return contributed, lost
 
     def _tasks(self, first: int, last: int) -> dict[int, list[str]]:
+        """Return the ids of the tasks in each version from `first` to `last`, inclusive."""
         tasks: dict[int, list[str]] = {}
         for task, version in self._database.execute(
             "SELECT id, version FROM tasks WHERE version BETWEEN ? AND ? ORDER BY version, id", (first, last)
@@ -192,6 +195,7 @@ class HistoryReader:
         return tasks
 
     def _task_weights(self, first: int, last: int) -> dict[int, dict[str, TaskWeight]]:
+        """Return the weight of each task, by version, for the versions from `first` to `last`, inclusive."""
         weights: dict[int, dict[str, TaskWeight]] = {}
         for version, task, weight, scale in self._database.execute(
             "SELECT version, task, weight, scale FROM task_weights WHERE version BETWEEN ? AND ?", (first, last)
@@ -200,6 +204,7 @@ class HistoryReader:
         return weights
 
     def _training_means(self, first: int, last: int) -> dict[int, dict[str, Mean]]:
+        """Return the stored means of training metrics, by round, for the rounds from `first` to `last`, inclusive."""
         means: dict[int, dict[str, Mean]] = {}
         for number, name, value, examples in self._database.execute(
             "SELECT round, name, value, examples FROM training_means WHERE round BETWEEN ? AND ?", (first, last)

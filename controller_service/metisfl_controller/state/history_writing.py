@@ -32,11 +32,14 @@ def insert_round(database: sqlite3.Connection, record: RoundRecord) -> None:
     _insert_participants(database, record)
     if record.merger:
         database.execute("INSERT INTO mergers (round, learner) VALUES (?, ?)", (record.number, record.merger))
+
+    # The means are only stored if they cannot be computed from the stored reports.
     if any(report.metrics_for_means or report.metric_examples for report in record.contributed.values()):
         database.executemany(
             "INSERT OR REPLACE INTO training_means (round, name, value, examples) VALUES (?, ?, ?, ?)",
             [(record.number, name, mean.value, mean.examples) for name, mean in record.training_means.items()],
         )
+
     database.executemany(
         "INSERT INTO tasks (id, version) VALUES (?, ?)", [(task, record.version) for task in record.tasks]
     )
@@ -47,6 +50,7 @@ def insert_round(database: sqlite3.Connection, record: RoundRecord) -> None:
 
 
 def _insert_participants(database: sqlite3.Connection, record: RoundRecord) -> None:
+    """Insert a row for each learner that has contributed to the round or was lost in it."""
     participants = []
     used_examples = []
     for learner, report in record.contributed.items():
@@ -58,6 +62,7 @@ def _insert_participants(database: sqlite3.Connection, record: RoundRecord) -> N
             used_examples.append((record.number, learner, report.used_examples))
     for learner in record.lost:
         participants.append((record.number, learner, "lost", 0, 0, 0.0, "{}"))
+
     database.executemany(
         "INSERT INTO participants (round, learner, standing, examples, batches, seconds, metrics) "
         "VALUES (?, ?, ?, ?, ?, ?, ?)",

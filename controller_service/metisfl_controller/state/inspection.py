@@ -29,7 +29,7 @@ def check_file(directory: Path) -> None:
     SQLite would create a missing file."""
     history = directory / HISTORY
     if _newest_model(directory) is not None and (not history.exists() or history.stat().st_size == 0):
-        raise _lost(directory, "is missing or empty")
+        raise _damaged_history_error(directory, "is missing or empty")
 
 
 def check_history(directory: Path, database: sqlite3.Connection) -> list[int]:
@@ -51,9 +51,9 @@ def check_history(directory: Path, database: sqlite3.Connection) -> list[int]:
     if is_empty_history and newest_model is None:
         return []
     if missing_tables:
-        raise _lost(directory, f"lacks its tables {', '.join(missing_tables)}")
+        raise _damaged_history_error(directory, f"lacks its tables {', '.join(missing_tables)}")
     if not has_federation:
-        raise _lost(directory, "belongs to no federation")
+        raise _damaged_history_error(directory, "belongs to no federation")
     return _check_versions(directory, database, newest_model)
 
 
@@ -71,35 +71,44 @@ def _check_versions(directory: Path, database: sqlite3.Connection, models: int |
 
     # There may be a file of a version that was never committed, because the file is written first.
     next_version = 0 if newest is None else newest + 1
-    if (models or 0) > next_version or (has_layout and newest is None):
-        raise _lost(directory, "does not list all of them")
+    has_unlisted_files = (models or 0) > next_version
+    lacks_initial_version = has_layout and newest is None
+    if has_unlisted_files or lacks_initial_version:
+        raise _damaged_history_error(directory, "does not list all of them")
+
+    # Each version except the initial one is the result of a round.
     if version_count and round_count != version_count - 1:
-        raise _lost(directory, f"has {round_count} rounds for them")
+        raise _damaged_history_error(directory, f"has {round_count} rounds for them")
 
     sizes = dict(database.execute("SELECT version, bytes FROM versions WHERE stored ORDER BY version").fetchall())
-    lost = [version for version, size in sizes.items() if _size(directory / MODELS / model_file(version)) != size]
+    lost_versions = [
+        version for version, size in sizes.items() if _file_size(directory / MODELS / model_file(version)) != size
+    ]
 
     # The run cannot do without the published version, the newest stored one, and the frozen tensors.
     (newest_stored,) = database.execute("SELECT max(version) FROM versions WHERE stored").fetchone()
-    needed = {published, newest_stored}
-    for version in needed.intersection(lost):
-        _check_needed(directory / MODELS / model_file(version), sizes[version])
+    required_versions = {published, newest_stored}
+    for version in required_versions.intersection(lost_versions):
+        _require_file_size(directory / MODELS / model_file(version), sizes[version])
     if state_format(database) >= UNSENT_TENSORS:
         for (nbytes,) in database.execute("SELECT frozen_bytes FROM unsent WHERE frozen_bytes IS NOT NULL"):
-            _check_needed(directory / MODELS / FROZEN_FILE, nbytes)
-    return lost
+            _require_file_size(directory / MODELS / FROZEN_FILE, nbytes)
+    return lost_versions
 
 
-def _check_needed(file: Path, nbytes: int) -> None:
-    if _size(file) != nbytes:
+def _require_file_size(file: Path, nbytes: int) -> None:
+    if _file_size(file) != nbytes:
         raise StateError(f"{file} is {'cut short' if file.exists() else 'missing'}, and needed to go on: {RESTORE}")
 
 
 def federation_of(directory: Path) -> str | None:
     """The uid of the federation that the state belongs to, if it can be read."""
     history = directory / HISTORY
-    with suppress(sqlite3.Error), closing(sqlite3.connect(f"{history.absolute().as_uri()}?mode=ro", uri=True)) as found:
-        row = found.execute("SELECT uid FROM federation").fetchone()
+    with (
+        suppress(sqlite3.Error),
+        closing(sqlite3.connect(f"{history.absolute().as_uri()}?mode=ro", uri=True)) as database,
+    ):
+        row = database.execute("SELECT uid FROM federation").fetchone()
         return str(row[0]) if row else None
     return None
 
@@ -107,7 +116,8 @@ def federation_of(directory: Path) -> str | None:
 def is_damage(error: Exception) -> bool:
     """Whether SQLite reports that the file is not a database, or is damaged."""
     # The primary result code is in the lowest eight bits.
-    return getattr(error, "sqlite_errorcode", 0) & 0xFF in (sqlite3.SQLITE_NOTADB, sqlite3.SQLITE_CORRUPT)
+    primary_code = getattr(error, "sqlite_errorcode", 0) & 0xFF
+    return primary_code in (sqlite3.SQLITE_NOTADB, sqlite3.SQLITE_CORRUPT)
 
 
 def _newest_model(directory: Path) -> int | None:
@@ -119,11 +129,11 @@ def _newest_model(directory: Path) -> int | None:
     return max((int(match[1]) for match in matches if match), default=None)
 
 
-def _size(file: Path) -> int | None:
+def _file_size(file: Path) -> int | None:
     return file.stat().st_size if file.exists() else None
 
 
-def _lost(directory: Path, what: str) -> StateError:
+def _damaged_history_error(directory: Path, what: str) -> StateError:
     newest = _newest_model(directory)
-    there = "no models" if newest is None else f"models up to version {newest}"
-    return StateError(f"{directory} contains {there}, but its {HISTORY} {what}: {RESTORE}")
+    models_text = "no models" if newest is None else f"models up to version {newest}"
+    return StateError(f"{directory} contains {models_text}, but its {HISTORY} {what}: {RESTORE}")

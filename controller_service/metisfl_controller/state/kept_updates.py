@@ -50,7 +50,7 @@ class KeptUpdates:
         folder = self._directory / task.learner
         # Incarnation and attempt distinguish updates from the same version.
         path = folder / f"v{task.base_version:06}-{task.incarnation:04}-{task.attempt:02}{_SUFFIX}"
-        into = None if encoding.codec is Codec.FLOAT32 else self._allocate(encoding.layout.nbytes)
+        decoding_buffer = None if encoding.codec is Codec.FLOAT32 else self._allocate(encoding.layout.nbytes)
         metadata = {
             "metisfl.learner": task.learner,
             "metisfl.base_version": str(task.base_version),
@@ -58,29 +58,33 @@ class KeptUpdates:
             "metisfl.codec": str(encoding.codec),
         }
         try:
-            write_model(path, encoding.layout, encoding.decode(content, into), metadata)
+            write_model(path, encoding.layout, encoding.decode(content, decoding_buffer), metadata)
         finally:
             path.with_suffix(".tmp").unlink(missing_ok=True)
-        for outdated in sorted(folder.glob(f"*{_SUFFIX}"), key=_age)[: -self._keep]:
+
+        oldest_first = sorted(folder.glob(f"*{_SUFFIX}"), key=_creation_order)
+        for outdated in oldest_first[: -self._keep]:
             outdated.unlink(missing_ok=True)
 
     def updates(self) -> list[KeptUpdate]:
         """List all stored updates, by learner and oldest first. This blocks."""
-        kept = []
+        updates = []
         paths = self._directory.glob(f"*/*{_SUFFIX}")
-        for path in sorted(paths, key=lambda path: (path.parent.name, _age(path))):
+        for path in sorted(paths, key=lambda path: (path.parent.name, _creation_order(path))):
             with suppress(FileNotFoundError):  # evicted meanwhile
                 stat = path.stat()
 
                 # A name begins with "v" and the base version, as in v000012-0001-01.
                 base_version = int(path.name[1:].partition("-")[0])
                 file = str(path.relative_to(self._directory))
-                kept.append(KeptUpdate(path.parent.name, base_version, file, stat.st_size, stat.st_mtime))
-        return kept
+                updates.append(KeptUpdate(path.parent.name, base_version, file, stat.st_size, stat.st_mtime))
+        return updates
 
 
-def _age(path: Path) -> tuple[int, int, int]:
-    """Return a key that is larger for newer files. If a controller restarts without checkpoints, it begins again at
-    version 0, but earlier files are still older."""
+def _creation_order(path: Path) -> tuple[int, int, int]:
+    """Return a sort key that is larger for newer files.
+
+    The incarnation comes first, because a controller that restarts without checkpoints begins again at version 0.
+    """
     base, incarnation, attempt = map(int, path.name[1:].removesuffix(_SUFFIX).split("-"))
     return incarnation, base, attempt

@@ -21,7 +21,7 @@ class CodeRecord:
 
     def __init__(self, stored: Iterable[LearnerCode] = ()) -> None:
         self._entries: defaultdict[str, list[LearnerCode]] = defaultdict(list)
-        self._users: defaultdict[str, set[str]] = defaultdict(set)
+        self._learners_by_digest: defaultdict[str, set[str]] = defaultdict(set)
         """The learners whose latest entry has a digest, by that digest."""
         for entry in stored:
             self.add(entry, replace=False)
@@ -42,10 +42,10 @@ class CodeRecord:
     def add(self, entry: LearnerCode, *, replace: bool) -> None:
         """Add an entry. With `replace`, the learner's earlier entries are forgotten."""
         if previous_sha256 := self.latest(entry.learner):
-            self._users[previous_sha256].remove(entry.learner)
-            if not self._users[previous_sha256]:
-                del self._users[previous_sha256]
-        self._users[entry.sha256].add(entry.learner)
+            self._learners_by_digest[previous_sha256].remove(entry.learner)
+            if not self._learners_by_digest[previous_sha256]:
+                del self._learners_by_digest[previous_sha256]
+        self._learners_by_digest[entry.sha256].add(entry.learner)
 
         earlier = [] if replace else self.of(entry.learner)
         self._entries[entry.learner] = [*earlier, entry]
@@ -54,7 +54,7 @@ class CodeRecord:
     @property
     def digests(self) -> Collection[str]:
         """The different digests in the learners' latest entries."""
-        return self._users.keys()
+        return self._learners_by_digest.keys()
 
     def latest_of_all(self) -> dict[str, str]:
         """Each learner's digest, by its id."""

@@ -38,14 +38,14 @@ class MaskedSums:
         sha256, _ = write_tensors(self._path, {"sum": content}, {})
         self._database.execute(
             "INSERT OR REPLACE INTO masked_sums (id, sha256, description) VALUES (1, ?, ?)",
-            (sha256, json.dumps(_described(masked))),
+            (sha256, json.dumps(_to_description(masked))),
         )
 
     def read(self) -> MaskedSum | None:
         """Return the description of the stored masked sum, whose round has not been committed; None if there is
         none."""
         row = self._database.execute("SELECT description FROM masked_sums").fetchone()
-        return _read(json.loads(row[0])) if row else None
+        return _from_description(json.loads(row[0])) if row else None
 
     def has_content(self) -> bool:
         """Whether the sum itself is there, and not only its description."""
@@ -72,7 +72,7 @@ class MaskedSums:
             self._path.unlink(missing_ok=True)
 
 
-def _described(masked: MaskedSum) -> Mapping[str, Any]:
+def _to_description(masked: MaskedSum) -> Mapping[str, Any]:
     """Return everything about a masked sum except its content, in a form that can be stored as JSON."""
     commit = masked.commit
     roster = masked.roster
@@ -103,13 +103,18 @@ def _described(masked: MaskedSum) -> Mapping[str, Any]:
 
 
 def _hex_keys(member: Announcement) -> list[str]:
+    """Return the fields of a member's announcement in hexadecimal, without those that are empty."""
     return [key.hex() for key in astuple(member) if key]
 
 
-def _read(found: Mapping[str, Any]) -> MaskedSum:
-    """Rebuild a MaskedSum from the result of `_described`. Earlier releases did not store all of its keys."""
+def _from_description(found: Mapping[str, Any]) -> MaskedSum:
+    """Rebuild a MaskedSum from the result of `_to_description`. Earlier releases did not store all of its keys."""
     roster = found["roster"]
     tasks = tuple(map(TaskId.parse, found["tasks"]))
+    metric_examples = found.get("metricExamples", {})
+    attestations = found.get("attestations", {})
+    step_sizes = found.get("stepSizes", {})
+
     return MaskedSum(
         commit=CommitRound(
             number=found["number"],
@@ -130,9 +135,9 @@ def _read(found: Mapping[str, Any]) -> MaskedSum:
         reports={
             task: TrainingReport(
                 *values,
-                metric_examples=found.get("metricExamples", {}).get(task.learner, {}),
-                attestation=bytes.fromhex(found.get("attestations", {}).get(task.learner, "")),
-                step_size=found.get("stepSizes", {}).get(task.learner, 0.0),
+                metric_examples=metric_examples.get(task.learner, {}),
+                attestation=bytes.fromhex(attestations.get(task.learner, "")),
+                step_size=step_sizes.get(task.learner, 0.0),
             )
             for task, values in zip(tasks, found["reports"], strict=True)
         },

@@ -70,6 +70,7 @@ def write_tensors(path: Path, tensors: Mapping[str, NDArray[Any]], metadata: dic
 
 
 def _hashed(update: Callable[[memoryview], None], content: Iterable[Buffer]) -> Iterator[Buffer]:
+    """Yield the pieces of `content`, and pass each to a digest's `update` first."""
     for piece in content:
         update(piece.data)
         yield piece
@@ -77,16 +78,16 @@ def _hashed(update: Callable[[memoryview], None], content: Iterable[Buffer]) -> 
 
 def _write(path: Path, content: Iterable[Buffer], *, large: bool) -> int:
     """Write a file and sync it. Returns its size."""
-    size = synced = 0
+    size = synced_size = 0
     with path.open("wb") as file:
         for piece in content:
             file.write(piece.data)
             release(piece, written=False)
             size += piece.size
-            if large and size - synced >= WRITTEN_BACK_BYTES:
+            if large and size - synced_size >= WRITTEN_BACK_BYTES:
                 file.flush()
                 sync_data(file.fileno())
-                synced = size
+                synced_size = size
         file.flush()
         os.fsync(file.fileno())
     return size
@@ -103,14 +104,14 @@ def remove_unfinished(directory: Path) -> None:
 def read_model(path: Path, layout: Layout, sha256: str, allocate: Allocate = aligned_zeros) -> Buffer:
     """The model as a flat buffer. Raises OSError or ValueError if the file is missing, damaged, or has another
     layout."""
-    with _undamaged(path, sha256) as file:
-        return _read(file, layout, allocate)
+    with _open_verified(path, sha256) as file:
+        return _read_into_buffer(file, layout, allocate)
 
 
 def read_buffers(path: Path, sha256: str, allocate: Allocate = aligned_zeros) -> dict[str, Buffer]:
     """The flat byte arrays that `write_tensors` has written. Raises OSError or ValueError if the file is missing,
     damaged, or has other content."""
-    with _undamaged(path, sha256) as file:
+    with _open_verified(path, sha256) as file:
         buffers = {}
         for name, location in read_header(file).locations.items():
             if location.tensor.dtype != "uint8" or len(location.tensor.shape) != 1:
@@ -123,9 +124,12 @@ def read_buffers(path: Path, sha256: str, allocate: Allocate = aligned_zeros) ->
 def map_buffers(path: Path, sha256: str) -> dict[str, Buffer]:
     """Return the arrays that `read_buffers` would read as read-only views of the file, which take nothing of the memory
     budget."""
-    with _undamaged(path, sha256) as file:
+    with _open_verified(path, sha256) as file:
         whole = mapped_file(path, os.fstat(file.fileno()).st_size)
-        return {name: whole[at.start : at.start + at.nbytes] for name, at in read_header(file).locations.items()}
+        return {
+            name: whole[location.start : location.start + location.nbytes]
+            for name, location in read_header(file).locations.items()
+        }
 
 
 def read_metadata(path: Path) -> Mapping[str, str]:
@@ -144,19 +148,19 @@ def fill(file: BufferedReader, location: Location, tensor: NDArray[np.generic]) 
 
 
 @contextmanager
-def _undamaged(path: Path, sha256: str) -> Iterator[BufferedReader]:
+def _open_verified(path: Path, sha256: str) -> Iterator[BufferedReader]:
     """Opens a file and verifies its checksum. Errors name the file. Raises OSError or ValueError."""
     with path.open("rb") as file:
-        found = hashlib.file_digest(file, "sha256").hexdigest()
-        if found != sha256:
-            raise ValueError(f"{path.name} is damaged: its SHA-256 is {found}, expected {sha256}")
+        actual_sha256 = hashlib.file_digest(file, "sha256").hexdigest()
+        if actual_sha256 != sha256:
+            raise ValueError(f"{path.name} is damaged: its SHA-256 is {actual_sha256}, expected {sha256}")
         try:
             yield file
         except ValueError as error:
             raise ValueError(f"{path.name}: {error}") from error
 
 
-def _read(file: BufferedReader, layout: Layout, allocate: Allocate) -> Buffer:
+def _read_into_buffer(file: BufferedReader, layout: Layout, allocate: Allocate) -> Buffer:
     """Read a model file into a flat buffer. Raises ValueError if its tensors do not match the layout."""
     locations = read_header(file).locations
     names = {tensor.name for tensor in layout.tensors}

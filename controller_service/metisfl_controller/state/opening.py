@@ -101,6 +101,10 @@ def open_state(directory: Path, start: Start, *, durable: bool) -> OpenedState:
 
 
 def _prepare_and_lock(directory: Path) -> int:
+    """Create the state directory if necessary, check that it is complete, and lock it.
+
+    Returns the file descriptor that holds the lock. Raises StateError.
+    """
     if (directory / UNFINISHED).exists():
         raise StateError(
             f"an archive was not completely unpacked in {directory}: restore it again, into another directory"
@@ -143,6 +147,7 @@ def _record_start(state: OpenedState, start: Start) -> None:
         )
     if start.federation is not None and not start.federation.is_mock:
         _refuse_mock_models(state.directory)
+
     with transaction(database):
         if start.federation is not None:
             _record_fixed_fields(state, start.federation, adopted=is_foreign)
@@ -160,6 +165,7 @@ def _record_start(state: OpenedState, start: Start) -> None:
 
 
 def _refuse_mock_models(directory: Path) -> None:
+    """Raise StateError if the newest model in the directory comes from a mock run."""
     newest = max(directory.glob("models/v*[0-9].safetensors"), default=None)
     if newest is None:
         return

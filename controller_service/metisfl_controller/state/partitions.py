@@ -21,6 +21,8 @@ class PartitionTables:
     def plan(self) -> PartitionPlan | None:
         """Return the plan that was recorded last, if any. Earlier releases kept it in a file. Raises StateError."""
         row = self._database.execute("SELECT plan FROM partition_plan").fetchone()
+
+        # If there is a row, the file is only named in the error.
         file = self._directory / (EARLIER_PLAN if row is None else "history.sqlite")
         try:
             text = file.read_text(encoding="utf-8") if row is None else str(row[0])

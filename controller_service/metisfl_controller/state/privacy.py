@@ -24,9 +24,11 @@ class Spent:
     """The Rényi order of the budget (`Budget.order`); None if learners choose their own noise."""
 
     def covers(self, other: Spent) -> bool:
+        """Return whether this is at least as much as `other`, in ε and at every Rényi order."""
         return self.epsilon >= other.epsilon and bool((self.divergences >= other.divergences).all())
 
     def at_least(self, other: Spent) -> Spent:
+        """Return the maximum of this and `other`, in ε and at every Rényi order."""
         divergences = np.maximum(self.divergences, other.divergences)
         return Spent(max(self.epsilon, other.epsilon), divergences, other.order or self.order)
 
@@ -64,7 +66,7 @@ class SpenderTable:
         return {learner: Spender(epsilon, bool(is_late)) for learner, epsilon, is_late in rows}
 
     def write(self, changed: Mapping[str, Spender]) -> None:
-        rows = [(self._uid, learner, each.epsilon, each.is_late) for learner, each in changed.items()]
+        rows = [(self._uid, learner, spender.epsilon, spender.is_late) for learner, spender in changed.items()]
         with transaction(self._database):
             self._database.executemany("INSERT OR REPLACE INTO privacy_spenders VALUES (?, ?, ?, ?)", rows)
 
@@ -80,12 +82,18 @@ class PrivacyTable:
         row = self._database.execute(
             "SELECT epsilon, divergences, renyi_order FROM privacy_spent ORDER BY version DESC"
         ).fetchone()
-        return Spent() if row is None else Spent(float(row[0]), as_divergences(json.loads(str(row[1]))), row[2])
+        if row is None:
+            return Spent()
+        epsilon, divergences_json, order = row
+        return Spent(float(epsilon), as_divergences(json.loads(str(divergences_json))), order)
 
     def shared_cost(self) -> SharedCost:
         """Read the cost of all sums with shared noise. Raises ValueError if the row is damaged."""
         row = self._database.execute("SELECT with_masks, divergences FROM privacy_without_masks").fetchone()
-        return SharedCost(*(as_divergences(json.loads(str(text))) for text in row or ()))
+        if row is None:
+            return SharedCost()
+        with_masks, without_masks = (as_divergences(json.loads(str(text))) for text in row)
+        return SharedCost(with_masks, without_masks)
 
     def write_shared_cost(self, cost: SharedCost) -> None:
         texts = json.dumps(cost.without_masks.tolist()), json.dumps(cost.with_masks.tolist())
@@ -108,8 +116,10 @@ class PrivacyTable:
         transaction that removes the versions.
         """
         spent = self.newest()
-        later = "DELETE FROM privacy_spent WHERE version > (SELECT coalesce(max(version), 0) + 1 FROM versions)"
-        if self._database.execute(later).rowcount:
+        delete_later_rows = (
+            "DELETE FROM privacy_spent WHERE version > (SELECT coalesce(max(version), 0) + 1 FROM versions)"
+        )
+        if self._database.execute(delete_later_rows).rowcount:
             self.write(spent)
 
     def write(self, spent: Spent) -> None:

@@ -46,6 +46,8 @@ class PublishedForm:
         whole = unsent.whole(layout)
         self._frozen_ties = unsent.tied_to(tensor.name for tensor in frozen)
         self._travelling_ties = unsent.tied_to(tensor.name for tensor in travelling)
+
+        # The order of the tensors in the published file.
         names = [
             *(tensor.name for tensor in frozen),
             *self._frozen_ties,
@@ -53,22 +55,25 @@ class PublishedForm:
             *self._travelling_ties,
         ]
         self._tensors = [whole[name] for name in names]
+
         self._frozen_header = header(frozen, {})
-        self._frozen_bytes = _total(frozen)
-        self._tied_bytes = _total(whole[name] for name in self._frozen_ties)
-        self._tensor_bytes = _total(whole.values())
-        self._begun: dict[bytes, Any] = {}
+        self._frozen_bytes = _total_bytes(frozen)
+        self._tied_bytes = _total_bytes(whole[name] for name in self._frozen_ties)
+        self._tensor_bytes = _total_bytes(whole.values())
+        self._prefix_digests: dict[bytes, Any] = {}
         """For each header, the hash of everything before the first tensor that is sent in every round. Headers only
         differ in the input names, which rarely change."""
 
     def open(self, version: Path) -> BinaryIO:
         """The published file of a version, for reading. Raises OSError or ValueError."""
-        head = self._header(version)
+        file_header = self._header(version)
         with ExitStack() as undo:
-            spans = [_Span(io.BytesIO(head), 0, len(head))]
+            spans = [_Span(io.BytesIO(file_header), 0, len(file_header))]
             if self._frozen is not None:
-                spans += self._spans(undo.enter_context((self._directory / FROZEN_FILE).open("rb")), self._frozen_ties)
-            spans += self._spans(undo.enter_context(version.open("rb")), self._travelling_ties)
+                frozen_file = undo.enter_context((self._directory / FROZEN_FILE).open("rb"))
+                spans += self._spans(frozen_file, self._frozen_ties)
+            version_file = undo.enter_context(version.open("rb"))
+            spans += self._spans(version_file, self._travelling_ties)
             undo.pop_all()
         return io.BufferedReader(_Joined(spans), _BUFFER_BYTES)
 
@@ -82,23 +87,24 @@ class PublishedForm:
         nbytes = len(file_header) + self._tensor_bytes
         with self.open(version) as file:
             # All versions begin with the same frozen tensors, so the hash of that part is computed once and copied.
-            if file_header not in self._begun:
-                self._begun[file_header] = self._begin(file_header, file)
-            digest = self._begun[file_header].copy()
+            if file_header not in self._prefix_digests:
+                self._prefix_digests[file_header] = self._hash_prefix(file_header, file)
+            digest = self._prefix_digests[file_header].copy()
             start = file.seek(len(file_header) + self._frozen_bytes + self._tied_bytes)
-            for piece in _read(file, nbytes - start):
+            for piece in _read_pieces(file, nbytes - start):
                 digest.update(piece)
         return PublishedFile(digest.hexdigest(), nbytes)
 
     def _header(self, version: Path) -> bytes:
+        """Return the safetensors header of the published file for the version that is stored at this path."""
         return header(self._tensors, published_metadata(read_metadata(version)))
 
-    def _begin(self, head: bytes, file: BinaryIO) -> Any:
+    def _hash_prefix(self, head: bytes, file: BinaryIO) -> Any:
         """Hash the published file up to the first tensor that is sent in every round, and check the frozen tensors."""
         digest = hashlib.sha256(head)
         frozen_digest = hashlib.sha256(self._frozen_header)
         file.seek(len(head))
-        for piece in _read(file, self._frozen_bytes):
+        for piece in _read_pieces(file, self._frozen_bytes):
             digest.update(piece)
             frozen_digest.update(piece)
 
@@ -108,16 +114,16 @@ class PublishedForm:
                 f"{FROZEN_FILE} is damaged: its SHA-256 is {frozen_sha256}, and {self._frozen.sha256} was committed"
             )
 
-        for piece in _read(file, self._tied_bytes):
+        for piece in _read_pieces(file, self._tied_bytes):
             digest.update(piece)
         return digest
 
     def _spans(self, file: BinaryIO, ties: dict[str, str]) -> Iterator[_Span]:
         """Yield the byte range of all tensors in a file, and then again the range of each tied tensor."""
-        found = read_header(file)
-        yield _Span(file, found.data, sum(location.nbytes for location in found.locations.values()))
+        file_header = read_header(file)
+        yield _Span(file, file_header.data, sum(location.nbytes for location in file_header.locations.values()))
         for same_as in ties.values():
-            yield _Span(file, found.locations[same_as].start, found.locations[same_as].nbytes)
+            yield _Span(file, file_header.locations[same_as].start, file_header.locations[same_as].nbytes)
 
 
 class _Joined(io.RawIOBase):
@@ -134,8 +140,8 @@ class _Joined(io.RawIOBase):
         return True
 
     def seek(self, offset: int, whence: int = io.SEEK_SET) -> int:
-        base = {io.SEEK_SET: 0, io.SEEK_CUR: self._position, io.SEEK_END: sum(span.nbytes for span in self._spans)}
-        self._position = base[whence] + offset
+        origins = {io.SEEK_SET: 0, io.SEEK_CUR: self._position, io.SEEK_END: sum(span.nbytes for span in self._spans)}
+        self._position = origins[whence] + offset
         return self._position
 
     def readinto(self, buffer: Any) -> int:
@@ -161,7 +167,8 @@ class _Joined(io.RawIOBase):
         super().close()
 
 
-def _read(file: BinaryIO, nbytes: int) -> Iterator[bytes]:
+def _read_pieces(file: BinaryIO, nbytes: int) -> Iterator[bytes]:
+    """Yield the next `nbytes` bytes of a file in pieces. Raises ValueError if the file ends earlier."""
     while nbytes:
         piece = file.read(min(PIECE_BYTES, nbytes))
         if not piece:
@@ -170,5 +177,5 @@ def _read(file: BinaryIO, nbytes: int) -> Iterator[bytes]:
         yield piece
 
 
-def _total(tensors: Iterable[TensorSpec]) -> int:
+def _total_bytes(tensors: Iterable[TensorSpec]) -> int:
     return sum(map(nbytes_of, tensors))

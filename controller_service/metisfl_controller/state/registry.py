@@ -117,9 +117,11 @@ class Learner:
         return self.model_sent and self.departure != LearnerState.FAILED
 
     def fails(self, why: str) -> None:
+        """Record an error as the learner's message and its last failure."""
         self.message = self.failure = why
 
     def delivers(self) -> None:
+        """Clear the learner's error, because it has delivered a result."""
         self.message = self.failure = ""
 
     def forget_session(self) -> None:
@@ -164,7 +166,15 @@ class Registry:
     def of(
         cls, spec: FederationSpec, plan: PartitionPlan, lease_seconds: float, *, on_one_machine: bool = False
     ) -> Registry:
-        registry = cls(plan, {}, {}, frozenset(), {}, lease_seconds, on_one_machine)
+        registry = cls(
+            plan=plan,
+            sizes={},
+            awaited={},
+            evaluators=frozenset(),
+            parameters={},
+            lease_seconds=lease_seconds,
+            on_one_machine=on_one_machine,
+        )
         registry.amend(spec, plan)
         return registry
 
@@ -174,10 +184,13 @@ class Registry:
         self.plan = plan
         self.sources = Sources(spec, plan, on_one_machine=self.on_one_machine)
         self.sizes = {group.name: group.size for group in spec.learner_groups}
+
+        # A group cannot wait for more learners than the plan has partitions for.
         rooms = {group.name: plan.room(group.name) for group in spec.training_groups}
         self.awaited = {
             group.name: min(group.awaited, rooms.get(group.name, group.awaited)) for group in spec.learner_groups
         }
+
         self.evaluators = frozenset(group.name for group in spec.evaluator_groups)
         self.parameters = {group.name: {**spec.learner.parameters, **group.parameters} for group in spec.learner_groups}
         for learner in list(self.learners.values()):
@@ -202,10 +215,10 @@ class Registry:
         Evaluators are left out.
         """
         expected = {*self.learners, *self.refusals}
-        contributed = Counter(group_of(learner) for learner in contributors)
+        contributor_counts = Counter(group_of(learner) for learner in contributors)
         for group, count in self.awaited.items():
             # In an external group, any learner can be the awaited one.
-            if contributed[group] < count:
+            if contributor_counts[group] < count:
                 expected |= {f"{group}-{ordinal}" for ordinal in range(count)}
         return {learner for learner in expected - contributors if group_of(learner) not in self.evaluators}
 
@@ -232,6 +245,7 @@ class Registry:
         return learner.ordinal < self.sizes.get(learner.group, 0)
 
     def _forget_if_gone(self, learner: Learner) -> None:
+        """Remove a learner that has no lease and no longer belongs to a group."""
         if not learner.lease and not self._is_member(learner):
             del self.learners[learner.id]
 
@@ -247,6 +261,7 @@ class Registry:
         return self._desired(evaluators=True)
 
     def _desired(self, evaluators: bool) -> int:
+        """Return how many evaluators, or how many training learners, should be connected now."""
         awaited = {group: count for group, count in self.awaited.items() if (group in self.evaluators) == evaluators}
         return sum(max(count, self._present[group]) for group, count in awaited.items())
 
@@ -257,7 +272,7 @@ class Registry:
 
     def join(self, group: str, ordinal: int, framework: str, now: float) -> Learner:
         """Give this learner a new lease, which ends an earlier one. Raises JoinRefusedError."""
-        learner_id = self._known(group, ordinal)
+        learner_id = self._checked_learner_id(group, ordinal)
         evaluator = group in self.evaluators
         try:
             # Evaluators get the whole data set, because they measure on all of its held-out examples.
@@ -267,7 +282,9 @@ class Registry:
 
         learner = self.learners.get(learner_id)
         if learner is None:
-            learner = Learner(learner_id, group, ordinal, index, count, self.parameters[group])
+            learner = Learner(
+                learner_id, group, ordinal, partition=index, partitions=count, parameters=self.parameters[group]
+            )
             self.learners[learner_id] = learner
         learner.partition = index
         learner.partitions = count
@@ -291,13 +308,13 @@ class Registry:
 
     def refuse(self, group: str, ordinal: int, why: str) -> NoReturn:
         """Raise JoinRefusedError. If the learner belongs to the federation, the reason is also kept for display."""
-        learner_id = self._known(group, ordinal)
+        learner_id = self._checked_learner_id(group, ordinal)
         self.refusals[learner_id] = why
         if learner_id in self.learners:
             self.learners[learner_id].message = why
         raise JoinRefusedError(why)
 
-    def _known(self, group: str, ordinal: int) -> str:
+    def _checked_learner_id(self, group: str, ordinal: int) -> str:
         """Return the id of a group's learner. Raises JoinRefusedError if the federation has no such learner."""
         if group not in self.sizes:
             raise JoinRefusedError(f"there is no learner group '{group[:63]}'; the groups are {', '.join(self.sizes)}")
@@ -317,7 +334,7 @@ class Registry:
         return learner
 
     def end(self, learner: Learner, message: str = "", activity: str = "Lost") -> None:
-        """End the learner's lease. `activity`: Lost or Left. `message`: the reason, if it is worth showing."""
+        """End the learner's lease. `activity` is Lost or Left, and `message` is the reason, if it is worth showing."""
         self._remove_lease(learner)
         learner.lease = ""
         learner.ready = False
@@ -340,8 +357,11 @@ class Registry:
 
         learners_by_cause: dict[str, list[str]] = {}
         for name, cause in sorted(failures.items()):
-            if cause and group_of(name) not in ignored_groups and _last_line(cause) not in known:
-                learners_by_cause.setdefault(_last_line(cause), []).append(name)
+            if not cause or group_of(name) in ignored_groups:
+                continue
+            error_line = _last_line(cause)
+            if error_line not in known:
+                learners_by_cause.setdefault(error_line, []).append(name)
 
         descriptions = (f"{listed(names, 1)}: {cause}" for cause, names in learners_by_cause.items())
         return "; ".join(shortened(descriptions, MAX_CAUSES))

@@ -50,11 +50,13 @@ class Provenance:
     @classmethod
     def of(cls, path: Path) -> Provenance:
         """Read the provenance from a state's file. Raises OSError or ValueError."""
-        found = read_metadata(path)
-        maker = found.get(_MAKER) or found.get(_PARTIAL_MAKER, "")
-        return cls(maker, frozenset(found.get(_LEARNER_STATE, "").split()), found.get(_OWNER, ""))
+        metadata = read_metadata(path)
+        maker = metadata.get(_MAKER) or metadata.get(_PARTIAL_MAKER, "")
+        learner_state = frozenset(metadata.get(_LEARNER_STATE, "").split())
+        return cls(maker, learner_state, owner=metadata.get(_OWNER, ""))
 
     def metadata(self, version: int) -> dict[str, str]:
+        """Return the metadata for the file of this version's state, from which `of` reads the provenance."""
         entries = {"metisfl.version": str(version)}
         if self.maker and self.learner_state:
             names = " ".join(sorted(self.learner_state))
@@ -101,6 +103,7 @@ class RuleStates:
 
     def write(self, version: int, state: Mapping[str, Buffer]) -> StoredState:
         """Write the file with the rule's state for a version. Raises OSError."""
+        # A state that has nothing for another federation gets no maker, so that it is not exported.
         provenance = self._own if self._own.transferable(state) else Provenance(maker="")
         sha256, _ = write_tensors(self._directory / rule_state_file(version), state, provenance.metadata(version))
         return StoredState(version, sha256)

@@ -24,13 +24,15 @@ def record_source(database: sqlite3.Connection, sha256: str) -> bool:
     """Record the code of the rounds to come, in the caller's transaction. Returns whether it has changed since the last
     start."""
     recorded = read_sources(database)
-    if sha256 == (recorded[-1].sha256 if recorded else ""):
+    last_recorded_sha256 = recorded[-1].sha256 if recorded else ""
+    if sha256 == last_recorded_sha256:
         return False
 
     # Code that was recorded but has not trained any round is forgotten.
     (next_round,) = database.execute("SELECT coalesce(max(version), 0) + 1 FROM versions").fetchone()
     database.execute("DELETE FROM sources WHERE first_round >= ?", (next_round,))
     used_digests = [source.sha256 for source in recorded if source.first_round < next_round]
-    if sha256 != (used_digests[-1] if used_digests else ""):
+    last_used_sha256 = used_digests[-1] if used_digests else ""
+    if sha256 != last_used_sha256:
         database.execute("INSERT INTO sources (first_round, sha256) VALUES (?, ?)", (next_round, sha256))
     return True

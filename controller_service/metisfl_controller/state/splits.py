@@ -24,7 +24,7 @@ class SplitTable:
 
         Call this before the first round of a controller.
         """
-        learners = _by_position(self._database)
+        learners = _learners_split_by_position(self._database)
         self._database.execute("INSERT OR IGNORE INTO splits VALUES (?, ?)", (EVERYONE, EVERYONE in learners))
         return learners
 
@@ -38,13 +38,20 @@ def began_by_position(history: Path) -> bool:
     This can be called before a controller opens the history. A damaged history gives False, and the controller reports
     it.
     """
-    with suppress(sqlite3.Error), closing(sqlite3.connect(f"{history.resolve().as_uri()}?mode=rw", uri=True)) as opened:
-        return EVERYONE in _by_position(opened)
+    with (
+        suppress(sqlite3.Error),
+        closing(sqlite3.connect(f"{history.resolve().as_uri()}?mode=rw", uri=True)) as database,
+    ):
+        return EVERYONE in _learners_split_by_position(database)
     return False
 
 
-def _by_position(database: sqlite3.Connection) -> set[str]:
+def _learners_split_by_position(database: sqlite3.Connection) -> set[str]:
+    """Return the learners that hold out rows by position, with `EVERYONE` if an earlier release began the run."""
     has_table = database.execute("SELECT 1 FROM sqlite_master WHERE name = 'splits'").fetchone()
     rows = dict(database.execute("SELECT learner, by_position FROM splits")) if has_table else {}
-    rows.setdefault(EVERYONE, database.execute("SELECT 1 FROM rounds LIMIT 1").fetchone() is not None)
+
+    # Rounds without a row for EVERYONE can only come from an earlier release.
+    has_rounds = database.execute("SELECT 1 FROM rounds LIMIT 1").fetchone() is not None
+    rows.setdefault(EVERYONE, has_rounds)
     return {learner for learner, by_position in rows.items() if by_position}

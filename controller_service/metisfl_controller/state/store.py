@@ -185,8 +185,8 @@ class Store:
     def check_published(self, version: StoredVersion) -> None:
         """Check that the frozen tensors, if there are any, are those that were committed. Raises StateError."""
         with self._reading("the frozen tensors"):
-            found = self._versions.describe(self.path(version))
-        if found != version.whole:
+            actual_file = self._versions.describe(self.path(version))
+        if actual_file != version.whole:
             raise StateError(f"{version.file} and {FROZEN_FILE} do not belong together: {RESTORE}")
 
     def read_rule_state(self, version: StoredVersion, allocate: Allocate = aligned_zeros) -> dict[str, Buffer]:
@@ -255,7 +255,7 @@ class Store:
         """Commit version 0, the layout of all versions, and the unsent tensors. The file with the frozen tensors must
         already exist."""
         self._versions.use(layout, unsent)
-        stored = self._write(0, layout, model, names)
+        stored = self._write_version_file(0, layout, model, names)
         with transaction(self._database):
             self._database.execute("UPDATE federation SET layout = ?", (layout.to_proto().SerializeToString(),))
             self._versions.insert_unsent(unsent)
@@ -277,8 +277,8 @@ class Store:
     def write_model(self, version: int, layout: Layout, model: Buffer, names: InputNames = NO_NAMES) -> StoredVersion:
         """Write the file of a version that will be committed."""
         if not self._checkpoints:
-            return StoredVersion(version, "", 0, time.time(), False)
-        return self._write(version, layout, model, names)
+            return StoredVersion(version, sha256="", bytes=0, created_at=time.time(), stored=False)
+        return self._write_version_file(version, layout, model, names)
 
     def write_rule_state(self, version: int, state: Mapping[str, Buffer]) -> StoredState | None:
         """Write the state of the aggregation rule for a version that will be committed, if it has any."""
@@ -302,11 +302,12 @@ class Store:
             if warnings is not None:
                 write_warnings(self._database, warnings)
             self._masked_sums.forget()
+
         self._masked_sums.clean()
-        kept = {*keep, *self._always_kept}
+        versions_to_keep = {*keep, *self._always_kept}
         if best := self.best():
-            kept.add(best.version)
-        self._prune(kept)
+            versions_to_keep.add(best.version)
+        self._prune(versions_to_keep)
 
     def write_masked_sum(self, masked: MaskedSum, content: Buffer) -> None:
         """Store a masked sum. Call this before learners are asked to open it."""
@@ -357,19 +358,23 @@ class Store:
             (outcome.state, outcome.reason, outcome.message, outcome.completed_at, outcome.published_version),
         )
 
-    def _write(self, version: int, layout: Layout, model: Buffer, names: InputNames) -> StoredVersion:
+    def _write_version_file(self, version: int, layout: Layout, model: Buffer, names: InputNames) -> StoredVersion:
+        """Write the model file of a version, and return the record with which the version can be committed."""
         path = self.directory / "models" / model_file(version)
         metadata = version_metadata(version, layout, names, self.preparation, mock=self._is_mock)
         if self.encryption is not None:
-            layout, added = self.encryption.file_of(version, layout, self._versions.ties)
-            metadata |= added
+            layout, encryption_metadata = self.encryption.file_of(version, layout, self._versions.ties)
+            metadata |= encryption_metadata
         sha256, size = write_model(path, layout, model, metadata)
-        return StoredVersion(version, sha256, size, time.time(), True, self._versions.describe(path))
+        return StoredVersion(
+            version, sha256, size, created_at=time.time(), stored=True, whole=self._versions.describe(path)
+        )
 
     def _prune(self, keep: Set[int]) -> None:
+        """Delete outdated rule states, and all model files except the newest `keep_versions` and those in `keep`."""
         self._rule_states.prune()
-        stored = self._database.execute("SELECT version FROM versions WHERE stored ORDER BY version").fetchall()
-        for (version,) in stored[: -self.keep_versions]:
+        stored_rows = self._database.execute("SELECT version FROM versions WHERE stored ORDER BY version").fetchall()
+        for (version,) in stored_rows[: -self.keep_versions]:
             if version not in keep:
                 with suppress(FileNotFoundError):
                     (self.directory / "models" / model_file(version)).unlink()

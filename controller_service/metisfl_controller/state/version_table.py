@@ -33,18 +33,19 @@ class VersionTable:
         """The map from additional names to the tensors that are sent."""
 
     @property
-    def _used(self) -> bool:
+    def _supports_unsent(self) -> bool:
+        """Whether the state's format has the tables for unsent tensors."""
         return state_format(self._database) >= UNSENT_TENSORS
 
     @property
     def frozen_sha256(self) -> str | None:
         """SHA-256 of the file with the frozen tensors; None if there is none."""
-        row = self._database.execute("SELECT frozen_sha256 FROM unsent").fetchone() if self._used else None
+        row = self._database.execute("SELECT frozen_sha256 FROM unsent").fetchone() if self._supports_unsent else None
         return None if row is None else row[0]
 
     def unsent(self, layout: Layout) -> UnsentTensors:
         """Read which tensors of the model with this `layout` are not sent, and use that for all later versions."""
-        row = self._database.execute("SELECT description FROM unsent").fetchone() if self._used else None
+        row = self._database.execute("SELECT description FROM unsent").fetchone() if self._supports_unsent else None
         unsent = ALL_SENT if row is None else UnsentTensors.from_proto(model_pb2.UnsentTensors.FromString(row[0]))
         self.use(layout, unsent)
         return unsent
@@ -66,6 +67,7 @@ class VersionTable:
         metadata = read_metadata(file)
         if METADATA_KEY not in metadata:
             return self._form
+
         if self._encrypted_form is None and (encryption := encryption_in(metadata)):
             frozen_ties = {name: same_as for name, same_as in self._unsent.ties.items() if name not in self.ties}
             layout = encrypted_layout(encryption.scheme, encryption.layout)
@@ -121,10 +123,10 @@ def read_versions(database: sqlite3.Connection, clauses: str, *values: object) -
     if state_format(database) >= UNSENT_TENSORS:
         columns += ", published.sha256, published.bytes"
         tables += " LEFT JOIN published USING (version)"
-    return [_version(*row) for row in database.execute(f"SELECT {columns} FROM {tables} {clauses}", values)]
+    return [_version_from_row(*row) for row in database.execute(f"SELECT {columns} FROM {tables} {clauses}", values)]
 
 
-def _version(
+def _version_from_row(
     version: int,
     sha256: str,
     nbytes: int,

@@ -43,8 +43,11 @@ class WarningList:
         self._per_reason = Counter(reason for reason, _ in self._entries)
 
     def add(self, reason: str, message: str, *, learner: str = "", round: int = 0, rounds: int | None = None) -> None:
-        """Record a warning, and log it if it is new. Each `round` counts once, so repeating a call has no effect.
-        `rounds`: the total, if the caller counts them."""
+        """Record a warning, and log it if it is new.
+
+        The entry counts the rounds in which the warning was given. Each `round` counts once, so repeating a call has no
+        effect. A caller that counts the rounds itself passes their total as `rounds`.
+        """
         # If the list has no room for a learner's new warning, a summary entry is recorded instead.
         if learner and (reason, learner) not in self._entries and (summary := self._overflow(reason)):
             reason, message = summary
@@ -104,7 +107,10 @@ def write_warnings(database: sqlite3.Connection, warnings: Iterable[WarningDocum
     database.execute("DELETE FROM warnings")
     database.executemany(
         "INSERT INTO warnings (reason, learner, message, rounds, last_round) VALUES (?, ?, ?, ?, ?)",
-        [(each.reason, each.learner, each.message, each.rounds, each.last_round) for each in warnings],
+        [
+            (warning.reason, warning.learner, warning.message, warning.rounds, warning.last_round)
+            for warning in warnings
+        ],
     )
 
 

@@ -119,7 +119,7 @@ class ModelWeights:
         """The sum of the factors c_k of all updates. A round of protocol Synchronous adds 1."""
         self._federation = ""
         self._factor_sums: defaultdict[str, float] = defaultdict(float)
-        self._in_model: dict[str, float] = {}
+        self._parts: dict[str, float] = {}
         """Each learner's part of the newest version, as a multiple of `_unit`."""
         self._unit = 1.0
 
@@ -136,26 +136,27 @@ class ModelWeights:
         total = max(total, sum(update.scale * update.weight for update in updates))
 
         if self.weighing.blend is Blend.ROUND:
-            self._in_model = {}
+            self._parts = {}
         for update in updates:
-            self._blend(update, factor=update.scale * update.weight / total)
+            self._add_to_shares(update, factor=update.scale * update.weight / total)
 
         # A learner with several updates in this round counts once, with the weight of the last one.
         due_weights = {update.learner: update.due_weight for update in updates}
         for learner, weight in due_weights.items():
             earlier = self.contributors.get(learner)
             versions = earlier.versions + 1 if earlier else 1
+            examples = record.contributed[learner].examples
             self.contributors[learner] = Contributor(
-                record.version, versions, record.contributed[learner].examples, weight
+                last_version=record.version, versions=versions, examples=examples, weight=weight
             )
 
     def shares(self) -> Mapping[str, float]:
         """Each learner's share of the newest version, from 0 to 1. Learners without a share may be missing."""
         if self.weighing.blend is Blend.MIXED:
-            return {learner: part * self._unit for learner, part in self._in_model.items()}
+            return {learner: part * self._unit for learner, part in self._parts.items()}
         if self.weighing.blend is Blend.SUMMED:
             return self.shares_of_run()
-        return _normalised(self._in_model)
+        return _normalised(self._parts)
 
     def shares_of_run(self) -> Mapping[str, float]:
         """Return each learner's share of the weight of all updates so far."""
@@ -163,7 +164,7 @@ class ModelWeights:
 
     def due_shares(self) -> Mapping[str, float]:
         """The share that each contributor would have in a round with all of them."""
-        return _normalised({learner: each.weight for learner, each in self.contributors.items()})
+        return _normalised({learner: contributor.weight for learner, contributor in self.contributors.items()})
 
     def _start_again_if_adopted(self, record: RoundRecord) -> None:
         """Reset the shares if the round is the first one of a federation that has adopted another one's state.
@@ -174,7 +175,7 @@ class ModelWeights:
         if federation != self._federation:
             self._federation = federation
             self._factor_sums.clear()
-            self._in_model = {}
+            self._parts = {}
 
     def _updates(self, record: RoundRecord) -> Iterator[_Update]:
         """Yield the weight and the scale with which each update of a round was added."""
@@ -183,7 +184,7 @@ class ModelWeights:
         if usual_scale is None:
             for learner, report in record.contributed.items():
                 weight = weigh(report)
-                yield _Update(learner, weight, weight, 1.0)
+                yield _Update(learner, due_weight=weight, weight=weight, scale=1.0)
             return
 
         tasks = sorted(map(TaskId.parse, record.tasks), key=lambda task: (task.base_version, task.attempt))
@@ -196,22 +197,23 @@ class ModelWeights:
             if task_weight is None:
                 staleness = record.version - 1 - task.base_version
                 task_weight = TaskWeight(weigh(report), usual_scale(staleness))
-            yield _Update(task.learner, weigh(report), *task_weight)
+            yield _Update(task.learner, due_weight=weigh(report), weight=task_weight.weight, scale=task_weight.scale)
 
-    def _blend(self, update: _Update, factor: float) -> None:
+    def _add_to_shares(self, update: _Update, factor: float) -> None:
+        """Add an update to its learner's shares. `factor` is c_k, with which it has entered its version."""
         self.total_steps += factor
         self._factor_sums[update.learner] += factor
         if self.weighing.blend is Blend.MIXED:
             self._reduce_all(1 - factor)
-            self._in_model[update.learner] = self._in_model.get(update.learner, 0.0) + factor / self._unit
+            self._parts[update.learner] = self._parts.get(update.learner, 0.0) + factor / self._unit
         else:
-            self._in_model[update.learner] = update.scale * update.weight
+            self._parts[update.learner] = update.scale * update.weight
 
     def _reduce_all(self, kept: float) -> None:
         """Multiply all shares by `kept`. Only their common unit changes, unless that is about to underflow."""
         self._unit *= kept
         if self._unit < _SMALLEST_UNIT:
-            self._in_model = {learner: share for learner, share in self.shares().items() if share}
+            self._parts = {learner: share for learner, share in self.shares().items() if share}
             self._unit = 1.0
 
 

@@ -62,7 +62,9 @@ def planes(encoded: EncodedSegment, content: Buffer) -> tuple[NDArray[Any], ...]
 
 
 def require(buffer: Buffer, nbytes: int, what: str) -> None:
-    """Raises ValueError if a buffer has another size. Kernels do not check sizes, and would access memory outside of
-    it."""
+    """Raise ValueError if `buffer` is shorter than `nbytes`. `what` names the buffer in the message.
+
+    Kernels do not check sizes, and would access memory outside of the buffer.
+    """
     if buffer.size < nbytes:
         raise ValueError(f"{what} of {buffer.size} bytes, and {nbytes} are needed")

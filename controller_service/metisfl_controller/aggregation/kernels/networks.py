@@ -16,27 +16,35 @@ def sorting_network(rows: int, low: int, high: int) -> Pairs:
     Merge exchange (Batcher 1968; Knuth, The Art of Computer Programming 5.2.2, algorithm M), for any number of rows:
     about rows · log2(rows)² / 4 comparators, without those that do not affect the requested ranks.
     """
-    wanted = np.zeros(rows, np.bool_)
-    wanted[low:high] = True
-    needed = []
+    row_matters = np.zeros(rows, np.bool_)
+    row_matters[low:high] = True
+
+    # Going backwards, keep each comparator that touches a row that matters. Both of its rows then matter.
+    needed_stages = []
     for stage in reversed(_merge_exchange(rows)):
-        stage = stage[wanted[stage].any(axis=1)]
-        wanted[stage] = True
-        needed.append(stage)
-    return np.ascontiguousarray(np.concatenate([np.empty((0, 2), np.int64), *reversed(needed)]))
+        needed_comparators = stage[row_matters[stage].any(axis=1)]
+        row_matters[needed_comparators] = True
+        needed_stages.append(needed_comparators)
+
+    no_comparators = np.empty((0, 2), np.int64)
+    return np.ascontiguousarray(np.concatenate([no_comparators, *reversed(needed_stages)]))
 
 
 def _merge_exchange(rows: int) -> list[Pairs]:
-    """Stages of comparators. Those of the same stage use different rows."""
+    """Return the stages of a network that sorts `rows` values. The comparators of a stage use different rows.
+
+    The variables p, q and r are those of Knuth's algorithm M, and `distance` is his d.
+    """
     stages = []
-    half = 1 << max(0, (rows - 1).bit_length() - 1)
+    half = 1 << max(0, (rows - 1).bit_length() - 1)  # The largest power of two below `rows`.
     p = half
     while p and rows > 1:
         q, r, distance = half, 0, p
         while True:
-            first = np.arange(rows - distance)
-            first = first[first & p == r]
-            stages.append(np.stack([first, first + distance], axis=1))
+            # Compare each row i for which i & p equals r with the row i + distance.
+            candidates = np.arange(rows - distance)
+            first_rows = candidates[(candidates & p) == r]
+            stages.append(np.stack([first_rows, first_rows + distance], axis=1))
             if q == p:
                 break
             distance, q, r = q - p, q // 2, p

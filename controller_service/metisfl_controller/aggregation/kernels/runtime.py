@@ -37,16 +37,24 @@ def configure(threads: int) -> str:
 
 
 def compiling(kernels: Iterable[Kernel], elsewhere: Iterable[int] = ()) -> Iterator[Compiling]:
-    """Compile kernels or load them from the cache, one before each step. Call it in the thread that will run them.
+    """Compile the kernels or load them from the cache, and yield the progress before each one.
 
-    `elsewhere`: numbers of kernels that another process adds to the cache. This waits for it first.
+    Call it in the thread that will run them. `elsewhere` yields the numbers of kernels that another process has just
+    added to the cache. It is read to its end first.
     """
-    needed, since, cached = list(dict.fromkeys(kernels)), time.monotonic(), 0
-    for more in elsewhere:
-        cached += more
-        yield Compiling(min(cached, len(needed)), len(needed), since)
-    for ready, kernel in enumerate(needed):
-        yield Compiling(max(ready, min(cached, len(needed))), len(needed), since)
+    distinct_kernels = list(dict.fromkeys(kernels))
+    total = len(distinct_kernels)
+    since = time.monotonic()
+
+    cached_count = 0
+    for newly_cached in elsewhere:
+        cached_count += newly_cached
+        yield Compiling(ready=min(cached_count, total), needed=total, since=since)
+
+    for loaded_count, kernel in enumerate(distinct_kernels):
+        # The progress does not go back while the kernels that the other process has compiled are loaded.
+        ready = max(loaded_count, min(cached_count, total))
+        yield Compiling(ready=ready, needed=total, since=since)
         kernel.compile()
 
 

@@ -8,6 +8,7 @@ from typing import Any, Protocol
 import numba
 import numpy as np
 
+from metisfl.arithmetic import ceil_div
 from metisfl_controller.aggregation.kernels.inner_loops import InnerLoop
 
 ALONE = 1 << 17
@@ -34,7 +35,8 @@ class Form:
 
     def compile(self) -> None:
         if not self.compiled:
-            self._kernel(*(each.address if isinstance(each, InnerLoop) else each for each in self._sample))
+            arguments = [value.address if isinstance(value, InnerLoop) else value for value in self._sample]
+            self._kernel(*arguments)
             self.compiled = True
 
 
@@ -49,11 +51,15 @@ class Blockwise:
     """
 
     def __init__(self, alone: Callable[..., Any], together: Callable[..., Any], *sample: Any) -> None:
-        """`sample`: values with the types of the other arguments, with which the kernel has no effect."""
-        self._alone, self._together = alone, together
+        """Wrap both versions. `sample` has the types of their other arguments, and values that have no effect."""
+        self._alone = alone
+        self._together = together
         self._ticket = np.zeros(1, np.int64)
+
+        # With a step of 64 and a stop of 0, the calls that compile the kernels process no elements.
         no_elements = (self._ticket.ctypes.data, 64, 0, *sample)
-        self._alone_form, self._together_form = Form(alone, *no_elements), Form(together, 1, *no_elements)
+        self._alone_form = Form(alone, *no_elements)
+        self._together_form = Form(together, 1, *no_elements)
 
     def forms(self, work: int) -> Iterator[Kernel]:
         """The versions to compile if `run` is called with this amount of work."""
@@ -68,7 +74,10 @@ class Blockwise:
         threads = numba.get_num_threads() if work >= ALONE and self._together_form.compiled else 1
         if threads == 1:
             return self._alone(ticket.ctypes.data, block, stop, *arguments)
+
         # At least four blocks for each thread, unless these would be too small.
-        step = min(block, -(-(stop - start) // (4 * threads * _GRAIN)) * _GRAIN)
-        workers = min(threads, -(-(stop - start) // step))
+        elements = stop - start
+        grains_per_block = ceil_div(elements, 4 * threads * _GRAIN)
+        step = min(block, grains_per_block * _GRAIN)
+        workers = min(threads, ceil_div(elements, step))
         return self._together(workers, ticket.ctypes.data, step, stop, *arguments)

@@ -19,18 +19,18 @@ from metisfl_controller.aggregation.optimizers.optimizer import Step
 
 def adagrad(learning_rate: float, beta1: float, tau: float) -> Step:
     """Return the step of FedAdagrad, for η > 0, 0 ≤ β1 < 1 and τ > 0."""
-    return Step(ADAGRAD, _initial(tau), learning_rate, beta1, tau=tau)
+    return Step(ADAGRAD, _initial_moments(tau), learning_rate, beta1, tau=tau)
 
 
 def adam(learning_rate: float, beta1: float, beta2: float, tau: float) -> Step:
     """Return the step of FedAdam, for η > 0, 0 ≤ β1, β2 < 1 and τ > 0."""
-    return Step(ADAM, _initial(tau), learning_rate, beta1, beta2, tau)
+    return Step(ADAM, _initial_moments(tau), learning_rate, beta1, beta2, tau)
 
 
 def yogi(learning_rate: float, beta1: float, beta2: float, tau: float) -> Step:
     """Return the step of FedYogi, for η > 0, 0 ≤ β1, β2 < 1 and τ > 0."""
-    return Step(YOGI, _initial(tau), learning_rate, beta1, beta2, tau)
+    return Step(YOGI, _initial_moments(tau), learning_rate, beta1, beta2, tau)
 
 
-def _initial(tau: float) -> dict[str, float]:
+def _initial_moments(tau: float) -> dict[str, float]:
     return {"first_moment": 0.0, "second_moment": tau * tau}

@@ -52,10 +52,10 @@ class ServerOptimizer:
 
         The result is out = base + step(sums / divisor + share · base). Raises ValueError if it is not finite.
         """
-        moments = tuple(self._of(sums.encoded.segment, moment) for moment in self._moments.values())
-        bad = 0
+        moments = tuple(self._segment_of_moment(sums.encoded.segment, moment) for moment in self._moments.values())
+        non_finite_count = 0
         for start, stop in tiles(out.size, read=[sums.values, base], written=[out, *moments]):
-            bad += step(
+            non_finite_count += step(
                 self._step.kernel,
                 sums.values,
                 start,
@@ -70,7 +70,7 @@ class ServerOptimizer:
                 beta2=self._step.beta2,
                 tau=self._step.tau,
             )
-        require_finite(bad, out)
+        require_finite(non_finite_count, out)
 
     def state(self) -> Mapping[str, Buffer]:
         """The moments by name. Each contains the trainable floating-point segments one after the other."""
@@ -78,10 +78,10 @@ class ServerOptimizer:
 
     def restore(self, state: Mapping[str, Buffer]) -> None:
         """Continue with stored moments. Raises ValueError if the moments belong to another optimiser or layout."""
-        sizes = {name: array.size for name, array in state.items()}
-        wanted = {name: array.size for name, array in self._moments.items()}
-        if sizes != wanted:
-            raise ValueError(f"the server optimiser's state has {sizes} bytes, and {wanted} are needed")
+        stored_sizes = {name: array.size for name, array in state.items()}
+        needed_sizes = {name: array.size for name, array in self._moments.items()}
+        if stored_sizes != needed_sizes:
+            raise ValueError(f"the server optimiser's state has {stored_sizes} bytes, and {needed_sizes} are needed")
         for name, moment in self._moments.items():
             for start, stop in tiles(moment.size, read=[state[name]], written=[moment]):
                 moment[start:stop] = state[name][start:stop]
@@ -91,12 +91,13 @@ class ServerOptimizer:
         if not value:
             return moment
         for segment in self._offsets:
-            part = self._of(segment, moment)
+            part = self._segment_of_moment(segment, moment)
             for start, stop in tiles(part.size, written=[part]):
                 part[start:stop] = value
         return moment
 
-    def _of(self, segment: Segment, moment: Buffer) -> NDArray[Any]:
+    def _segment_of_moment(self, segment: Segment, moment: Buffer) -> NDArray[Any]:
+        """Return the part of a moment's buffer that belongs to a segment, as an array of floats."""
         start, dtype = self._offsets[segment]
         return moment[start : start + segment.elements * dtype.itemsize].view(dtype)
 

@@ -50,9 +50,8 @@ class Bulyan(GatheringRule):
 
     @classmethod
     def of(cls, context: RuleContext) -> Self:
-        return cls(
-            context.encoding, byzantine=(context.spec.bulyan or BulyanSpec()).byzantine, allocate=context.allocate
-        )
+        bulyan = context.spec.bulyan or BulyanSpec()
+        return cls(context.encoding, byzantine=bulyan.byzantine, allocate=context.allocate)
 
     @property
     def minimum(self) -> int:
@@ -69,7 +68,8 @@ def bulyan_selection(distances: Floats, byzantine: int) -> list[int]:
     remaining = np.arange(len(distances))
     chosen = []
     while len(remaining) > 2 * byzantine:
-        best_index = int(krum_order(distances[np.ix_(remaining, remaining)], byzantine)[0])
+        remaining_distances = distances[np.ix_(remaining, remaining)]
+        best_index = int(krum_order(remaining_distances, byzantine)[0])
         chosen.append(int(remaining[best_index]))
         remaining = np.delete(remaining, best_index)
     return chosen

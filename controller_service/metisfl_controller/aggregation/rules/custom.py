@@ -50,7 +50,9 @@ class Custom(ConfiguredRule):
         self._allocate = context.allocate
         self._warn = partial(context.warn, WarningReason.STATE_NOT_STORED)
         self._ranges = trainable_ranges(encoding)
-        self._others = [SegmentSums(encoded, context.allocate) for encoded in encoding.segments if not encoded.differs]
+        self._other_sums = [
+            SegmentSums(encoded, context.allocate) for encoded in encoding.segments if not encoded.differs
+        ]
         self._state: Mapping[str, Buffer] = {}
 
     @classmethod
@@ -92,10 +94,10 @@ class Custom(ConfiguredRule):
         # All other tensors take the weighted mean.
         terms = [Term(upload.content, upload.weight) for upload in last]
         total = sum(upload.weight for upload in last)
-        for sums in self._others:
-            sums.mean(terms, total, sums.encoded.segment.of(new_model), None, 0.0)
+        for sums in self._other_sums:
+            sums.mean(terms, total, sums.encoded.segment.of(new_model), base=None, share=0.0)
 
-        self._state = _stored(rule.state)
+        self._state = _serialise_state(rule.state)
         return new_model
 
     def state(self) -> Mapping[str, Buffer]:
@@ -106,11 +108,15 @@ class Custom(ConfiguredRule):
         self._state = dict(sorted(state.items()))
 
     def _update(self, upload: Staged, subtracted: Mapping[str, Any] | None) -> Update:
+        """Return an upload as the `Update` that the user's rule receives.
+
+        `subtracted` is the model to subtract from the upload, or None if the upload is already a difference.
+        """
         change = Changes(self._ranges, upload.content, subtracted)
         return Update(upload.learner, change, upload.weight, upload.examples, upload.steps, dict(upload.metrics))
 
 
-def _stored(state: Mapping[str, Any]) -> dict[str, Buffer]:
+def _serialise_state(state: Mapping[str, Any]) -> dict[str, Buffer]:
     """A rule's state as the bytes of .npy files, which keep shapes and dtypes."""
     stored = {}
     for name, value in state.items():

@@ -68,10 +68,10 @@ class FedRec(WeightedMean):
         self.needs_base = self.needs_base or self._clip is not None or encoding.updates
         self._contributions = contributions
         self._recompute_every = recompute_every
-        self._rounded = np.zeros(len(self._sums))
+        self._rounding_bound = np.zeros(len(self._sums))
         """For each segment, the sum of S over the steps since the sums were last computed from the files."""
-        self._bound = np.zeros(len(self._sums))
-        """S of each segment, as updated during a round. Its own rounding errors are already counted in `_rounded`."""
+        self._sum_bound = np.zeros(len(self._sums))
+        """S of each segment, as updated during a round. Its own rounding errors are counted in `_rounding_bound`."""
         self._committed = self._stored = np.frombuffer(b"{}", np.uint8)
         """The manifests of the newest version, and of the newest version whose state was stored."""
         self._finished = True
@@ -118,16 +118,16 @@ class FedRec(WeightedMean):
             # Subtract the learner's previous model from the sums.
             if (replaced := self._contributions.get(upload.learner)) is not None:
                 terms.append(self._term(upload.learner, -1.0))
-                self._rounded += self._bound
-                self._bound = np.maximum(self._bound - replaced.weight * np.array(replaced.largest), 0.0)
+                self._rounding_bound += self._sum_bound
+                self._sum_bound = np.maximum(self._sum_bound - replaced.weight * np.array(replaced.largest), 0.0)
 
             # Add its new model. Each change of the sums adds their bound to the estimate of the rounding error.
-            model = self._whole(upload, base)
+            model = self._whole_model(upload, base)
             largest = [largest_of(sums.encoded.segment.of(model)) for sums in self._sums]
             self._contributions.put(upload.learner, model, upload.weight, largest)
             terms.append(self._term(upload.learner, 1.0))
-            self._bound += upload.weight * np.array(largest)
-            self._rounded += self._bound
+            self._sum_bound += upload.weight * np.array(largest)
+            self._rounding_bound += self._sum_bound
 
         for sums in self._sums:
             sums.add(terms)
@@ -136,11 +136,11 @@ class FedRec(WeightedMean):
         """Return the new model, as `WeightedMean.finish` does. The files of the models in it are durable when this
         returns."""
         self.fold(last, base)
-        self._bound = self._largest_sums()
+        self._sum_bound = self._largest_sums()
 
         # Recompute the sums from the files once the rounding errors of a segment may have grown too large.
         # Where all values are 0, such as the count of a frozen BatchNorm, nothing rounds.
-        is_inexact = (self._rounded > 0) & (self._rounded >= 2 * self._recompute_every * self._bound)
+        is_inexact = (self._rounding_bound > 0) & (self._rounding_bound >= 2 * self._recompute_every * self._sum_bound)
         if self._recompute_every == 0 or is_inexact.any():
             self._recompute()
 
@@ -159,16 +159,18 @@ class FedRec(WeightedMean):
         if state and state.keys() == super().state().keys():
             super().restore(state)  # Another federation has left only the moments.
             return
+
         moments = dict(state)
         if _MANIFEST not in moments:
             raise ValueError("FedRec's state must list the learners' last models, but this one does not")
         self._committed = self._stored = moments.pop(_MANIFEST)
         super().restore(moments)
+
         self._contributions.restore(self._committed)
         self._contributions.check()
         self._recompute()
 
-    def _whole(self, upload: Staged, base: Buffer | None) -> Buffer:
+    def _whole_model(self, upload: Staged, base: Buffer | None) -> Buffer:
         """Return the whole model that results from an upload, after its update has been clipped and scaled."""
         scale = upload.scale * (1.0 if self._clip is None else self._clip.scale(upload.content, base))
         if scale == 1.0 and not self._uploads.updates:
@@ -189,7 +191,7 @@ class FedRec(WeightedMean):
                 # Other tensors are not clipped, and are mixed with the base by the scale of the upload alone.
                 mixed = SegmentSums(encoded, self._allocate)
                 mixed.add([Term(base, 1.0 - upload.scale)], whole_segment)
-                mixed.mean([Term(upload.content, upload.scale)], 1.0, out, None, 0.0)
+                mixed.mean([Term(upload.content, upload.scale)], divisor=1.0, out=out, base=None, share=0.0)
         return model
 
     def _term(self, learner: str, sign: float) -> Term:
@@ -206,8 +208,8 @@ class FedRec(WeightedMean):
             terms = [self._term(learner, 1.0) for learner in batch]
             for sums in self._sums:
                 sums.add(terms)
-        self._bound = self._largest_sums()
-        self._rounded[:] = 0
+        self._sum_bound = self._largest_sums()
+        self._rounding_bound[:] = 0
 
     def _largest_sums(self) -> NDArray[np.float64]:
         """Return S, the bound of the weighted sum, for each segment."""

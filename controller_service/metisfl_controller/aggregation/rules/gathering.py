@@ -55,10 +55,11 @@ class GatheringRule(ConfiguredRule):
         yield from folding.kernels(encoding, learners if cls.compares else 0)
         if cls.compares:
             yield from products.kernels(encoding, learners)
+
         by_coordinate = PROPERTIES[cls.implements].by_coordinate
         # Tensors that are not part of updates are always ranked.
-        ranked = [encoded for encoded in encoding.segments if by_coordinate or not encoded.differs]
-        yield from ranks.kernels(ranked, learners)
+        ranked_segments = [encoded for encoded in encoding.segments if by_coordinate or not encoded.differs]
+        yield from ranks.kernels(ranked_segments, learners)
 
     @classmethod
     def kept_bytes(cls, spec: AggregationSpec, layout: Layout, learners: int) -> int:
@@ -77,21 +78,21 @@ class GatheringRule(ConfiguredRule):
         Raises ValueError if there are fewer of them than the rule needs, or if a result is out of the range of its
         dtype.
         """
-        counted = [upload for upload in last if upload.weight > 0]
-        if len(counted) < self.minimum:
+        uploads = [upload for upload in last if upload.weight > 0]
+        if len(uploads) < self.minimum:
             raise ValueError(
-                f"{type(self).__name__} needs {self.minimum} updates with positive weight, but has {len(counted)}"
+                f"{type(self).__name__} needs {self.minimum} updates with positive weight, but has {len(uploads)}"
             )
-        if any(upload.scale != 1.0 for upload in counted):
+        if any(upload.scale != 1.0 for upload in uploads):
             raise ValueError(f"{type(self).__name__} compares whole updates and cannot scale them down")
-        for upload in counted:
+        for upload in uploads:
             kinds.require(upload.content, self._encoding.nbytes, "an upload")
         if base is not None:
             kinds.require(base, self._encoding.layout.nbytes, "a base")
 
         model = self._allocate(self._encoding.layout.nbytes)
-        contents = [upload.content for upload in counted]
-        self.aggregate(Gathered(self._encoding, contents, base), [upload.weight for upload in counted], model)
+        contents = [upload.content for upload in uploads]
+        self.aggregate(Gathered(self._encoding, contents, base), [upload.weight for upload in uploads], model)
         return model
 
     @property

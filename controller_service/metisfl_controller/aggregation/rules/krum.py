@@ -61,13 +61,13 @@ class MultiKrum(GatheringRule):
         return 2 * self._byzantine + 3
 
     def aggregate(self, uploads: Gathered, weights: Sequence[float], model: Buffer) -> None:
-        count = len(uploads) - self._byzantine
+        selected_count = len(uploads) - self._byzantine
         if self._select is not None:
-            count = min(count, self._select)
+            selected_count = min(selected_count, self._select)
         order = krum_order(squared_distances(uploads.inner_products()), self._byzantine)
-        chosen = np.zeros(len(uploads))
-        chosen[order[:count]] = 1.0
-        uploads.combine(chosen, float(count), model)
+        selection_weights = np.zeros(len(uploads))
+        selection_weights[order[:selected_count]] = 1.0
+        uploads.combine(selection_weights, float(selected_count), model)
         uploads.write_other_tensors(model)
 
 
@@ -87,15 +87,16 @@ class Krum(MultiKrum):
 
     @classmethod
     def of(cls, context: RuleContext) -> Self:
-        return cls(context.encoding, byzantine=(context.spec.krum or KrumSpec()).byzantine, allocate=context.allocate)
+        krum = context.spec.krum or KrumSpec()
+        return cls(context.encoding, byzantine=krum.byzantine, allocate=context.allocate)
 
 
 def krum_order(distances: Floats, byzantine: int) -> Integers:
-    """Positions of updates ordered by their scores, best first, from squared distances (K, K). At least one neighbour
-    counts.
+    """Return the positions of the updates in the order of their Krum scores, best first.
 
-    If only one neighbour counts, two updates that are each other's nearest have equal scores. Then the sum of all
-    distances decides, and if that is equal, too, the position.
+    `distances` are the squared distances (K, K). A score is the sum of the distances to the K − f − 2 nearest updates,
+    and at least to one. If only one neighbour counts, two updates that are each other's nearest have equal scores. Then
+    the sum of all distances decides, and if that is equal, too, the position.
     """
     neighbours = max(1, len(distances) - byzantine - 2)
     # The smallest of each row is the update's distance to itself.

@@ -89,7 +89,8 @@ class WeightedMean(ConfiguredRule):
     def kept_bytes(cls, spec: AggregationSpec, layout: Layout, learners: int) -> int:
         """Return the memory for the sums, and for the moments of a server optimiser."""
         step = step_of(spec.server_optimizer)
-        return sums_bytes(layout) + (len(step.initial) * moments_nbytes(layout) if step else 0)
+        moments_bytes = len(step.initial) * moments_nbytes(layout) if step else 0
+        return sums_bytes(layout) + moments_bytes
 
     def update_weight(self, upload: Staged) -> float:
         """Return the weight q_k of an upload's update, before scaling."""
@@ -115,9 +116,9 @@ class WeightedMean(ConfiguredRule):
 
     def fold(self, uploads: Sequence[Staged], base: Buffer | None = None) -> None:
         """Add uploads. Their memory may be reused afterwards. Several at once cost less than one at a time."""
-        plain, stepped = self._terms(uploads, base)
+        plain_terms, stepped_terms = self._terms(uploads, base)
         for sums in self._sums:
-            sums.add(stepped if sums.encoded.differs else plain)
+            sums.add(stepped_terms if sums.encoded.differs else plain_terms)
 
     def finish(self, base: Buffer | None = None, last: Sequence[Staged] = ()) -> Buffer:
         """Add the `last` uploads and return the new model as a buffer of the layout, in one pass over both.
@@ -145,17 +146,17 @@ class WeightedMean(ConfiguredRule):
             # Tensors that are only averaged: the base gets the weight that scaling has taken from the uploads.
             if not sums.encoded.differs:
                 if self._unscaled > 0:
-                    sums.add([Term(_needed(base), self._unscaled)], whole_segment)
-                sums.mean(plain_terms, self._total + excess_weight, out, None, 0.0)
+                    sums.add([Term(_require_base(base), self._unscaled)], whole_segment)
+                sums.mean(plain_terms, self._total + excess_weight, out, base=None, share=0.0)
                 continue
 
             # Trainable floating-point tensors: the mean is either the result or the input of the server optimiser.
             base_share = self._share_of_base(divisor)
             if self._optimizer is not None:
                 sums.add(stepped_terms)
-                self._optimizer.step(sums, divisor, base_share - 1.0, segment.of(_needed(base)), out)
+                self._optimizer.step(sums, divisor, base_share - 1.0, segment.of(_require_base(base)), out)
             else:
-                base_segment = segment.of(_needed(base)) if base_share else None
+                base_segment = segment.of(_require_base(base)) if base_share else None
                 sums.mean(stepped_terms, divisor, out, base_segment, base_share)
         return model
 
@@ -174,27 +175,29 @@ class WeightedMean(ConfiguredRule):
         The first list is for tensors that are only averaged. The second is for trainable floating-point tensors, to
         which clipping and the server optimiser apply.
         """
-        plain = []
-        stepped = []
+        plain_terms = []
+        stepped_terms = []
         for upload in uploads:
             kinds.require(upload.content, self._encoding.nbytes, "an upload")
             scale = upload.scale
             if self._clip is not None:
                 scale *= self._clip.scale(upload.content, base)
+
             self.count(upload)
-            weight = self.update_weight(upload) * scale
-            self._stepped_total += weight
+            stepped_weight = self.update_weight(upload) * scale
+            self._stepped_total += stepped_weight
             self._unscaled += upload.weight * (1 - upload.scale)
-            plain.append(Term(upload.content, upload.weight * upload.scale))
-            stepped.append(Term(upload.content, weight))
-        return plain, stepped
+
+            plain_terms.append(Term(upload.content, upload.weight * upload.scale))
+            stepped_terms.append(Term(upload.content, stepped_weight))
+        return plain_terms, stepped_terms
 
     def _share_of_base(self, divisor: float) -> float:
         """Return the factor by which the base model is added to sums / divisor, for trainable tensors."""
         return 1.0 if self._encoding.updates else 1.0 - self._stepped_total / divisor
 
 
-def _needed(base: Buffer | None) -> Buffer:
+def _require_base(base: Buffer | None) -> Buffer:
     if base is None:
         raise ValueError("updates are differences: the model that they were made from is needed")
     return base

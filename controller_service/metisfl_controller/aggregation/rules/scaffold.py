@@ -100,7 +100,7 @@ class Scaffold(ConfiguredRule):
         self._sums = [SegmentSums(encoded, allocate) for encoded in self._control.segments if encoded.differs]
         self._parts: dict[str, Part] = {}
         self._round = _Round()
-        self._variate = self._zero(generation=1)
+        self._variate = self._zero_variate(generation=1)
 
     @classmethod
     def of(cls, context: RuleContext) -> Self:
@@ -136,9 +136,9 @@ class Scaffold(ConfiguredRule):
         model = self._mean.finish(base, last)
         terms = self._terms(last)
         if self._round.broken:
-            self._begin_anew()
+            self._reset_variates()
         else:
-            self._advance(terms)
+            self._update_variate(terms)
         return model
 
     def control(self) -> Buffer:
@@ -188,16 +188,16 @@ class Scaffold(ConfiguredRule):
         """
         if stamp.generation != self._generation:
             return False
-        known = self._parts.get(upload.learner)
-        if known is None:
+        recorded_part = self._parts.get(upload.learner)
+        if recorded_part is None:
             return stamp.previous == 0
-        return known == Part(upload.weight, stamp.previous)
+        return recorded_part == Part(upload.weight, stamp.previous)
 
     @property
     def _generation(self) -> int:
         return Stamp.of(self._control.layout, self._variate).generation
 
-    def _advance(self, terms: Sequence[Term]) -> None:
+    def _update_variate(self, terms: Sequence[Term]) -> None:
         """Record the parts of the round's learners, and replace the control variate c.
 
         The new one is (previous total weight · c + sum of the changes) / new total weight.
@@ -206,22 +206,26 @@ class Scaffold(ConfiguredRule):
         self._parts |= self._round.parts
         total = sum(part.weight for part in self._parts.values())
 
-        variate = self._zero(self._generation)
+        variate = self._zero_variate(self._generation)
         for sums in self._sums:
             segment = sums.encoded.segment
-            sums.mean(terms, total, segment.of(variate), segment.of(self._variate), previous_total / total)
+            sums.mean(
+                terms, total, out=segment.of(variate), base=segment.of(self._variate), share=previous_total / total
+            )
         self._variate = variate
 
-    def _begin_anew(self) -> None:
+    def _reset_variates(self) -> None:
+        """Begin a new generation, in which all control variates are zero, and warn about it."""
         self._warn(
             WarningReason.CONTROL_VARIATES_RESET,
             f"control variates restart at zero: those of {', '.join(self._round.broken)} no longer match the global "
             "one, because their state was lost or their weight changed",
         )
         self._parts = {}
-        self._variate = self._zero(self._generation + 1)
+        self._variate = self._zero_variate(self._generation + 1)
 
-    def _zero(self, generation: int) -> Buffer:
+    def _zero_variate(self, generation: int) -> Buffer:
+        """Return a control variate of zeros with the stamp of this generation."""
         variate = self._allocate(self._control.nbytes)
         Stamp(generation).write(self._control.layout, variate)
         return variate

@@ -116,15 +116,15 @@ async def test_a_fold_waits_for_company_while_checks_do_not_wait(
     engine: Engine, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(engine_module, "MAX_PATIENCE_SECONDS", WAIT_SECONDS)
-    next_item, all_queued = engine._next, threading.Event()
+    next_item, all_queued = engine._wait_for_item, threading.Event()
 
     def wait_for_the_test() -> object:
         """The engine's patience, if it has any, does not run out before the test has queued its last fold."""
-        if engine._waiting and engine._patience >= 0.5:
+        if engine._waiting and engine._patience_seconds >= 0.5:
             eventually(lambda: all_queued.is_set() or not engine._queue.empty(), "more is queued", pause=0.001)
         return next_item()
 
-    monkeypatch.setattr(engine, "_next", wait_for_the_test)
+    monkeypatch.setattr(engine, "_wait_for_item", wait_for_the_test)
     rule = Recorder()
     rule.gate.clear()
     first = [engine.begin(rule), engine.fold(Staged(model(1), 1))]
