@@ -33,11 +33,14 @@ def step_divergence(rate: float, noise: float, order: float) -> float:
     """The divergence of one step: log E[(1 − q + q · exp((2z − 1) / 2σ²))^α] / (α − 1), with z ~ N(0, σ²)."""
     if rate >= 1 or noise < MIN_NOISE:
         return order / (2 * noise**2)
+
+    # The expectation is an integral over z / σ, computed with logarithms to avoid overflow.
     # The integrand is analytic, so the trapezoidal rule is exact to rounding with this spacing.
     points = np.arange(-_TAIL, order / noise + _TAIL, min(noise, 1.0) / 2)
     log_density = -(points**2) / 2
     log_ratio = np.logaddexp(math.log1p(-rate), math.log(rate) + points / noise - 1 / (2 * noise**2))
-    return max(0.0, (_log_sum(log_density + order * log_ratio) - _log_sum(log_density)) / (order - 1))
+    log_expectation = _log_sum_exp(log_density + order * log_ratio) - _log_sum_exp(log_density)
+    return max(0.0, log_expectation / (order - 1))
 
 
 def divergences(rate: float, noise: float, steps: int) -> Divergences:
@@ -52,8 +55,8 @@ def offsets(delta: float) -> Divergences:
     """Return, for each order, the term that converts a divergence to ε (Balle et al. 2020, arXiv 1905.09982, theorem
     21).
     """
-    added: Divergences = np.log1p(-1 / ORDERS) - (math.log(delta) + np.log(ORDERS)) / (ORDERS - 1)
-    return added
+    terms: Divergences = np.log1p(-1 / ORDERS) - (math.log(delta) + np.log(ORDERS)) / (ORDERS - 1)
+    return terms
 
 
 def epsilon_of(spent: Divergences, delta: float) -> float:
@@ -63,12 +66,13 @@ def epsilon_of(spent: Divergences, delta: float) -> float:
 
 def as_divergences(values: Sequence[float] = ()) -> Divergences:
     """Divergences from a file or a message; zeros if there are none. Raises ValueError."""
-    found = np.array(values, np.float64) if len(values) else np.zeros_like(ORDERS)
-    if found.shape != ORDERS.shape or not (np.isfinite(found) & (found >= 0)).all():
+    loss = np.array(values, np.float64) if len(values) else np.zeros_like(ORDERS)
+    if loss.shape != ORDERS.shape or not (np.isfinite(loss) & (loss >= 0)).all():
         raise ValueError(f"a privacy loss must be {len(ORDERS)} finite numbers that are not negative")
-    return found
+    return loss
 
 
-def _log_sum(logarithms: NDArray[np.float64]) -> float:
+def _log_sum_exp(logarithms: NDArray[np.float64]) -> float:
+    """Return log Σ exp(x) over the values x of `logarithms`, without overflow."""
     largest = float(logarithms.max())
     return largest + math.log(np.exp(logarithms - largest).sum())

@@ -57,8 +57,8 @@ class Budget:
     def share_left(self) -> float:
         """The part of the budget that is left, from 0 to 1. Unlike ε, it changes by the same amount with each training
         of the same steps."""
-        usable = (self._capacity > 0) & self._enforced
-        return float(np.max(1 - self.spent[usable] / self._capacity[usable], initial=0))
+        is_usable_order = (self._capacity > 0) & self._enforced
+        return float(np.max(1 - self.spent[is_usable_order] / self._capacity[is_usable_order], initial=0))
 
     def noise_for(self, rate: float, steps: int, rounds_left: int, rounds: int) -> float:
         """Return the smallest noise multiplier with which the remaining budget lasts for `rounds_left` more rounds.
@@ -69,7 +69,8 @@ class Budget:
         capacity = self._capacity
         is_usable_order = (capacity > self.spent) & self._enforced
         budget_left = (capacity - self.spent)[is_usable_order]
-        affordable_rounds = math.floor(np.max(budget_left / capacity[is_usable_order], initial=0) * rounds / MIN_SHARE)
+        largest_share_left = np.max(budget_left / capacity[is_usable_order], initial=0)
+        affordable_rounds = math.floor(largest_share_left * rounds / MIN_SHARE)
         if not affordable_rounds:
             raise BudgetSpentError
 
@@ -96,10 +97,11 @@ class Budget:
 
         Raises BudgetSpentError if there is none.
         """
-        largest = float(np.max(self._capacity / ORDERS))
-        if largest <= 0:
+        # At order α, the releases cost releases · α / (2σ²). The order with the largest capacity / α needs least noise.
+        best_ratio = float(np.max(self._capacity / ORDERS))
+        if best_ratio <= 0:
             raise BudgetSpentError
-        return math.sqrt(releases / (2 * largest * (1 - _MARGIN)))
+        return math.sqrt(releases / (2 * best_ratio * (1 - _MARGIN)))
 
     def charged(self, rate: float, noise: float, steps: int) -> Budget:
         """The budget after these steps. Raises BudgetSpentError if they would exceed it."""
@@ -107,6 +109,8 @@ class Budget:
         fits = (self.spent + cost <= self._capacity) & self._enforced
         if not fits.any():
             raise BudgetSpentError
+
+        # Enforce the budget at the order at which it could pay this cost most often.
         best = np.argmax(self._repetitions(cost)[fits])
         return replace(self, spent=self.spent + cost, order=float(ORDERS[fits][best]))
 

@@ -20,16 +20,21 @@ grow."""
 
 
 def shares_of(rows: int, persons: NDArray[Any] | None) -> tuple[int, NDArray[np.int64]]:
-    """The number of units, and each row's share of its unit as a multiple of 1 / SCALE. `persons`: shape (rows,),
-    identifies the person of each row; None if each row is a unit."""
+    """Return the number of privacy units, and each row's share of its unit as a multiple of 1 / SCALE.
+
+    `persons` has shape (rows,), and identifies the person of each row. If it is None, each row is a unit.
+    """
     if persons is None:
         return rows, np.full(rows, SCALE)
-    _, person, sizes = np.unique(persons, return_inverse=True, return_counts=True)
-    return len(sizes), SCALE // sizes[person]
+    _, person_of_row, rows_per_person = np.unique(persons, return_inverse=True, return_counts=True)
+    return len(rows_per_person), SCALE // rows_per_person[person_of_row]
 
 
 def with_noise(values: Iterable[int], deviation: float) -> list[int]:
-    """Each value plus its own noise. `deviation`: σ, above 0. σ² is rounded up to a whole number."""
+    """Return the values with independent discrete Gaussian noise added to each.
+
+    `deviation` is σ, which must be above 0. σ² is rounded up to a whole number.
+    """
     variance = math.ceil(deviation**2)
     return [int(value) + _gaussian(variance) for value in values]
 
@@ -39,6 +44,7 @@ def _gaussian(variance: int) -> int:
     scale = math.isqrt(variance) + 1
     while True:
         candidate = _laplace(scale)
+        # Accept with the probability exp(−(|x| − σ² / scale)² / 2σ²), written as a fraction of integers.
         if _exp_coin((abs(candidate) * scale - variance) ** 2, 2 * variance * scale**2):
             return candidate
 

@@ -23,7 +23,7 @@ _BLOCK = 1 << 13
 DEVICE_BLOCK = 1 << 20
 """The number of normal values that a GPU computes at a time. They take about 150 MB there."""
 
-_WORDS = 4
+_WORDS_PER_VALUE = 4
 
 _SINE = (
     7.697826768224191e-07,
@@ -51,7 +51,7 @@ class PrivateRng:
 
     def random(self, size: Shape = ()) -> NDArray[np.float64]:
         """Uniform in [0, 1), with 53 random bits."""
-        bits = np.frombuffer(self.bytes(8 * _count(size)), np.uint64) >> np.uint64(11)
+        bits = np.frombuffer(self.bytes(8 * _element_count(size)), np.uint64) >> np.uint64(11)
         values: NDArray[np.float64] = np.multiply(bits.view(np.int64), 2.0**-53)
         return values.reshape(size)
 
@@ -61,7 +61,7 @@ class PrivateRng:
 
     def normal(self, loc: float = 0.0, scale: float = 1.0, size: Shape = ()) -> NDArray[np.float64]:
         """Gaussian noise with the standard deviation `scale`. See `gaussian`."""
-        values = np.empty(_count(size))
+        values = np.empty(_element_count(size))
         start = 0
         for words in self.normal_words(len(values), _BLOCK):
             end = start + words.shape[1]
@@ -74,15 +74,15 @@ class PrivateRng:
     def normal_words(self, count: int, block: int) -> Iterator[NDArray[np.int64]]:
         """Yield the random words from which `gaussian` computes `count` values, for at most `block` values at a time.
 
-        No word is used twice.
+        Each array has shape (4, values). No word is used twice.
         """
         stream = _key_stream()
-        zeros = memoryview(bytes(_WORDS * 8 * min(count, block)))
+        zeros = memoryview(bytes(_WORDS_PER_VALUE * 8 * min(count, block)))
         for start in range(0, count, block):
-            length = _WORDS * min(block, count - start)
+            length = _WORDS_PER_VALUE * min(block, count - start)
             words = np.empty(length + 2, np.int64)  # OpenSSL may need the room of one more block of AES
             stream.update_into(zeros[: 8 * length], words.view(np.uint8).data)
-            yield words[:length].reshape(_WORDS, -1)
+            yield words[:length].reshape(_WORDS_PER_VALUE, -1)
 
     def laplace(self, loc: float = 0.0, scale: float = 1.0, size: Shape = ()) -> NDArray[np.float64]:
         """Return Laplace noise with the standard deviation `scale` · √2.
@@ -90,7 +90,7 @@ class PrivateRng:
         It is built from four normal draws, because a single floating-point draw can reveal what it was added to; see
         `gaussian`.
         """
-        a, b, c, d = self.normal(size=(4, _count(size)))
+        a, b, c, d = self.normal(size=(4, _element_count(size)))
         noise: NDArray[np.float64] = loc + scale * (a * b - c * d)
         return noise.reshape(size)
 
@@ -109,9 +109,9 @@ def gaussian(words: Any, xp: Any = np) -> Any:
     uniform *= 2.0**-53  # from -1/2 to below 1/2
     logarithms = xp.log(0.5 - uniform[:2])
     logarithms *= -1
-    pairs = _sine_of_half_turns(uniform[2:])
-    pairs *= xp.sqrt(logarithms)  # r / √2
-    return pairs[0] + pairs[1]
+    pair_sums = _sine_of_half_turns(uniform[2:])
+    pair_sums *= xp.sqrt(logarithms)  # r / √2
+    return pair_sums[0] + pair_sums[1]
 
 
 def _sine_of_half_turns(x: Any) -> Any:
@@ -130,8 +130,9 @@ def _sine_of_half_turns(x: Any) -> Any:
 
 
 def _key_stream() -> CipherContext:
+    """Return a cipher with a new random key, which encrypts zeros to random bytes."""
     return Cipher(algorithms.AES(os.urandom(32)), modes.CTR(bytes(16))).encryptor()
 
 
-def _count(size: Shape) -> int:
+def _element_count(size: Shape) -> int:
     return math.prod(size) if isinstance(size, Sequence) else int(size)

@@ -25,7 +25,7 @@ def statistics_cost(epsilon: float, delta: float) -> Divergences:
 
 
 def metrics_noise(epsilon: float, delta: float, versions: int) -> float:
-    """The noise multiplier of each histogram, if so many versions are evaluated."""
+    """Return the noise multiplier of each histogram with which the budget lasts for `versions` evaluations."""
     return Budget(epsilon, delta).gaussian_noise(versions)
 
 

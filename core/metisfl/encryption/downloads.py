@@ -25,13 +25,13 @@ def decrypting(target: Path, key: ModelKey | None, version: int | None) -> Itera
         return
     from metisfl.encryption.files import decrypt_file  # It imports NumPy, which would delay the start of each run.
 
-    arrived = target.with_name(f".{target.name}.{secrets.token_hex(4)}")
+    encrypted_file = target.with_name(f".{target.name}.{secrets.token_hex(4)}")
     try:
-        yield arrived
-        decrypt_file(arrived, target, key, version)
+        yield encrypted_file
+        decrypt_file(encrypted_file, target, key, version)
     except EncryptionError as error:
         # The temporary file's name means nothing to users.
         what = "the model" if version is None else f"version {version}"
         raise EncryptionError(f"cannot decrypt {what}: {error.__cause__}") from error
     finally:
-        arrived.unlink(missing_ok=True)
+        encrypted_file.unlink(missing_ok=True)

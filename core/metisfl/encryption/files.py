@@ -50,19 +50,21 @@ def decrypt_file(source: Path, target: Path, key: ModelKey, version: int | None 
         expected_layout = encrypted_layout(encrypted.scheme, encrypted.layout)
         if TENSOR not in tensors or Layout.of({TENSOR: tensors[TENSOR]}, frozen={TENSOR}) != expected_layout:
             raise EncryptionError(f"it is damaged: it should have {expected_layout.nbytes} encrypted bytes")
-        model = encrypted.layout.views(_decrypted(key, tensors.pop(TENSOR), encrypted, version))
+        decrypted_tensors = encrypted.layout.views(_decrypt_by_scheme(key, tensors.pop(TENSOR), encrypted, version))
     except (ValueError, TypeError) as error:
         raise EncryptionError(f"cannot decrypt {source}: {error}") from error
 
     del metadata[METADATA_KEY]
     # The controller has written the ties, so they must not replace a decrypted tensor.
-    tied = {name: model[same_as] for name, same_as in encrypted.ties.items() if name not in model}
-    tensors |= model | tied
+    tied_tensors = {
+        name: decrypted_tensors[same_as] for name, same_as in encrypted.ties.items() if name not in decrypted_tensors
+    }
+    tensors |= decrypted_tensors | tied_tensors
     with replacing(target) as output:
         output.writelines(piece.data for piece in content(tensors, metadata))
 
 
-def _decrypted(key: ModelKey, stored: Buffer, encrypted: EncryptedModel, version: int | None) -> Buffer:
+def _decrypt_by_scheme(key: ModelKey, stored: Buffer, encrypted: EncryptedModel, version: int | None) -> Buffer:
     if encrypted.scheme is Scheme.CKKS:
         return decrypt_model(key, stored, encrypted.layout, version)
     _, model = swarm.decrypt_version(key, stored, encrypted.layout, version)

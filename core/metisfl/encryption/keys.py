@@ -64,7 +64,7 @@ class ModelKey:
     @property
     def text(self) -> str:
         """The content of the key's file."""
-        word = base64.b32encode(self.secret + _check(self.secret)).decode()
+        word = base64.b32encode(self.secret + _check_bytes(self.secret)).decode()
         return f"# Model key {self.fingerprint}. Keep it secret, and keep a copy.\n{_PREFIX}{word}\n"
 
     @classmethod
@@ -76,10 +76,12 @@ class ModelKey:
         words = _words_in(text)
         if not words:
             raise ModelKeyError(f"it contains no model key, which begins with {_PREFIX}; `metisfl key new` makes one")
-        found = {_secret_in(word) for word in words}
-        if len(found) > 1:
-            raise ModelKeyError(f"it contains {len(found)} different model keys; keep only that of this federation")
-        return cls(found.pop())
+        distinct_secrets = {_secret_in(word) for word in words}
+        if len(distinct_secrets) > 1:
+            raise ModelKeyError(
+                f"it contains {len(distinct_secrets)} different model keys; keep only that of this federation"
+            )
+        return cls(distinct_secrets.pop())
 
     @classmethod
     def read(cls, path: Path) -> Self:
@@ -112,18 +114,23 @@ def contains_key(content: bytes) -> bool:
 
 
 def _words_in(text: str) -> set[str]:
+    """Return the characters that follow each key prefix in a text, ignoring case, white space and punctuation."""
     return set(_WORD.findall(re.sub("[^A-Z0-9]", "", text.upper())))
 
 
-def _check(secret: bytes) -> bytes:
+def _check_bytes(secret: bytes) -> bytes:
     return hashlib.sha256(secret).digest()[:_CHECK_BYTES]
 
 
 def _secret_in(word: str) -> bytes:
+    """Decode the Base32 characters of a key to its secret. Raises ModelKeyError if they are incomplete or wrong."""
     if len(word) < _CHARACTERS:
         raise ModelKeyError(f"the key has only {len(word)} of its {_CHARACTERS} characters; copy it again")
+
+    # 9 is the only digit that is neither part of Base32 nor read as a letter.
     if "9" not in word:
         content = base64.b32decode(word.translate(_LOOKALIKES))
-        if content[SECRET_BYTES:] == _check(content[:SECRET_BYTES]):
-            return content[:SECRET_BYTES]
+        secret = content[:SECRET_BYTES]
+        if content[SECRET_BYTES:] == _check_bytes(secret):
+            return secret
     raise ModelKeyError("the key has a wrong, missing or additional character; copy it again")

@@ -18,10 +18,12 @@ def rounded(mean: NDArray[np.float64], dtype: np.dtype[Any]) -> NDArray[Any]:
         return _to_odd(mean).astype(dtype)
     if is_float(dtype):
         return mean.astype(dtype)
+
     # 2**63 - 1 cannot be represented as float64, and 2**63 not as int64.
     limits = np.iinfo(dtype)
     too_large = mean >= float(limits.max)
-    nearest = np.where(too_large, 0, np.maximum(np.rint(mean), limits.min)).astype(dtype)
+    at_least_minimum = np.maximum(np.rint(mean), limits.min)
+    nearest = np.where(too_large, 0, at_least_minimum).astype(dtype)
     return np.where(too_large, limits.max, nearest)
 
 
@@ -32,6 +34,8 @@ def _to_odd(values: NDArray[np.float64]) -> NDArray[np.float32]:
     """
     single = values.astype(np.float32)
     inexact = single != values
-    too_far = np.abs(single) > np.abs(values)
-    bits: NDArray[np.uint32] = (single.view(np.uint32) - too_far) | inexact
+    rounded_away_from_zero = np.abs(single) > np.abs(values)
+
+    # Subtracting 1 from the bits moves a value one step towards zero. Setting the last bit then makes it odd.
+    bits: NDArray[np.uint32] = (single.view(np.uint32) - rounded_away_from_zero) | inexact
     return bits.view(np.float32)

@@ -48,39 +48,45 @@ class Label:
 
 def encrypt(key: ModelKey, label: Label, model: Buffer, layout: Layout) -> Buffer:
     """Encrypt a flat buffer with this layout. The result differs in each call. Raises EncryptionError."""
-    text = json.dumps(asdict(label)).encode().ljust(LABEL_BYTES)
-    if len(text) > LABEL_BYTES:
+    label_bytes = json.dumps(asdict(label)).encode().ljust(LABEL_BYTES)
+    if len(label_bytes) > LABEL_BYTES:
         raise EncryptionError(f"the ids of the federation and the task take more than {LABEL_BYTES} bytes")
+
     content = encrypted_layout(Scheme.SWARM, layout).allocate()
     content.data[:SALT_BYTES] = secrets.token_bytes(SALT_BYTES)
     cipher = _cipher(key, content)
-    associated = layout.digest.encode()
-    for nonce, clear, encrypted in _records(np.frombuffer(text, np.uint8), model[: layout.nbytes], content):
-        encrypted.data[:] = cipher.encrypt(nonce, clear.data, associated)
+    associated_data = layout.digest.encode()
+    for nonce, clear, encrypted in _records(np.frombuffer(label_bytes, np.uint8), model[: layout.nbytes], content):
+        encrypted.data[:] = cipher.encrypt(nonce, clear.data, associated_data)
     return content
 
 
 def decrypt(key: ModelKey, content: Buffer, layout: Layout) -> tuple[Label, Buffer]:
     """Decrypt an object to its label, and its model as a flat buffer. Raises EncryptionError."""
-    expected = encrypted_layout(Scheme.SWARM, layout).nbytes
-    if content.size != expected:
-        raise EncryptionError(f"it has {content.size} bytes instead of {expected}")
-    text = np.zeros(LABEL_BYTES, np.uint8)
+    expected_bytes = encrypted_layout(Scheme.SWARM, layout).nbytes
+    if content.size != expected_bytes:
+        raise EncryptionError(f"it has {content.size} bytes instead of {expected_bytes}")
+
+    label_bytes = np.zeros(LABEL_BYTES, np.uint8)
     model = layout.allocate()
     cipher = _cipher(key, content)
-    associated = layout.digest.encode()
-    for nonce, clear, encrypted in _records(text, model, content):
+    associated_data = layout.digest.encode()
+    for nonce, clear, encrypted in _records(label_bytes, model, content):
         try:
-            clear.data[:] = cipher.decrypt(nonce, encrypted.data, associated)
+            clear.data[:] = cipher.decrypt(nonce, encrypted.data, associated_data)
         except InvalidTag:
-            if clear is text:
+            if clear is label_bytes:
                 raise EncryptionError("it is damaged, or was encrypted with another key or for another model") from None
             raise EncryptionError(f"its block {int.from_bytes(nonce)} is damaged") from None
-    return Label(**json.loads(text.tobytes())), model
+    return Label(**json.loads(label_bytes.tobytes())), model
 
 
 def decrypt_version(key: ModelKey, content: Buffer, layout: Layout, version: int | None) -> tuple[Label, Buffer]:
-    """Like `decrypt`, but the content must be this version; with None, any version."""
+    """Decrypt a version to its label and its model.
+
+    Raises EncryptionError if the content is damaged, is an update, or has another number than `version`. With None, any
+    number is accepted.
+    """
     label, model = decrypt(key, content, layout)
     if label.is_update:
         raise EncryptionError("it is one learner's update, and not a version")
@@ -90,12 +96,13 @@ def decrypt_version(key: ModelKey, content: Buffer, layout: Layout, version: int
 
 
 def _cipher(key: ModelKey, content: Buffer) -> AESGCM:
+    """Return the cipher of an encrypted object, whose key depends on the salt at the start of `content`."""
     return AESGCM(key.derive("swarm", salt=content[:SALT_BYTES].tobytes()))
 
 
 def _records(label: Buffer, model: Buffer, content: Buffer) -> Iterator[tuple[bytes, Buffer, Buffer]]:
     """The nonce of each record, with views of its clear and its encrypted bytes."""
-    parts = [label, *(model[at : at + RECORD_BYTES] for at in range(0, model.size, RECORD_BYTES))]
+    parts = [label, *(model[offset : offset + RECORD_BYTES] for offset in range(0, model.size, RECORD_BYTES))]
     start = SALT_BYTES
     for number, part in enumerate(parts):
         stop = start + part.size + TAG_BYTES

@@ -28,8 +28,13 @@ def first_overflow(values: NDArray[Any]) -> int | None:
 
 
 def split(values: NDArray[Any], weight: float, into: NDArray[np.uint32]) -> None:
-    """Write PIECES words for each of the one-dimensional `values`, which must not overflow. `weight`: up to 1."""
+    """Write each of `values`, multiplied by `weight`, to `into` as PIECES words in fixed point.
+
+    `values` is one-dimensional and must not overflow (see `first_overflow`). `weight` is at most 1.
+    """
     words = into.view(np.int32).reshape(-1, PIECES)
+
+    # Each word takes the whole part of what remains, most significant first. The last one is rounded.
     rest = values.astype(np.float64) * (weight / _FIRST)
     for index in range(PIECES - 1):
         words[:, index] = np.trunc(rest)
@@ -45,6 +50,8 @@ def mean_of(total: NDArray[np.uint32], weights: float, contributors: int) -> NDA
     words = total.view(np.int32).reshape(-1, PIECES).astype(np.float64)
     if np.abs(words).max(initial=0) > contributors * _BASE:
         raise SecureAggregationError("the sum of the updates is out of range: a mask was left over")
+
+    # Add up the words, least significant first, in units of the first word.
     value = np.zeros(len(words))
     for index in reversed(range(PIECES)):
         value = value / _BASE + words[:, index]

@@ -60,8 +60,8 @@ class Graph:
         """The positions with which this learner shares masks, in ascending order."""
         if self.complete:
             return [other for other in range(self.size) if other != position]
-        reach = range(1, self.degree // 2 + 1)
-        return sorted({(position + side * step) % self.size for step in reach for side in (1, -1)})
+        distances = range(1, self.degree // 2 + 1)
+        return sorted({(position + sign * distance) % self.size for distance in distances for sign in (1, -1)})
 
     def holders(self, position: int) -> list[int]:
         """Who holds shares of this learner's secrets: its neighbours and itself."""
@@ -72,9 +72,9 @@ class Graph:
         unreached = set(members)
         to_visit = [unreached.pop()] if unreached else []
         while to_visit:
-            found = unreached.intersection(self.neighbours(to_visit.pop()))
-            unreached -= found
-            to_visit += found
+            newly_reached = unreached.intersection(self.neighbours(to_visit.pop()))
+            unreached -= newly_reached
+            to_visit += newly_reached
         return not unreached
 
     def can_unmask(self, contributors: Collection[int], shared: Collection[int]) -> bool:
@@ -112,18 +112,23 @@ def sparse_parameters(size: int) -> tuple[int, int]:
 
         # Take the smallest threshold that withstands collusion. If losses defeat it, they defeat any larger one.
         for threshold in range(degree // 2 + 1, degree + 1):
-            if _negligible(size, colluding, degree, threshold, COLLUSION_BITS):
-                if _negligible(size, lost, degree, degree - threshold + 1, LOSS_BITS):
+            if _negligible(size, colluding, degree, at_least=threshold, bits=COLLUSION_BITS):
+                if _negligible(size, lost, degree, at_least=degree - threshold + 1, bits=LOSS_BITS):
                     return degree, threshold
                 break
     return size - 1, size // 2 + 1
 
 
 def _negligible(size: int, marked: int, degree: int, at_least: int, bits: int) -> bool:
-    """Whether size · P[at least so many of a learner's neighbours are marked] ≤ 2^−bits, in exact integers."""
+    """Return whether it is negligibly unlikely that any learner has `at_least` or more marked neighbours.
+
+    Each of the `size` learners has `degree` random neighbours, and `marked` learners are marked. The test is size · P ≤
+    2^−bits, in exact integers, where P is the probability for one learner.
+    """
     population = size - 1
-    tail = sum(
-        comb(marked, found) * comb(population - marked, degree - found)
-        for found in range(at_least, min(marked, degree) + 1)
+    bad_draws = sum(
+        comb(marked, marked_neighbours) * comb(population - marked, degree - marked_neighbours)
+        for marked_neighbours in range(at_least, min(marked, degree) + 1)
     )
-    return size * tail << bits <= comb(population, degree)
+    all_draws = comb(population, degree)
+    return (size * bad_draws) << bits <= all_draws

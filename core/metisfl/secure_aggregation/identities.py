@@ -69,7 +69,7 @@ class Identities:
         """Mark the announced keys as those of a learner that attests, and sign them."""
         identity = self.own.public_key().public_bytes_raw()
         attesting = keys.attesting()
-        return replace(attesting, identity=identity, signature=self.own.sign(_keys(attesting)))
+        return replace(attesting, identity=identity, signature=self.own.sign(_keys_text(attesting)))
 
     def check(self, roster: Roster) -> None:
         """Check a roster against the known identity keys.
@@ -84,8 +84,9 @@ class Identities:
                     f"a learner takes part whose identity key is not known here (position {position}): all learners "
                     "need the same list of identity keys"
                 )
-            if not _is_signed(member.identity, member.signature, _keys(member)):
+            if not _is_signed(member.identity, member.signature, _keys_text(member)):
                 raise SecureAggregationError(f"the keys of position {position} are not signed by their learner")
+
         if len(set(identities)) < len(identities):
             raise SecureAggregationError("a learner takes part twice")
         if not roster.graph.complete:
@@ -98,11 +99,11 @@ class Identities:
 
     def attest(self, roster: Roster, told: Told) -> bytes:
         """Sign the session and what this learner was told, from which its masked values result."""
-        return self.own.sign(_attested(roster, told))
+        return self.own.sign(_attestation_text(roster, told))
 
     def confirm(self, roster: Roster, contributors: Collection[int], told: Told) -> bytes:
         """Sign the session, the contributors, and what this learner was told."""
-        return self.own.sign(_statement(roster, contributors, told))
+        return self.own.sign(_confirmation_text(roster, contributors, told))
 
     def check_confirmations(
         self, roster: Roster, contributors: Collection[int], told: Told, confirmations: Mapping[int, bytes]
@@ -112,49 +113,52 @@ class Identities:
         Raises SecureAggregationError if too few contributors have signed the same statement, or if a contributor has
         neither confirmed nor attested what this learner was told.
         """
-        statement = _statement(roster, contributors, told)
-        confirming = [
+        statement = _confirmation_text(roster, contributors, told)
+        confirmers = [
             position
             for position, signature in confirmations.items()
             if position in contributors and _is_signed(roster.members[position].identity, signature, statement)
         ]
-        if len(confirming) < self.min_contributors:
+        if len(confirmers) < self.min_contributors:
             raise SecureAggregationError(
-                f"{len(confirming)} learners have confirmed what this one was told, {self.min_contributors} are "
+                f"{len(confirmers)} learners have confirmed what this one was told, {self.min_contributors} are "
                 "needed: the controller has told learners different contributors, models or settings"
             )
 
         # Each other contributor that attests must have signed what this learner was told.
-        attested = _attested(roster, told)
-        for position in sorted(set(contributors).difference(confirming)):
+        attestation_text = _attestation_text(roster, told)
+        for position in sorted(set(contributors).difference(confirmers)):
             member = roster.members[position]
-            if member.attests and not _is_signed(member.identity, confirmations.get(position, b""), attested):
+            if member.attests and not _is_signed(member.identity, confirmations.get(position, b""), attestation_text):
                 raise SecureAggregationError(
                     f"the contributor at position {position} has not signed what this learner was told: the controller "
                     "has told learners different contributors, models or settings, or has not passed on its signature"
                 )
 
 
-def _keys(member: Announcement) -> bytes:
+def _keys_text(member: Announcement) -> bytes:
+    """Return the bytes that a learner signs to announce its keys."""
     return b"metisfl/keys" + member.encryption_key + member.mask_key + member.seed_digest
 
 
-def _statement(roster: Roster, contributors: Collection[int], told: Told) -> bytes:
+def _confirmation_text(roster: Roster, contributors: Collection[int], told: Told) -> bytes:
     """The text that a confirmation signs. If a contributor is of an earlier release, it leaves out `told.terms`, as
     that release does."""
     all_attest = all(roster.members[position].attests for position in contributors)
-    compared = told if all_attest else [told.task]
-    return json.dumps(["metisfl/contributors", *_session(roster), sorted(contributors), *compared]).encode()
+    compared_fields = told if all_attest else [told.task]
+    fields = ["metisfl/contributors", *_session_fields(roster), sorted(contributors), *compared_fields]
+    return json.dumps(fields).encode()
 
 
-def _attested(roster: Roster, told: Told) -> bytes:
-    return json.dumps(["metisfl/attestation", *_session(roster), *told]).encode()
+def _attestation_text(roster: Roster, told: Told) -> bytes:
+    """Return the bytes that an attestation signs: the session, and what the learner was told."""
+    return json.dumps(["metisfl/attestation", *_session_fields(roster), *told]).encode()
 
 
-def _session(roster: Roster) -> list[object]:
+def _session_fields(roster: Roster) -> list[object]:
     """What identifies a session in signed texts. The learners' keys are new in every session, so a signature cannot be
     used in another one."""
-    members = [(_keys(member) + member.identity).hex() for member in roster.members]
+    members = [(_keys_text(member) + member.identity).hex() for member in roster.members]
     return [roster.session, roster.min_contributors, members]
 
 

@@ -43,10 +43,11 @@ class LearnerSession:
         self.announcement = announcement if identities is None else identities.sign_keys(announcement)
         self._roster: Roster | None = None
         self._position = -1
-        self._agreed: dict[int, bytes] | None = None
+        self._common_secrets: dict[int, bytes] | None = None
         """From `share` until `accept`: for each neighbour, the secret that protects the shares in both directions."""
         self._masks: list[Mask] | None = None
-        self._held: dict[int, tuple[bytes, bytes]] = {}
+        """None until `accept` has derived the masks, and empty once `mask` has used them."""
+        self._shares: dict[int, tuple[bytes, bytes]] = {}
         """This learner's shares of its own and its neighbours' secrets, by position: (of the seed, of the mask key)."""
         self._told = _NOTHING
         """What this learner was told for the values that it has masked."""
@@ -73,11 +74,13 @@ class LearnerSession:
         pairs = {holder: (_to_bytes(seed_shares[holder]), _to_bytes(key_shares[holder])) for holder in holders}
 
         # Keep this learner's own pair of shares, and encrypt each other pair for its holder.
-        self._held[position] = pairs.pop(position)
-        self._agreed = {peer: keys.agree(self._encryption_key, roster.members[peer].encryption_key) for peer in pairs}
+        self._shares[position] = pairs.pop(position)
+        self._common_secrets = {
+            peer: keys.agree(self._encryption_key, roster.members[peer].encryption_key) for peer in pairs
+        }
         self._encryption_key = None
         return {
-            holder: keys.encrypt(b"".join(pair), self._agreed[holder], roster.session, position, holder)
+            holder: keys.encrypt(b"".join(pair), self._common_secrets[holder], roster.session, position, holder)
             for holder, pair in pairs.items()
         }
 
@@ -86,7 +89,7 @@ class LearnerSession:
 
         A neighbour without a message has left the session.
         """
-        if self._roster is None or self._agreed is None or self._mask_key is None or self._masks is not None:
+        if self._roster is None or self._common_secrets is None or self._mask_key is None or self._masks is not None:
             raise SecureAggregationError("shares are accepted once, after this learner has shared its own")
         roster = self._roster
         position = self._position
@@ -99,20 +102,20 @@ class LearnerSession:
             )
 
         # Each message has a share of the sender's seed, followed by a share of its mask key.
-        held = {}
+        received_shares = {}
         masks = [Mask(keys.own_mask_key(self._seed, roster.session, position))]
         for peer, message in sorted(messages.items()):
-            content = keys.decrypt(message, self._agreed[peer], roster.session, peer, position)
+            content = keys.decrypt(message, self._common_secrets[peer], roster.session, peer, position)
             if len(content) != 2 * shamir.SHARE_BYTES:
                 raise SecureAggregationError(f"the shares from position {peer} have {len(content)} bytes")
-            held[peer] = content[: shamir.SHARE_BYTES], content[shamir.SHARE_BYTES :]
+            received_shares[peer] = content[: shamir.SHARE_BYTES], content[shamir.SHARE_BYTES :]
             key = keys.pair_mask_key(self._mask_key, roster.members[peer].mask_key, roster.session, position, peer)
             masks.append(Mask(key, negative=peer < position))
 
         # Keep the shares and the masks, and forget the secrets.
-        self._held.update(held)
+        self._shares.update(received_shares)
         self._masks = masks
-        self._agreed = self._mask_key = None
+        self._common_secrets = self._mask_key = None
         self._seed = b""
 
     def mask(self, values: NDArray[np.uint32], threads: int = 1, told: Told = _NOTHING, packed: bool = False) -> None:
@@ -129,10 +132,10 @@ class LearnerSession:
         masks = self._masks
         self._masks = []
         self._told = told
-        end = len(values) - CHECK_WORDS if packed else len(values)
-        apply_masks(values[:end], masks, threads=threads)
+        check_start = len(values) - CHECK_WORDS if packed else len(values)
+        apply_masks(values[:check_start], masks, threads=threads)
         if packed:
-            mask_check_values(values[end:], masks, end)
+            mask_check_values(values[check_start:], masks, check_start)
 
     def attest(self) -> bytes:
         """Sign what this learner was told, to be sent with the masked values. Empty without identity keys."""
@@ -144,11 +147,11 @@ class LearnerSession:
 
     def confirm(self, contributors: Collection[int]) -> bytes:
         """Sign who has contributed, and what this learner was told."""
-        roster, named = self._check(contributors)
+        roster, contributor_set = self._check_contributors(contributors)
         if self._identities is None:
             raise SecureAggregationError("this learner has no identity key")
-        self._contributors = named
-        return self._identities.confirm(roster, named, self._told)
+        self._contributors = contributor_set
+        return self._identities.confirm(roster, contributor_set, self._told)
 
     def answer(
         self, contributors: Collection[int], confirmations: Mapping[int, bytes] = MappingProxyType({})
@@ -161,19 +164,19 @@ class LearnerSession:
         For one set of contributors only, as two sums would differ by single updates. With identity keys,
         `confirmations` are what `confirm` or else `attest` has returned to the contributors, by position.
         """
-        roster, contributor_set = self._check(contributors)
+        roster, contributor_set = self._check_contributors(contributors)
         if self._identities is not None:
             self._identities.check_confirmations(roster, contributor_set, self._told, confirmations)
         self._contributors = contributor_set
 
         # The other share of each pair is dropped, because both secrets together would reveal their owner's update.
-        kept = {}
-        for owner, (seed_share, key_share) in self._held.items():
-            kept[owner] = (seed_share, b"") if owner in contributor_set else (b"", key_share)
-        self._held = kept
-        return {owner: seed_share or key_share for owner, (seed_share, key_share) in self._held.items()}
+        remaining_shares = {}
+        for owner, (seed_share, key_share) in self._shares.items():
+            remaining_shares[owner] = (seed_share, b"") if owner in contributor_set else (b"", key_share)
+        self._shares = remaining_shares
+        return {owner: seed_share or key_share for owner, (seed_share, key_share) in self._shares.items()}
 
-    def _check(self, contributors: Collection[int]) -> tuple[Roster, frozenset[int]]:
+    def _check_contributors(self, contributors: Collection[int]) -> tuple[Roster, frozenset[int]]:
         """Return the roster and the set of contributors. Raises SecureAggregationError if this learner must not help to
         open the sum of their updates."""
         contributor_set = frozenset(contributors)
@@ -184,7 +187,8 @@ class LearnerSession:
         self._roster.check_contributors(contributor_set)
         if self._position not in contributor_set:
             raise SecureAggregationError("this learner is not among the contributors")
-        if contributor_set.intersection(self._roster.graph.neighbours(self._position)) - set(self._held):
+        contributing_neighbours = contributor_set.intersection(self._roster.graph.neighbours(self._position))
+        if contributing_neighbours - set(self._shares):
             raise SecureAggregationError("a contributor has not shared its secrets")
         return self._roster, contributor_set
 

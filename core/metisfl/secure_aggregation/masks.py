@@ -50,23 +50,29 @@ def apply_masks(values: NDArray[np.uint32], masks: Sequence[Mask], *, start: int
     """
     if start % PER_BLOCK:
         raise ValueError(f"masks can start at a multiple of {PER_BLOCK} only, not at {start}")
+
+    # Each thread takes one part of the vector, which begins at a block of AES.
     per_thread = ceil_div(len(values), max(1, threads))
-    share = ceil_div(per_thread, PER_BLOCK) * PER_BLOCK
-    if threads <= 1 or share < PIECE:
+    part_length = ceil_div(per_thread, PER_BLOCK) * PER_BLOCK
+    if threads <= 1 or part_length < PIECE:
         _apply(values, masks, start)
         return
+
+    def mask_part(offset: int) -> None:
+        _apply(values[offset : offset + part_length], masks, start + offset)
+
     with ThreadPoolExecutor(threads, "masks") as pool:
-        parts = range(0, len(values), share)
-        list(pool.map(lambda at: _apply(values[at : at + share], masks, start + at), parts))
+        list(pool.map(mask_part, range(0, len(values), part_length)))
 
 
 def mask_check_values(words: NDArray[np.uint32], masks: Sequence[Mask], start: int) -> None:
     """Apply the masks, in place and modulo 2⁶⁴, to the check values of a vector, which begin at its index `start`."""
     values = words.view(np.uint64)
     for mask in masks:
-        numbers = np.zeros_like(words)
-        apply_masks(numbers, [Mask(mask.key)], start=start)
-        mask.operation(values, numbers.view(np.uint64), out=values)
+        # Masking zeros gives the mask's own words, which can then be applied as 64-bit numbers.
+        mask_words = np.zeros_like(words)
+        apply_masks(mask_words, [Mask(mask.key)], start=start)
+        mask.operation(values, mask_words.view(np.uint64), out=values)
 
 
 def _apply(values: NDArray[np.uint32], masks: Sequence[Mask], start: int) -> None:

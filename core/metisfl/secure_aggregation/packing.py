@@ -96,11 +96,14 @@ class Packing:
 
         It is padded so that its check values start at a block of the masks.
         """
-        return ceil_div(self._end, PER_BLOCK) * PER_BLOCK + CHECK_WORDS
+        return ceil_div(self._packed_end, PER_BLOCK) * PER_BLOCK + CHECK_WORDS
 
     def pack(self, vector: NDArray[np.uint32]) -> NDArray[np.uint32]:
-        """Pack in place, and return the packed part. `vector`: the plain words, followed by SPARE_WORDS others. Values
-        with a shift above 0 must be below 2³⁰ in magnitude."""
+        """Pack `vector` in place, and return its packed part.
+
+        `vector` has the plain words, followed by SPARE_WORDS others. Values with a shift above 0 must be below 2³⁰ in
+        magnitude.
+        """
         random_stream = Cipher(algorithms.AES128(secrets.token_bytes(16)), modes.CTR(bytes(16))).encryptor()
         check = _Check(self.session, self._blocks)
         for index, (plain, packed, shift) in enumerate(self._blocks):
@@ -118,15 +121,19 @@ class Packing:
             words[: len(words) - half] += words[half:] << 16
             vector[packed] = words[:half]
 
-        vector[self._end : self.words] = 0
+        vector[self._packed_end : self.words] = 0
         vector[self.words - CHECK_WORDS : self.words] = check.words
         return vector[: self.words]
 
     def unpack(self, vector: NDArray[np.uint32], done: Callable[[NDArray[np.uint32]], None] = lambda _: None) -> None:
-        """Turn the unmasked sum at the start of `vector` into that of the plain words, in place. `done`: gets each part
-        that is finished. Raises WrappedSumError, after which `vector` has no meaning."""
+        """Unpack the unmasked sum at the start of `vector` to the sum of the plain words, in place.
+
+        `done` is called with each part that is finished. Raises WrappedSumError, after which `vector` has no meaning.
+        """
         expected = vector[self.words - CHECK_WORDS : self.words].copy()
         check = _Check(self.session, self._blocks)
+
+        # The last block comes first, so that a block never overwrites packed words that are still to be read.
         for index, (plain, packed, shift) in reversed(list(enumerate(self._blocks))):
             words = vector[packed].view(np.int32).copy()
             values = vector[plain].view(np.int32)
@@ -144,7 +151,8 @@ class Packing:
             raise WrappedSumError("the sum of the updates does not match its check values")
 
     @property
-    def _end(self) -> int:
+    def _packed_end(self) -> int:
+        """The number of packed words, without padding and check values."""
         return self._blocks[-1].packed.stop if self._blocks else 0
 
     @cached_property
@@ -152,22 +160,24 @@ class Packing:
         """The blocks in their order, each with its place in the plain and in the packed vector, and its shift."""
         blocks = []
         packed_start = 0
-        for first, end, shift in self._ranges():
-            for start in range(first, end, _BLOCK):
-                count = min(_BLOCK, end - start)
-                words = count if shift == WIDE else ceil_div(count, 2)
-                blocks.append(_Block(slice(start, start + count), slice(packed_start, packed_start + words), shift))
-                packed_start += words
+        for range_start, range_end, shift in self._ranges():
+            for start in range(range_start, range_end, _BLOCK):
+                value_count = min(_BLOCK, range_end - start)
+                word_count = value_count if shift == WIDE else ceil_div(value_count, 2)
+                plain = slice(start, start + value_count)
+                packed = slice(packed_start, packed_start + word_count)
+                blocks.append(_Block(plain, packed, shift))
+                packed_start += word_count
         return blocks
 
     def _ranges(self) -> Iterator[tuple[int, int, int]]:
         """The start, the end and the shift of each trained tensor, and of the words between these."""
-        at = 0
+        previous_end = 0
         for tensor, shift in zip(self.tensors, self.shifts, strict=True):
-            yield at, tensor.start, WIDE
+            yield previous_end, tensor.start, WIDE
             yield tensor.start, tensor.stop, shift
-            at = tensor.stop
-        yield at, self.plain_words, WIDE
+            previous_end = tensor.stop
+        yield previous_end, self.plain_words, WIDE
 
 
 class _Check:
@@ -179,13 +189,14 @@ class _Check:
         longest = max((block.plain.stop - block.plain.start for block in blocks), default=0)
         stream = hashlib.shake_128(f"metisfl/check/{session}".encode()).digest(8 * _CHECKS * (longest + len(blocks)))
         factors = np.frombuffer(stream, "<u8").reshape(_CHECKS, -1) | np.uint64(1)
-        self._of_places = factors[:, :longest]
-        self._of_blocks = factors[:, longest:]
+        self._place_factors = factors[:, :longest]
+        self._block_factors = factors[:, longest:]
         self._totals = np.zeros(_CHECKS, np.uint64)
 
     def add(self, block: int, values: NDArray[np.int32]) -> None:
-        sums = np.einsum("ij,j", self._of_places[:, : len(values)], values.astype(np.int64).view(np.uint64))
-        self._totals += sums * self._of_blocks[:, block]
+        """Add the values of the block with the index `block` to both check values, modulo 2⁶⁴."""
+        sums = np.einsum("ij,j", self._place_factors[:, : len(values)], values.astype(np.int64).view(np.uint64))
+        self._totals += sums * self._block_factors[:, block]
 
     @property
     def words(self) -> NDArray[np.uint32]:
@@ -225,18 +236,20 @@ class Magnitude(NamedTuple):
 
     @classmethod
     def of(cls, values: NDArray[np.int32]) -> Magnitude:
+        """Measure the values. For a large array, `lengths` is estimated from a sample."""
         floats = values.astype(np.float32)
         stride = _STRIDE if len(values) > _STRIDE**2 else 1
-        _, digits = np.frexp(floats[::stride])
+        _, bit_lengths = np.frexp(floats[::stride])
         return cls(
             elements=len(values),
             largest=int(np.abs(floats).max(initial=0)),
             squares=float(np.einsum("i,i", floats, floats)),
-            lengths=stride * np.bincount(digits, minlength=33),
+            lengths=stride * np.bincount(bit_lengths, minlength=33),
         )
 
     @classmethod
     def together(cls, parts: Sequence[Magnitude]) -> Magnitude:
+        """Combine the magnitudes of several arrays into that of all their values."""
         return cls(
             elements=sum(part.elements for part in parts),
             largest=max((part.largest for part in parts), default=0),
@@ -247,10 +260,10 @@ class Magnitude(NamedTuple):
     @property
     def median(self) -> float:
         """The median of the magnitudes other than 0, rounded down to a power of two. Zeros stay exact in 16 bits."""
-        counts = np.cumsum(self.lengths[1:])
-        if not counts[-1]:
+        cumulative_counts = np.cumsum(self.lengths[1:])
+        if not cumulative_counts[-1]:
             return math.inf
-        return 2.0 ** int(np.searchsorted(counts, counts[-1] / 2))
+        return 2.0 ** int(np.searchsorted(cumulative_counts, cumulative_counts[-1] / 2))
 
 
 def shifts_after(tensors: Sequence[Magnitude], contributors: int, room: float = ROOM, *, exact: bool = False) -> Shifts:
@@ -275,10 +288,13 @@ def shifts_after(tensors: Sequence[Magnitude], contributors: int, room: float = 
 
         # The variance of one rounding is a sixth of the squared step, on average.
         error = 2**shift * math.sqrt(contributors / 6)
+        is_error_small = error <= MAX_ERROR * rms
+
         # Also compare with the median, because a few large values can decide the root mean square. After a packed sum,
         # values that rounding has lost appear as one step, so the median must be at least two steps.
-        is_precise = not exact and error <= MAX_ERROR * rms and max(error, 2 * 2**shift) <= expected.median
-        return shift if shift == 0 or is_precise else WIDE
+        smallest_median = max(error, 2 * 2**shift)
+        may_round = not exact and is_error_small and smallest_median <= expected.median
+        return shift if shift == 0 or may_round else WIDE
 
     shifts = tuple(map(shift_of, tensors))
     if all(shift == WIDE for shift in shifts):

@@ -59,7 +59,7 @@ class Quantisation:
         scale = float_dtype.type(weight * self.levels / self.clipping_range)
         limit = float_dtype.type(self.clipping_range)
         scratch = np.empty(BLOCK, float_dtype)
-        clipped = 0
+        clipped_count = 0
         for start in range(0, len(values), BLOCK):
             block = values[start : start + BLOCK].astype(float_dtype, copy=False)
             scaled = scratch[: len(block)]
@@ -71,12 +71,12 @@ class Quantisation:
             if factor != 1:
                 block = np.multiply(block, float_dtype.type(factor), out=scaled)
             if lowest < -limit or highest > limit:
-                clipped += int(np.count_nonzero(np.abs(block) > limit))
+                clipped_count += int(np.count_nonzero(np.abs(block) > limit))
                 block = np.clip(block, -limit, limit)
             np.multiply(block, scale, out=scaled)
             np.rint(scaled, out=scaled)
             into[start : start + BLOCK].view(np.int32)[...] = scaled
-        return clipped
+        return clipped_count
 
     def restore(self, total: NDArray[np.uint32], weights: float, contributors: int) -> NDArray[np.float64]:
         """Convert the sum of `contributors` quantised vectors, modulo 2³², to their weighted mean.
@@ -86,7 +86,7 @@ class Quantisation:
         Raises SecureAggregationError for a sum that they cannot have.
         """
         signed = total.view(np.int32)
-        if signed.size and max(int(signed.max()), -int(signed.min())) > self.largest_sum(weights, contributors):
+        if signed.size and _largest_magnitude(signed) > self.largest_sum(weights, contributors):
             raise SecureAggregationError(
                 "the sum of the updates is out of range: a mask was left over, or a learner did not keep to the "
                 "clipping range"
@@ -98,3 +98,8 @@ class Quantisation:
         values.
         """
         return int(weights * self.levels * (1 + 2**-22)) + contributors * self.rounding
+
+
+def _largest_magnitude(values: NDArray[np.int32]) -> int:
+    """Return the largest absolute value in an array that is not empty. `np.abs` would overflow at −2³¹."""
+    return max(int(values.max()), -int(values.min()))

@@ -39,7 +39,7 @@ class Announcement:
     """The identity key's signature of the two keys and the digest."""
 
     def __post_init__(self) -> None:
-        if any(len(each) != KEY_BYTES for each in (self.encryption_key, self.mask_key, self.seed_digest)):
+        if any(len(value) != KEY_BYTES for value in (self.encryption_key, self.mask_key, self.seed_digest)):
             raise SecureAggregationError(f"keys and digests have {KEY_BYTES} bytes")
 
     @property
@@ -49,7 +49,8 @@ class Announcement:
 
     def attesting(self) -> Announcement:
         """Return a copy of the announcement with the bit set that marks a learner that attests."""
-        return replace(self, encryption_key=self.encryption_key[:-1] + bytes([self.encryption_key[-1] | _ATTESTS]))
+        last_byte = self.encryption_key[-1] | _ATTESTS
+        return replace(self, encryption_key=self.encryption_key[:-1] + bytes([last_byte]))
 
 
 @dataclass(frozen=True)

@@ -34,6 +34,8 @@ class Unmasking:
             raise SecureAggregationError("a contributor has not shared its secrets")
         if not roster.graph.can_unmask(self.contributors, shared):
             raise SecureAggregationError("too few contributors hold shares of each learner's secrets")
+
+        # These learners sent no update, but their contributing neighbours have left masks for them in the sum.
         self._lost = frozenset(
             position
             for position in shared
@@ -50,6 +52,8 @@ class Unmasking:
             raise SecureAggregationError(f"position {position} was not asked")
         if any(len(share) != shamir.SHARE_BYTES for share in answer.values()):
             raise SecureAggregationError(f"position {position} has answered with something else than shares")
+
+        # Only take shares of secrets that are needed, and that this learner can hold.
         for owner in set(answer).intersection(self._shares, self.roster.graph.holders(position)):
             self._shares[owner][position] = int.from_bytes(answer[owner])
 
@@ -69,18 +73,18 @@ class Unmasking:
         members = self.roster.members
         masks = []
         for position in sorted(self.contributors):
-            seed = self._open(position, keys.digest, members[position].seed_digest)
+            seed = self._restore_secret(position, keys.digest, members[position].seed_digest)
             masks.append(Mask(keys.own_mask_key(seed, session, position), negative=True))
 
         for position in sorted(self._lost):
-            secret = self._open(position, keys.public_key, members[position].mask_key)
+            secret = self._restore_secret(position, keys.public_key, members[position].mask_key)
             lost_mask_key = X25519PrivateKey.from_private_bytes(secret)
             for peer in self.contributors.intersection(self.roster.graph.neighbours(position)):
                 key = keys.pair_mask_key(lost_mask_key, members[peer].mask_key, session, position, peer)
                 masks.append(Mask(key, negative=peer < position))
         return masks
 
-    def _open(self, owner: int, publish: Callable[[bytes], bytes], published: bytes) -> bytes:
+    def _restore_secret(self, owner: int, publish: Callable[[bytes], bytes], published: bytes) -> bytes:
         """Restore a secret of `owner` from its shares, and verify it: `publish(secret)` must equal `published`.
 
         One wrong share is tolerated if there is another to take its place. Its holder is added to `wrong`.
@@ -95,10 +99,10 @@ class Unmasking:
 
         # First suspect nobody, and then leave out each holder in turn.
         for suspect in (None, *shares):
-            chosen = [holder for holder in shares if holder != suspect][:threshold]
-            if len(chosen) < threshold:
+            chosen_holders = [holder for holder in shares if holder != suspect][:threshold]
+            if len(chosen_holders) < threshold:
                 break
-            secret = shamir.combine({holder: shares[holder] for holder in chosen})
+            secret = shamir.combine({holder: shares[holder] for holder in chosen_holders})
             if secret is not None and publish(secret) == published:
                 if suspect is not None:
                     self.wrong.add(suspect)

@@ -80,13 +80,13 @@ def test_an_answer_has_one_share_of_each_learner_and_the_other_is_gone(play: Pla
     """Both shares of one learner would open its masks altogether."""
     play.exchange(EVERYONE)
     play.upload(EVERYONE - {4})
-    held = dict(play.sessions[0]._held)
+    held = dict(play.sessions[0]._shares)
     answer = play.sessions[0].answer(EVERYONE - {4})
     for owner, (of_seed, of_key) in held.items():
         assert answer[owner] == (of_key if owner == 4 else of_seed)
         given, kept_back = answer[owner], of_seed if owner == 4 else of_key
-        assert given in play.sessions[0]._held[owner]
-        assert kept_back not in play.sessions[0]._held[owner]
+        assert given in play.sessions[0]._shares[owner]
+        assert kept_back not in play.sessions[0]._shares[owner]
 
 
 def test_a_restarted_learner_has_no_secrets_to_give(play: Play) -> None:

@@ -44,20 +44,25 @@ class Cipher:
     raise OSError."""
 
     def __init__(self, key: ModelKey) -> None:
+        """Set up SEAL with the secret key that is derived from the model key."""
         parameters = sealapi.EncryptionParameters(sealapi.SCHEME_TYPE.CKKS)
         parameters.set_poly_modulus_degree(DEGREE)
         parameters.set_coeff_modulus([sealapi.Modulus(MODULUS)])
         self._context = sealapi.SEALContext(parameters, False, sealapi.SEC_LEVEL_TYPE.TC128)
         self._encoder = sealapi.CKKSEncoder(self._context)
+
         secret = sealapi.SecretKey()
         with _scratch_file() as file:
             # A secret key is serialised as the plaintext of its polynomial.
-            self._encoded(_slots_of(secret_polynomial(key)), scale=1.0).save(str(file))
+            self._plaintext_of(_slots_of(secret_polynomial(key)), scale=1.0).save(str(file))
             secret.load(self._context, str(file))
             self._encryptor = sealapi.Encryptor(self._context, secret)
             self._decryptor = sealapi.Decryptor(self._context, secret)
-            signature, content = self._encrypted(np.zeros(DEGREE), file)
-        self._preamble = _HEADER.pack(signature, _UNCOMPRESSED, _HEADER.size + len(content)) + content[:-RECORD_BYTES]
+            signature, content = self._encrypt_record(np.zeros(DEGREE), file)
+
+        # Records only hold residues. The rest of the serialisation is taken from the ciphertext of zeros.
+        header = _HEADER.pack(signature, _UNCOMPRESSED, _HEADER.size + len(content))
+        self._preamble = header + content[:-RECORD_BYTES]
         """What precedes the residues in the serialisation of every ciphertext."""
 
     def encrypt(self, digits: NDArray[np.float64], into: Words) -> None:
@@ -65,7 +70,7 @@ class Cipher:
         of MAX_SUMMANDS of them stays below half the modulus."""
         with _scratch_file() as file:
             for values, record in zip(digits.reshape(-1, DEGREE), into.reshape(-1, RECORD_WORDS), strict=True):
-                _, content = self._encrypted(values, file)
+                _, content = self._encrypt_record(values, file)
                 record[:] = np.frombuffer(content, "<u8", offset=len(content) - RECORD_BYTES)
 
     def decrypt(self, words: Words) -> NDArray[np.float64]:
@@ -84,19 +89,22 @@ class Cipher:
                 ciphertext.load(self._context, str(file))
                 self._decryptor.decrypt(ciphertext, plaintext)
                 values[:] = self._encoder.decode_complex(plaintext)
+
+        # Each slot holds two digits, as its real and its imaginary part.
         digits = slots.view(np.float64).reshape(-1)
         np.rint(digits, out=digits)
         digits += 0.0  # The sign of a zero would be that of its noise.
         return digits
 
-    def _encrypted(self, digits: NDArray[np.float64], file: Path) -> tuple[bytes, bytes]:
+    def _encrypt_record(self, digits: NDArray[np.float64], file: Path) -> tuple[bytes, bytes]:
         """Encrypt one record's digits, and return SEAL's signature and the serialised ciphertext without its header.
 
         The serialised ciphertext ends with the residues.
         """
         ciphertext = sealapi.Ciphertext()
-        self._encryptor.encrypt_symmetric(self._encoded(digits.view(np.complex128), _SCALE), ciphertext)
+        self._encryptor.encrypt_symmetric(self._plaintext_of(digits.view(np.complex128), _SCALE), ciphertext)
         ciphertext.save(str(file))
+
         saved = file.read_bytes()
         signature, compression, _ = _HEADER.unpack_from(saved)
         content = saved[_HEADER.size :]
@@ -104,7 +112,7 @@ class Cipher:
             content = zstandard.ZstdDecompressor().decompressobj().decompress(content)
         return signature, content
 
-    def _encoded(self, slots: NDArray[np.complex128], scale: float) -> sealapi.Plaintext:
+    def _plaintext_of(self, slots: NDArray[np.complex128], scale: float) -> sealapi.Plaintext:
         plaintext = sealapi.Plaintext()
         self._encoder.encode(slots.tolist(), scale, plaintext)
         return plaintext
@@ -125,7 +133,8 @@ def secret_polynomial(key: ModelKey) -> list[int]:
 def _slots_of(polynomial: list[int]) -> NDArray[np.complex128]:
     """The values that SEAL encodes as this polynomial: those at ζ, ζ³, ζ⁹ and so on, for ζ = exp(πi / DEGREE)."""
     at_all_powers = np.fft.ifft(polynomial, 2 * DEGREE, norm="forward")
-    return at_all_powers[[pow(3, slot, 2 * DEGREE) for slot in range(DEGREE // 2)]]
+    slot_exponents = [pow(3, slot, 2 * DEGREE) for slot in range(DEGREE // 2)]
+    return at_all_powers[slot_exponents]
 
 
 @contextmanager

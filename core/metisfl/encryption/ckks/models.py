@@ -53,7 +53,7 @@ def encrypt_model(key: ModelKey, model: Buffer, layout: Layout, weight: int, ver
         for start in range(0, segment.elements, _BLOCK):
             block = values[start : start + _BLOCK].astype(np.float64)
             _check_range(block, weight, layout, segment, start)
-            _split(block * (weight / _UNITS[digits_per_value]), rows[start : start + _BLOCK])
+            _split_into_digits(block * (weight / _UNITS[digits_per_value]), rows[start : start + _BLOCK])
 
     # The update is the ciphertext, followed by a checksum that binds it to the task.
     content = aligned_zeros(ckks.ckks_bytes(layout) + ckks.CHECKSUM_BYTES)
@@ -70,7 +70,7 @@ def decrypt_model(key: ModelKey, content: Buffer, layout: Layout, version: int |
 
     Raises EncryptionError if the sum is damaged, was encrypted with another key, or has updates for another `version`.
     """
-    digits = _decrypted(key, content, layout)
+    digits = _decrypt_digits(key, content, layout)
 
     # The header has the sums of the weights' two digits, of a 1 for each update, and of the updates' versions.
     high, low, update_count, version_sum = digits[: ckks.HEADER_DIGITS]
@@ -86,12 +86,12 @@ def decrypt_model(key: ModelKey, content: Buffer, layout: Layout, version: int |
         means = segment.of(model)
         rows = digits[part].reshape(-1, digits_per_value)
         for start in range(0, segment.elements, _BLOCK):
-            mean = _joined(rows[start : start + _BLOCK]) / (weight / _UNITS[digits_per_value])
+            mean = _join_digits(rows[start : start + _BLOCK]) / (weight / _UNITS[digits_per_value])
             means[start : start + _BLOCK] = rounded(mean, segment.dtype)
     return model
 
 
-def _decrypted(key: ModelKey, content: Buffer, layout: Layout) -> NDArray[np.float64]:
+def _decrypt_digits(key: ModelKey, content: Buffer, layout: Layout) -> NDArray[np.float64]:
     """Decrypt a sum to its digits. Raises EncryptionError if it is damaged, or was encrypted with another key."""
     size = ckks.ckks_bytes(layout)
     if content.nbytes != size:
@@ -104,15 +104,16 @@ def _decrypted(key: ModelKey, content: Buffer, layout: Layout) -> NDArray[np.flo
     # Damage or a wrong key gives digits that are larger than any sum of updates can be.
     records = digits.reshape(-1, ckks.DEGREE)
     largest = np.maximum(records.max(axis=1), -records.min(axis=1))
-    impossible = largest > ckks.MAX_SUMMANDS * _BASE / 2
-    if impossible.any():
+    is_impossible = largest > ckks.MAX_SUMMANDS * _BASE / 2
+    if is_impossible.any():
         raise EncryptionError(
-            f"block {impossible.argmax()} of the encrypted model is damaged, or was encrypted with another key"
+            f"block {is_impossible.argmax()} of the encrypted model is damaged, or was encrypted with another key"
         )
     return digits
 
 
 def _cipher(key: ModelKey) -> Cipher:
+    """Return the CKKS cipher for this key. Raises EncryptionError if the optional packages are not installed."""
     if problem := lacking("ckks", *CKKS):
         raise EncryptionError(f"CKKS {problem}")
     from metisfl.encryption.ckks.cipher import Cipher
@@ -121,8 +122,12 @@ def _cipher(key: ModelKey) -> Cipher:
 
 
 def _check_range(block: NDArray[np.float64], weight: int, layout: Layout, segment: Segment, start: int) -> None:
-    count = ckks.digits_per_value(segment)
-    limit = _BASE**count / 2 * _UNITS[count] / weight
+    """Raise EncryptionError if a value of `block` is not finite, or too large for its digits once it is weighted.
+
+    `block` begins at element `start` of `segment`. The message names the tensor.
+    """
+    digit_count = ckks.digits_per_value(segment)
+    limit = _BASE**digit_count / 2 * _UNITS[digit_count] / weight
     fits = np.abs(block) <= limit
     if not fits.all():
         index = int(fits.argmin())
@@ -132,15 +137,15 @@ def _check_range(block: NDArray[np.float64], weight: int, layout: Layout, segmen
         )
 
 
-def _split(numbers: NDArray[np.float64], rows: NDArray[np.float64]) -> None:
+def _split_into_digits(numbers: NDArray[np.float64], rows: NDArray[np.float64]) -> None:
     """Round each number, and write it as a row of signed digits, the most significant one first."""
     for column, power in enumerate(reversed(range(rows.shape[1]))):
         rows[:, column] = np.rint(numbers / _BASE**power)
         numbers = numbers - rows[:, column] * _BASE**power
 
 
-def _joined(rows: NDArray[np.float64]) -> NDArray[np.float64]:
-    """The number that each row of digits stands for. This is the inverse of `_split`."""
+def _join_digits(rows: NDArray[np.float64]) -> NDArray[np.float64]:
+    """The number that each row of digits stands for. This is the inverse of `_split_into_digits`."""
     numbers = np.zeros(len(rows))
     for digits in rows.T:
         numbers = numbers * _BASE + digits
