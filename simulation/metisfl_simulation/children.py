@@ -15,22 +15,23 @@ from pathlib import Path
 def spawn(
     module: str, environment: Mapping[str, str], log: Path, *, new_session: bool = False
 ) -> tuple[subprocess.Popen[bytes], Connection]:
-    """Run a module, and append its output to `log`. Raises OSError.
+    """Run a module in a child process, and return the process and the connection to it.
 
-    Processes of `multiprocessing` would import the user's main module again, and cannot have their own environment.
+    Its output is appended to `log`. Raises OSError. Processes of `multiprocessing` are not used, because they would
+    import the user's main module again, and cannot have their own environment.
     """
-    ours, theirs = Pipe()
-    with theirs, log.open("ab") as output:
+    parent_end, child_end = Pipe()
+    with child_end, log.open("ab") as output:
         process = subprocess.Popen(
-            [sys.executable, "-P", "-m", module, str(theirs.fileno())],
+            [sys.executable, "-P", "-m", module, str(child_end.fileno())],
             env=environment,
             stdin=subprocess.DEVNULL,
             stdout=output,
             stderr=output,
-            pass_fds=[theirs.fileno()],
+            pass_fds=[child_end.fileno()],
             start_new_session=new_session,
         )
-    return process, ours
+    return process, parent_end
 
 
 def when_readable(connection: Connection, callback: Callable[[], None]) -> None:

@@ -67,8 +67,9 @@ def launch(
     DiskError and OSError.
     """
     uid = _prepare(definition, scenario, folder, resume)
-    code = [folder.source, definition.beside] if definition.source else [definition.beside]
-    paths = (*code, *import_paths)
+
+    code_folders = [folder.source, definition.beside] if definition.source else [definition.beside]
+    paths = (*code_folders, *import_paths)
     # One thread for each worker, however many there are, because results can depend on the number of threads.
     host = HostSettings(environment=dict(os.environ), processors=1, import_paths=paths)
     environment = learners_environment(scenario.federation, host)
@@ -84,6 +85,7 @@ def launch(
         one_worker_per_gpu=workers is None and ray is None,
         ray=ray,
     )
+
     began = time.monotonic()
     log = folder.logs / "controller.log"
     with Interrupts(), closing(progress):
@@ -105,28 +107,29 @@ def launch(
 def ending_lines(ended: Ended, folder: RunFolder, resume_command: str) -> list[str]:
     """Return the lines that show a simulation's result in a terminal."""
     # The first line has the real time, and the summary has the simulated one.
-    first, *rest = result_lines(replace(ended.outcome, training_seconds=None), folder, resume_command)
+    first_line, *other_lines = result_lines(replace(ended.outcome, training_seconds=None), folder, resume_command)
     summary = ended.summary.lines() if ended.summary else []
-    return [first, *(f"  {line}" for line in summary), *rest]
+    return [first_line, *(f"  {line}" for line in summary), *other_lines]
 
 
 def _prepare(definition: Definition, scenario: Scenario, folder: RunFolder, resume: bool) -> str:
     """Prepare the folder, and return the federation's uid. A resumed simulation must have the same clients."""
     settings = scenario.population.model_dump_json(exclude={"groups"})
     digest = hashlib.sha256(f"{scenario.clients.digest} {settings} {scenario.training}".encode()).hexdigest()
-    file = folder.simulation / "population.sha256"
+    digest_file = folder.simulation / "population.sha256"
     if resume and RunIdentity.of(folder.root) is not None:
-        if not file.exists():
+        if not digest_file.exists():
             raise RunFolderError(f"{folder.root} contains a run, not a simulation; continue it with `metisfl run`")
-        if file.read_text(encoding="utf-8") != digest:
+        if digest_file.read_text(encoding="utf-8") != digest:
             raise RunFolderError(
                 f"the simulation in {folder.root} cannot be resumed: it was started with other clients, or with "
                 "another choice of --no-training"
             )
+
     uid = prepare_run(folder, scenario.federation, resume, controlled=scenario.for_controller)
     with disk_errors(folder.root):
         folder.simulation.mkdir(exist_ok=True)
-        write_text(file, digest)
+        write_text(digest_file, digest)
         if definition.source:
             folder.write_source(definition.source)
     return uid
@@ -150,6 +153,10 @@ def _follow(coordination: Connection, progress: SimulationProgress) -> Ended:
 
 
 def _interrupt(coordination: Connection, message: str) -> Ended:
+    """Ask the coordination process to stop, and wait up to STOP_SECONDS for its result.
+
+    The outcome is an interruption with this `message`, unless the federation has ended in the meantime.
+    """
     outcome = Outcome(
         complete=False, final=False, reason="Interrupted", message=message, rounds=0, seconds=0.0, interrupted=True
     )
@@ -164,6 +171,7 @@ def _interrupt(coordination: Connection, message: str) -> Ended:
 
 
 def _crashed(log: Path) -> Ended:
+    """Return the result for a coordination process that has died, with the last lines of its `log`."""
     lines = tuple(log.read_text(encoding="utf-8", errors="replace").splitlines()[-15:])
     message = "the controller's process has ended unexpectedly, for example for lack of memory"
     failed = FailedProcess("controller", log, lines)

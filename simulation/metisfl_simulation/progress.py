@@ -25,10 +25,11 @@ class SimulationProgress:
         self._bar: Progress | None = None
         self._unit = "round"
         self._total = 0
-        self._line = ""
-        self._line_at = time.monotonic()
+        self._last_line = ""
+        self._last_line_at = time.monotonic()
 
     def open(self, scenario: Scenario, output: str) -> None:
+        """Announce the simulation and its `output` folder, and start the bar if the console is a terminal."""
         spec = scenario.federation.spec
         self._unit = spec.protocol.type.unit
         self._total = spec.termination.max_rounds
@@ -45,12 +46,13 @@ class SimulationProgress:
             self._bar.start()
 
     def update(self, status: Status) -> None:
+        """Show a status in the bar. Without a bar, print it if it is new and LINE_SECONDS have passed."""
         line = self._text(status)
         if self._bar is not None:
             self._bar.update(self._bar.task_ids[0], completed=status.rounds, description=line, refresh=True)
-        elif not self._quiet and line != self._line and time.monotonic() - self._line_at >= LINE_SECONDS:
-            self._line = line
-            self._line_at = time.monotonic()
+        elif not self._quiet and line != self._last_line and time.monotonic() - self._last_line_at >= LINE_SECONDS:
+            self._last_line = line
+            self._last_line_at = time.monotonic()
             self.note(line)
 
     def note(self, text: str) -> None:

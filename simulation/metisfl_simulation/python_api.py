@@ -114,24 +114,26 @@ def simulate(
         raise RunError("workers must be at least 1, and cannot be combined with ray, which uses the whole cluster")
     if resume and output is None:
         raise RunError("resume=True requires output, the folder of the simulation to continue")
+
     source = federation if isinstance(federation, Mapping) else Path(federation)
     try:
         definition = definition_of(source, learner, overrides or {})
         scenario = scenario_of(definition, _population(population), training=training)
-        given = source if isinstance(source, Path) else None
-        folder = RunFolder(Path(output or definition.new_output()).absolute(), given)
-        shown = SimulationProgress(Console(), quiet=not progress)
+        federation_file = source if isinstance(source, Path) else None
+        folder = RunFolder(Path(output or definition.new_output()).absolute(), federation_file)
+        display = SimulationProgress(Console(), quiet=not progress)
         ended = launch(
-            definition, scenario, folder, shown, resume=resume, workers=workers, ray=ray, import_paths=program_paths()
+            definition, scenario, folder, display, resume=resume, workers=workers, ray=ray, import_paths=program_paths()
         )
     except (DefinitionError, InputError, LearnerCodeError, RunFolderError, DiskError) as error:
         raise RunError(str(error)) from error
     except OSError as error:
         raise RunError(f"the simulation cannot continue: {error}") from error
-    again = f"metisfl.simulate(…, output={shown_path(folder.root)!r}, resume=True)"
+
+    resume_call = f"metisfl.simulate(…, output={shown_path(folder.root)!r}, resume=True)"
     # The summary is also read apart from the progress, so it has all warnings.
     ended = replace(ended, outcome=replace(ended.outcome, shown_warnings=()))
-    text = "\n".join(ending_lines(ended, folder, again))
+    text = "\n".join(ending_lines(ended, folder, resume_call))
     if ended.outcome.interrupted:
         raise KeyboardInterrupt(text)
     if not ended.outcome.complete or ended.summary is None:

@@ -71,14 +71,16 @@ class Scenario:
         """The controller's Federation. Without training, it only has the fields that decide who works when."""
         if self.training:
             return self.connected
+
         spec = self.connected.spec
-        limits = {"max_rounds", "max_duration_seconds", "too_few_learners_seconds"}
+        termination_fields = {"max_rounds", "max_duration_seconds", "too_few_learners_seconds"}
         # Evaluations take no simulated time, so only version 0 and the last one are evaluated.
         evaluation = {"every_rounds": _MAX_ROUNDS, "local_baseline": spec.evaluation.local_baseline}
         privacy = spec.privacy
         if privacy is not None and not spec.noise.facts.secret_participants:
             privacy = privacy.model_copy(update={"differential_privacy": None})
-        timing = type(spec).model_construct(
+
+        timing_spec = type(spec).model_construct(
             learner=spec.learner,
             learner_groups=spec.learner_groups,
             training=spec.training,
@@ -87,18 +89,19 @@ class Scenario:
             evaluation=type(spec.evaluation)(**evaluation),
             privacy=privacy,
             aggregation=stand_in_aggregation(spec),
-            termination=type(spec.termination)(**spec.termination.model_dump(include=limits)),
+            termination=type(spec.termination)(**spec.termination.model_dump(include=termination_fields)),
         )
-        return self.connected.model_copy(update={"spec": timing})
+        return self.connected.model_copy(update={"spec": timing_spec})
 
     @property
     def _connected_sizes(self) -> dict[str, int]:
+        """The number of connected clients in each group, if the capacity is divided in proportion to their sizes."""
         sizes = self.clients.sizes
         shares = {name: size * self.capacity // len(self.clients) for name, size in sizes.items()}
         # What rounding down has left goes to the groups with the smallest shares.
-        growing = sorted((name for name in sizes if shares[name] < sizes[name]), key=shares.__getitem__)
-        left = self.capacity - sum(shares.values())
-        for name in growing[:left]:
+        groups_with_room = sorted((name for name in sizes if shares[name] < sizes[name]), key=shares.__getitem__)
+        remainder = self.capacity - sum(shares.values())
+        for name in groups_with_room[:remainder]:
             shares[name] += 1
         return shares
 

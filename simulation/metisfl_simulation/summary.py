@@ -56,13 +56,13 @@ class Summary(Counts):
     def lines(self) -> list[str]:
         """Return the summary as lines for a terminal."""
         target = "" if self.seconds_to_target is None else f", {_time(self.seconds_to_target)} to the target"
-        late = self.tasks - self.used_tasks - self.lost_tasks - self.failed_tasks
-        share = self.wasted_seconds / self.work_seconds if self.work_seconds else 0.0
+        late_tasks = self.tasks - self.used_tasks - self.lost_tasks - self.failed_tasks
+        wasted_share = self.wasted_seconds / self.work_seconds if self.work_seconds else 0.0
         return [
             f"simulated time: {_time(self.simulated_seconds)}{target}",
-            f"tasks: {self.used_tasks:,} used, {late:,} late or not needed, {self.lost_tasks:,} lost, "
+            f"tasks: {self.used_tasks:,} used, {late_tasks:,} late or not needed, {self.lost_tasks:,} lost, "
             f"{self.failed_tasks:,} failed",
-            f"wasted work: {_time(self.wasted_seconds)} of {_time(self.work_seconds)} ({share:.0%})",
+            f"wasted work: {_time(self.wasted_seconds)} of {_time(self.work_seconds)} ({wasted_share:.0%})",
             f"transferred: {size(self.bytes_sent)} to clients, {size(self.bytes_received)} from clients",
             f"never chosen: {sum(self.never_chosen.values()):,} of {self.clients:,} clients",
         ]

@@ -12,7 +12,10 @@ from metisfl.spec.field_table import NEEDS_A_RUN, ROWS
 def refusals(spec: FederationSpec) -> list[str]:
     """Return a message for each field of the spec that is set and cannot be simulated."""
     document = spec.model_dump(mode="json", by_alias=True, exclude_none=True, exclude_defaults=True)
-    reasons = dict(refusal for key, value in document.items() for refusal in _refused(key, value))
+    reasons: dict[str, str] = {}
+    for key, value in document.items():
+        reasons.update(_refused(key, value))
+
     # Statistics are on by default, so the loop above may not have seen them.
     if spec.table is not None and spec.table.has_statistics:
         reasons["table.statistics"] = (

@@ -94,20 +94,22 @@ class Coordination:
 
         when_readable(self._user, interrupt)
         while not simulating.done():
-            self._report()
+            self._report_progress()
             await asyncio.wait({simulating}, timeout=STATUS_SECONDS)
+
         try:
             with disk_errors(self._request.folder.root):
                 ended = simulating.result()
             return replace(ended, outcome=replace(ended.outcome, shown_warnings=self._warnings.shown))
         except asyncio.CancelledError:
-            return self._unfinished("Interrupted", "", interrupted=True)
+            return self._unfinished_result("Interrupted", "", interrupted=True)
         except (DiskError, DiskFailedError) as error:
             return DiskError(str(error))
         except (SimulationError, ExtensionError, StateError) as error:
-            return self._unfinished("SimulationFailed", str(error))
+            return self._unfinished_result("SimulationFailed", str(error))
 
     async def _simulate(self) -> Ended:
+        """Start the workers and the controller, inspect the first learner, and run all rounds."""
         allow_scipy()
         load_all(self._scenario.for_controller.spec)
         async with AsyncExitStack() as stack:
@@ -125,8 +127,10 @@ class Coordination:
             if not introduction.repeatable:
                 conductor.committed.warnings.add("LearnerNotRepeatable", _NOT_REPEATABLE)
             if introduction.uses_gpu and self._request.one_worker_per_gpu:
-                workers.limit(len(gpus_of_workers(self._scenario.whole.spec, self._environment)) or 1)
-            learners = await self._learners(workers, introduction)
+                gpus = gpus_of_workers(self._scenario.whole.spec, self._environment)
+                workers.limit(len(gpus) or 1)
+
+            learners = await self._create_learners(workers, introduction)
             return await self._run_rounds(conductor, learners, self._traffic(introduction))
 
     async def _run_rounds(self, conductor: Conductor, learners: Learners, traffic: Traffic) -> Ended:
@@ -168,18 +172,22 @@ class Coordination:
 
     def _start_workers(self, stack: AsyncExitStack, setup: jobs.Setup) -> Workers:
         deadline_seconds = self._scenario.federation.spec.protocol.member.round_deadline_seconds
-        patience = max(MIN_PATIENCE_SECONDS, 3.0 * deadline_seconds)
-        workers = Workers(stack.enter_context(self._workers(setup)), patience, lambda text: self._send(Note(text)))
+        patience_seconds = max(MIN_PATIENCE_SECONDS, 3.0 * deadline_seconds)
+        workers = Workers(
+            stack.enter_context(self._create_workers(setup)), patience_seconds, lambda text: self._send(Note(text))
+        )
         stack.push_async_callback(workers.close)
         return workers
 
-    def _workers(self, setup: jobs.Setup) -> AbstractContextManager[Sequence[Worker]]:
+    def _create_workers(self, setup: jobs.Setup) -> AbstractContextManager[Sequence[Worker]]:
+        """Return a context manager that provides the workers: actors in a Ray cluster, or else local processes."""
         request = self._request
         if request.ray is not None:
             from metisfl_simulation.workers.on_ray import ray_workers
 
             threads = {name: self._environment[name] for name in THREAD_VARIABLES}
             return ray_workers(request.ray, setup, request.import_paths, threads)
+
         count = request.workers if self._scenario.training else 1
         gpus = gpus_of_workers(self._scenario.whole.spec, self._environment)
         workers = []
@@ -200,12 +208,12 @@ class Coordination:
         scenario = self._scenario
         folder = self._request.folder
         federation = scenario.for_controller
-        unused = Address("", 0)
+        no_address = Address("", 0)
         threads = min(federation.spec.controller.threads or os.cpu_count() or 1, available_cpus())
         # The time of the end is simulated, and can be later than the real time at which the user continues.
         continue_before = math.inf if folder.continued.exists() else None
         return await create_conductor(
-            Settings(folder.federation, folder.root, unused, unused, threads, continue_before=continue_before),
+            Settings(folder.federation, folder.root, no_address, no_address, threads, continue_before=continue_before),
             Configuration(federation, scenario.partitions, digest=""),
             self._request.uid,
             self._clock,
@@ -215,7 +223,8 @@ class Coordination:
             simulated=True,
         )
 
-    async def _learners(self, workers: Workers, introduction: jobs.Introduction) -> Learners:
+    async def _create_learners(self, workers: Workers, introduction: jobs.Introduction) -> Learners:
+        """Return what answers the clients' tasks. Without training, these are stand-ins, and the workers are ended."""
         scenario = self._scenario
         if scenario.training:
             states = self._request.folder.learner_states
@@ -239,7 +248,8 @@ class Coordination:
             difference=difference,
         )
 
-    def _unfinished(self, reason: str, message: str, *, interrupted: bool = False) -> Ended:
+    def _unfinished_result(self, reason: str, message: str, *, interrupted: bool = False) -> Ended:
+        """Return the result of a simulation that has stopped before its federation ended."""
         committed = self._conductor.committed if self._conductor else None
         outcome = Outcome(
             complete=False,
@@ -254,13 +264,16 @@ class Coordination:
         )
         return Ended(outcome)
 
-    def _report(self) -> None:
+    def _report_progress(self) -> None:
+        """Send the status and any new warnings to the user's process. Note once if creating learners is slow."""
         self._send(self._status())
         for line in self._warnings.lines(self._conductor.committed.warnings if self._conductor else ()):
             self._send(Note(line))
+
         counts = self._tally.counts
-        usual = USUAL_SETUP_SECONDS * (counts.tasks + self._scenario.capacity)
-        is_setup_slow = counts.real_setup_seconds > max(SLOW_SETUP_SECONDS, usual, 2 * counts.real_training_seconds)
+        usual_setup_seconds = USUAL_SETUP_SECONDS * (counts.tasks + self._scenario.capacity)
+        tolerated_seconds = max(SLOW_SETUP_SECONDS, usual_setup_seconds, 2 * counts.real_training_seconds)
+        is_setup_slow = counts.real_setup_seconds > tolerated_seconds
         if is_setup_slow and not self._slow_setup_noted:
             self._slow_setup_noted = True
             self._send(Note(_SLOW_SETUP))
@@ -270,6 +283,7 @@ class Coordination:
         if conductor is None or conductor.machine.version is None:
             kernels = conductor.compilation.progress if conductor else None
             return Status(compiling(kernels) if kernels else "creating learners")  # type: ignore[arg-type]
+
         evaluated, metrics = _latest_metrics(conductor)
         return Status(
             activity=_activity(conductor),
@@ -286,6 +300,7 @@ class Coordination:
 
 
 def _activity(conductor: Conductor) -> str:
+    """Describe what the controller is doing, for the progress line."""
     machine = conductor.machine
     if machine.round is None:
         return "evaluating" if machine.phase in (Phase.EVALUATING, Phase.ENDED) else "waiting for clients"
@@ -297,8 +312,8 @@ def _activity(conductor: Conductor) -> str:
 def _latest_metrics(conductor: Conductor) -> tuple[int | None, dict[str, float] | None]:
     """Return the newest version that has metrics, and their values. The evaluators' metrics take precedence."""
     committed = conductor.committed
-    for by_version in (committed.evaluator_metrics, committed.version_metrics):
-        for version in reversed(by_version):
-            if by_version[version]:
-                return version, {name: mean.value for name, mean in by_version[version].items()}
+    for metrics_by_version in (committed.evaluator_metrics, committed.version_metrics):
+        for version in reversed(metrics_by_version):
+            if metrics_by_version[version]:
+                return version, {name: mean.value for name, mean in metrics_by_version[version].items()}
     return None, None

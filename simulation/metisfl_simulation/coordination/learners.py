@@ -98,40 +98,47 @@ class RealLearners(Learners):
         return self._workers.together
 
     async def measure(self, clients: Sequence[int], soon: Sequence[int] = ()) -> None:
+        # A client has not been measured while its number of training examples is 0.
         if all(self._sizes[client, 0] for client in clients):
             return
-        unknown = [client for client in dict.fromkeys((*clients, *soon)) if not self._sizes[client, 0]]
-        step = min(_MEASURED_TOGETHER, math.ceil(len(unknown) / self._workers.count))
-        parts = [unknown[start : start + step] for start in range(0, len(unknown), step)]
-        submitted = [self._submit_measure(list(map(self._clients.name, part))) for part in parts]
-        for part, future in zip(parts, submitted, strict=True):
-            self._sizes[part] = await self._measured(future)
+
+        # Divide the clients into one part for each worker, or into more if the parts would be too large.
+        unmeasured = [client for client in dict.fromkeys((*clients, *soon)) if not self._sizes[client, 0]]
+        part_size = min(_MEASURED_TOGETHER, math.ceil(len(unmeasured) / self._workers.count))
+        parts = [unmeasured[start : start + part_size] for start in range(0, len(unmeasured), part_size)]
+
+        futures = [self._submit_measure(list(map(self._clients.name, part))) for part in parts]
+        for part, future in zip(parts, futures, strict=True):
+            self._sizes[part] = await self._await_sizes(future)
 
     def sizes(self, client: int) -> tuple[int, int]:
         return self._sizes.item(client, 0), self._sizes.item(client, 1)
 
     async def evaluator_sizes(self, name: str) -> tuple[int, int]:
-        sizes = await self._measured(self._submit_measure([name]))
+        sizes = await self._await_sizes(self._submit_measure([name]))
         return sizes[0]
 
     def submit(self, job: jobs.Execute, version: jobs.Version | None, examples: int) -> Submitted:
         folder = self._states / job.learner
-        initial = self.introduction.initial_weights if job.task.kind == pb.TASK_KIND_INITIALISE else None
+        initial_weights = self.introduction.initial_weights if job.task.kind == pb.TASK_KIND_INITIALISE else None
         job = replace(
-            job, state=read_state(folder), initial_weights=initial, failures=self._failures.get(job.learner, 0)
+            job, state=read_state(folder), initial_weights=initial_weights, failures=self._failures.get(job.learner, 0)
         )
-        return _AtWorker(self._workers, self._workers.submit(job, version), folder, job, self._counts, self._failures)
+        future = self._workers.submit(job, version)
+        return _AtWorker(self._workers, future, folder=folder, job=job, counts=self._counts, failures=self._failures)
 
     def _submit_measure(self, names: Sequence[str]) -> asyncio.Future[jobs.Answer]:
         return self._workers.submit(jobs.Measure(names, self.introduction.description))
 
-    async def _measured(self, future: asyncio.Future[jobs.Answer]) -> Sequence[tuple[int, int]]:
+    async def _await_sizes(self, future: asyncio.Future[jobs.Answer]) -> Sequence[tuple[int, int]]:
         answer = await self._workers.answer(future, jobs.Measurements)
         self._counts.real_setup_seconds += answer.setup_seconds
         return answer.sizes
 
 
 class _AtWorker(Submitted):
+    """A job that was given to the workers. Its result updates `counts` and `failures`, which all jobs share."""
+
     def __init__(
         self,
         workers: Workers,
@@ -185,7 +192,8 @@ class StandIns(Learners):
         """Do nothing, because the sizes are known."""
 
     def sizes(self, client: int) -> tuple[int, int]:
-        return math.ceil(self._clients.examples.item(client)) or self._first.train_examples, 0
+        train_examples = math.ceil(self._clients.examples.item(client)) or self._first.train_examples
+        return train_examples, 0
 
     async def evaluator_sizes(self, name: str) -> tuple[int, int]:
         return 0, 0
@@ -203,7 +211,8 @@ class StandIns(Learners):
                 header.report.examples = examples
                 header.report.batches = planned_batches(task, examples)
             # The value differs from round to round, because the controller warns of a model that does not change.
-            done.uploads = [jobs.Upload(header, [np.array([task.round], np.float32).view(np.uint8)])]
+            model = np.array([task.round], np.float32).view(np.uint8)
+            done.uploads = [jobs.Upload(header, [model])]
         return _Answered(done)
 
 

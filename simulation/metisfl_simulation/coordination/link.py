@@ -91,8 +91,8 @@ class Link:
 
     async def download(self, number: int, *, trains: bool, unrounded: bool = False) -> Version:
         """Return a model version. Each is decoded once, and kept as long as a task refers to it."""
-        held = self.calls.held_step(number, b"") if trains else None
-        cache_key = number, held is not None, unrounded
+        held_model = self.calls.held_step(number, b"") if trains else None
+        cache_key = number, held_model is not None, unrounded
         if (version := self._versions.get(cache_key)) is not None:
             return version
 
@@ -100,7 +100,7 @@ class Link:
         served = await self.calls.version(number, unrounded=unrounded)
         assert served is not None, "the controller serves the versions of its tasks"
         download = Download(number, served.sections)
-        async for message in (held or served).stream((), lambda _: None):
+        async for message in (held_model or served).stream((), lambda _: None):
             if isinstance(message, bytes) and isinstance(chunk := _decode(message), ChunkFrame):
                 download.chunk(chunk)
         assert download.arriving.received == download.arriving.nbytes
@@ -130,10 +130,12 @@ class Link:
                     for chunk in _chunks(sent):
                         await upload.take(chunk)
                     await attempt.settled(upload)
-                return (await calls.finish_upload(upload))[0] == pb.OUTCOME_ACCEPTED
+                outcome, _ = await calls.finish_upload(upload)
+                return outcome == pb.OUTCOME_ACCEPTED
             finally:
                 calls.end_upload(attempt, upload)
         except NotTakenError as error:
+            # The controller has already accepted an upload that it calls a duplicate.
             return error.outcome == pb.OUTCOME_DUPLICATE
         except TooEarlyError:
             return False

@@ -41,7 +41,7 @@ async def write_results(
 ) -> Ended:
     """Write the results of a simulation that took `seconds` of real time. Raises OSError and StateError."""
     findings = await _findings(conductor, folder if scenario.training else None)
-    never = {
+    never_chosen = {
         name: np.flatnonzero(~tally.chosen[rows.start : rows.stop]) for name, rows in scenario.clients.ranges.items()
     }
     summary = Summary(
@@ -50,11 +50,12 @@ async def write_results(
         simulated_seconds=clock.now,
         seconds_to_target=_seconds_to_target(findings, clock.epoch),
         wasted_seconds=max(0.0, tally.counts.work_seconds - tally.counts.used_seconds),
-        never_chosen={name: len(ordinals) for name, ordinals in never.items()},
+        never_chosen={name: len(ordinals) for name, ordinals in never_chosen.items()},
     )
+
     write_text(folder.root / SUMMARY_FILE, summary.model_dump_json(indent=2))
     with replacing(folder.root / NEVER_CHOSEN_FILE) as file:
-        for name, ordinals in never.items():
+        for name, ordinals in never_chosen.items():
             file.writelines(f"{name}-{ordinal}\n".encode() for ordinal in ordinals.tolist())
 
     def write_marked_report(record: RunRecord, target: Path) -> None:
@@ -79,52 +80,57 @@ async def _findings(conductor: Conductor, folder: RunFolder | None) -> Findings:
     store = committed.store
 
     # Only some learners are listed: evaluators first, and then those that have contributed most.
-    busiest = sorted(
+    ranked_learners = sorted(
         conductor.registry.learners.values(),
-        key=lambda each: (not each.evaluator, -committed.contributions.get(each.id, 0)),
+        key=lambda learner: (not learner.evaluator, -committed.contributions.get(learner.id, 0)),
     )
-    listed = {learner.id: learner for learner in islice(busiest, MAX_LISTED)}
+    listed_learners = {learner.id: learner for learner in islice(ranked_learners, MAX_LISTED)}
 
     published = await committed.published()
-    document = documents.federation_document(conductor, published, listed.values())
+    document = documents.federation_document(conductor, published, listed_learners.values())
     evaluations = await committed.in_store(lambda: store.history.learner_evaluations(evaluated_version(document), 1))
 
     model = best = None
     if folder is not None and document.global_model is not None:
-        model = await committed.in_store(partial(_save, store, document.global_model.version, folder.model))
+        model = await committed.in_store(partial(_save_version, store, document.global_model.version, folder.model))
     if folder is not None and document.best is not None:
-        best = await committed.in_store(partial(_save, store, document.best.version, folder.best))
+        best = await committed.in_store(partial(_save_version, store, document.best.version, folder.best))
     elif folder is not None:
         folder.best.unlink(missing_ok=True)  # A resumed simulation may have an earlier one.
 
+    round_records = await committed.in_store(store.history.rounds)
+    rounds = [documents.round_document(record, committed) for record in round_records]
+    stored_versions = await committed.in_store(store.history.stored)
+    models = [documents.model_document(version, committed) for version in stored_versions]
+    activities = conductor.connections.activities.after(0)
     return Findings(
         document=document,
-        rounds=[
-            documents.round_document(record, committed) for record in await committed.in_store(store.history.rounds)
-        ],
-        models=[documents.model_document(each, committed) for each in await committed.in_store(store.history.stored)],
-        activities=[
-            documents.activity_document(each)
-            for each in conductor.connections.activities.after(0)
-            if each.learner in listed
-        ],
-        evaluations=[documents.evaluation_document(each) for each in evaluations if each.learner in listed],
+        rounds=rounds,
+        models=models,
+        activities=[documents.activity_document(entry) for entry in activities if entry.learner in listed_learners],
+        evaluations=[documents.evaluation_document(entry) for entry in evaluations if entry.learner in listed_learners],
         model=model,
         best=best,
     )
 
 
-def _save(store: Store, number: int, file: Path) -> Path:
+def _save_version(store: Store, number: int, file: Path) -> Path:
+    """Write the published file of version `number` to `file`, and return that path."""
     version = store.history.version(number)
     assert version is not None
     content = store.published(version)
-    with content.open("rb") if isinstance(content, Path) else content as source, replacing(file) as target:
+    source = content.open("rb") if isinstance(content, Path) else content
+    with source, replacing(file) as target:
         shutil.copyfileobj(source, target)
     return file
 
 
 def _seconds_to_target(findings: Findings, epoch: float) -> float | None:
+    """Return the simulated time at which the target metric was reached, or None if the run ended otherwise."""
     model = findings.document.global_model
     if findings.document.reason != RunReason.TARGET_METRIC_REACHED or model is None:
         return None
-    return next((each.ended_at.timestamp() - epoch for each in findings.rounds if each.version == model.version), 0.0)
+    for round_document in findings.rounds:
+        if round_document.version == model.version:
+            return round_document.ended_at.timestamp() - epoch
+    return 0.0  # The initial version has no round.

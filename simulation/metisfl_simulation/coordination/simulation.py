@@ -73,8 +73,8 @@ class Simulation:
             metrics=conductor.metrics,
             traffic=traffic,
             rng=rng,
-            on_end=self._ended,
-            on_loss=self._lost,
+            on_end=self._on_task_end,
+            on_loss=self._on_client_lost,
         )
         spec = scenario.federation.spec
         self._asynchronous = spec.protocol.type is ProtocolType.ASYNCHRONOUS
@@ -86,9 +86,9 @@ class Simulation:
         self._finished: list[Session] = []
         """Sessions whose task has ended since the last step."""
         self._waiting_since = 0.0
-        self._settled_at: int | None = None
+        self._settled_version: int | None = None
         # After a whole day, every client has been available.
-        self._patience = DAY if (scenario.clients.available_percent < 100).any() else 3600.0
+        self._patience_seconds = DAY if (scenario.clients.available_percent < 100).any() else 3600.0
 
     @property
     def _version(self) -> int:
@@ -127,9 +127,11 @@ class Simulation:
             if self._machine.phase is Phase.COMMITTING:
                 self._tally.save()  # so that the round is counted even if the process is killed just after the commit
             # The controller's work takes no simulated time. Only updates of an open round are folded in the background.
-            if self._machine.phase is not Phase.TRAINING or self._machine.version != self._settled_at:
+            if self._machine.phase is not Phase.TRAINING or self._machine.version != self._settled_version:
                 await self._conductor.settle()
-                self._settled_at = self._machine.version
+                self._settled_version = self._machine.version
+
+            # Do the most urgent thing that is pending, and then look again.
             if (self._machine.version or 0) > self._version:
                 await self._count_rounds()
                 self._dismiss_idle()
@@ -144,25 +146,31 @@ class Simulation:
                 return True
 
     async def _tick(self) -> None:
+        """Give the controller its periodic tick, and schedule the next one.
+
+        Raises SimulationError if no round has begun for too long.
+        """
         now = self._clock.now
         self._clock.at(now + TICK_SECONDS, self._tick)
         self._conductor.tick()
         if self._machine.phase not in (Phase.GATHERING, Phase.BETWEEN):
             self._waiting_since = now
-        elif now - self._waiting_since > self._patience:
+        elif now - self._waiting_since > self._patience_seconds:
+            hours = self._patience_seconds / 3600
             raise SimulationError(
-                f"no round has begun for {self._patience / 3600:g} simulated hours: {len(self._sessions)} clients are "
+                f"no round has begun for {hours:g} simulated hours: {len(self._sessions)} clients are "
                 f"connected, and a round needs {self._machine.plan.min_learners}; lower spec.selection.minLearners"
             )
         # Progress is reported, and interrupts are noticed, even if no client has anything to do.
         await asyncio.sleep(0)
 
     async def _count_rounds(self) -> None:
+        """Add the rounds that have been committed since the last call to the tally, and save it."""
         committed = self._conductor.committed
         records = await committed.in_store(partial(committed.store.history.rounds, self._version))
         for record in records:
-            secret = self._scenario.federation.spec.noise.facts.secret_participants
-            self._tally.committed(record.version, None if secret else record.tasks)
+            are_participants_secret = self._scenario.federation.spec.noise.facts.secret_participants
+            self._tally.committed(record.version, None if are_participants_secret else record.tasks)
         if records:
             self._waiting_since = self._clock.now
             self._tally.save()
@@ -194,7 +202,8 @@ class Simulation:
                 await self._start(session, message)
 
     async def _start(self, session: Session, task: pb.Task) -> None:
-        if self._asynchronous and self._scenario.rotates and session.has_trained and task.kind == pb.TASK_KIND_TRAIN:
+        is_second_training = session.has_trained and task.kind == pb.TASK_KIND_TRAIN
+        if self._asynchronous and self._scenario.rotates and is_second_training:
             # Without rounds, a learner is never idle. It leaves instead of beginning its second task.
             self._disconnect(session)
             return
@@ -243,11 +252,12 @@ class Simulation:
     def _join(self, session: Session, group: str, ordinal: int, sizes: tuple[int, int]) -> None:
         session.learner = self._link.join(group, ordinal, sizes, partial(self._receive, session))
 
-    def _ended(self, session: Session) -> None:
+    def _on_task_end(self, session: Session) -> None:
+        """Mark a client that has trained for disconnection, if clients have to make room for others."""
         if self._scenario.rotates and session.has_trained:
             self._finished.append(session)
 
-    def _lost(self, session: Session) -> None:
+    def _on_client_lost(self, session: Session) -> None:
         """Let a client stop responding. The controller notices this when the lease ends."""
         session.responds = False
         self._clock.at(self._clock.now + LEASE_SECONDS, partial(self._disconnect, session))
@@ -258,19 +268,22 @@ class Simulation:
             self._disconnect(session)
 
     def _dismiss_finished(self) -> None:
+        """Disconnect the marked clients, unless they have a new task or the last evaluation is running."""
         finished = self._finished
         self._finished = []
         for session in finished:
-            if session.work is None and session.responds and self._machine.phase is not Phase.EVALUATING:
+            is_idle = session.work is None and session.responds
+            if is_idle and self._machine.phase is not Phase.EVALUATING:
                 self._disconnect(session)
 
     def _dismiss_idle(self) -> None:
         """Let clients leave that have long been idle. Those that a selection avoids would otherwise take all places."""
         if self._scenario.rotates and self._machine.phase is Phase.TRAINING:
-            oldest = self._version - self._scenario.population.max_idle_rounds
-            self._finished += takewhile(lambda session: session.since <= oldest, self._sessions)
+            cutoff_version = self._version - self._scenario.population.max_idle_rounds
+            self._finished += takewhile(lambda session: session.since <= cutoff_version, self._sessions)
 
     def _disconnect(self, session: Session) -> None:
+        """End a client's session and its task, and return the client to the pool. Repeated calls do nothing."""
         if session not in self._sessions:
             return
         assert session.client is not None

@@ -119,8 +119,8 @@ class Traffic:
         As in `HeldModels`, it gets differences if these are still kept, and otherwise the whole model.
         """
         assert self.difference is not None
-        is_kept = versions <= max(1, self.down // (self.difference + ATTACHED_BYTES))
-        return int(versions * self.difference) if is_kept else self.down
+        kept_differences = max(1, self.down // (self.difference + ATTACHED_BYTES))
+        return int(versions * self.difference) if versions <= kept_differences else self.down
 
 
 class Tasks:
@@ -160,7 +160,7 @@ class Tasks:
         )
         self._unsubmitted: list[tuple[float, int, Step]] = []
         self._order = count()
-        self._at_workers = 0
+        self._submitted_count = 0
         self._has_warned = False
 
     async def start(self, session: Session, task: pb.Task) -> None:
@@ -178,7 +178,7 @@ class Tasks:
         if task.kind != pb.TASK_KIND_INITIALISE:
             trains = task.kind == pb.TASK_KIND_TRAIN
             version = await self._link.download(task.model_version, trains=trains, unrounded=task.unrounded)
-        work = session.work = self._timed(session, task, version, bytes_down)
+        work = session.work = self._plan_work(session, task, version, bytes_down)
         work.bytes_down = bytes_down
         self._link.show(session.learner, ACTIVITIES[task.kind])
 
@@ -206,7 +206,7 @@ class Tasks:
 
     def submit_ahead(self) -> None:
         """Give the workers the jobs whose results are needed next."""
-        while self._unsubmitted and self._at_workers < self._learners.ahead * self._learners.together:
+        while self._unsubmitted and self._submitted_count < self._learners.ahead * self._learners.together:
             _, _, step = heapq.heappop(self._unsubmitted)
             if step.work.step is step:
                 self._submit(step)
@@ -214,9 +214,9 @@ class Tasks:
     def _begin_download(self, session: Session, task: pb.Task) -> int:
         """Return the bytes that a client downloads for a task, and record which model it holds afterwards."""
         if task.kind == pb.TASK_KIND_TRAIN:
-            held = self._link.held_bytes(task.model_version, session.held)
-            if held is not None:
-                nbytes, session.held = held
+            catch_up = self._link.held_bytes(task.model_version, session.held)
+            if catch_up is not None:
+                nbytes, session.held = catch_up
                 return nbytes
             if self._traffic.difference is not None:
                 nbytes = self._traffic.to_catch_up(task.model_version - session.held_version)
@@ -224,23 +224,40 @@ class Tasks:
                 return nbytes
         return self._traffic.unrounded if task.unrounded else self._traffic.down
 
-    def _timed(self, session: Session, task: pb.Task, version: jobs.Version | None, down: int) -> Work:
+    def _plan_work(self, session: Session, task: pb.Task, version: jobs.Version | None, down: int) -> Work:
         """Return the task with the times at which its download, its training and its upload end."""
         now = self._clock.now
         client = session.client
         if client is None or version is None:
-            return Work(session, task, version, now, now, now, now)
+            return Work(session, task, version, began_at=now, downloaded_at=now, trained_at=now, ends_at=now)
 
         bytes_per_second = self._clients.bytes_per_second.item(client)
         downloaded_at = now + down / bytes_per_second
         if task.kind == pb.TASK_KIND_EVALUATE:
-            return Work(session, task, version, now, downloaded_at, downloaded_at, downloaded_at)
+            return Work(
+                session,
+                task,
+                version,
+                began_at=now,
+                downloaded_at=downloaded_at,
+                trained_at=downloaded_at,
+                ends_at=downloaded_at,
+            )
 
         batches = planned_batches(task, session.learner.train_examples)
         trainings = 2 if task.local_baseline else 1
         trained_at = downloaded_at + batches * trainings * self._clients.batch_seconds.item(client)
         ends_at = trained_at + self._traffic.up / bytes_per_second
-        return Work(session, task, version, now, downloaded_at, trained_at, ends_at, batches)
+        return Work(
+            session,
+            task,
+            version,
+            began_at=now,
+            downloaded_at=downloaded_at,
+            trained_at=trained_at,
+            ends_at=ends_at,
+            batches=batches,
+        )
 
     def _time_of_loss(self, work: Work) -> float | None:
         """Draw whether the client disappears during a training task, and return the time of that, or None."""
@@ -267,8 +284,9 @@ class Tasks:
             heapq.heappush(self._unsubmitted, (time, next(self._order), step))
 
     def _submit(self, step: Step) -> Submitted:
+        """Start a step's job unless it has already been started, and return the started job."""
         if step.submitted is None:
-            self._at_workers += 1
+            self._submitted_count += 1
             step.submitted = self._learners.submit(
                 step.job, step.work.version, step.work.session.learner.train_examples
             )
@@ -334,7 +352,8 @@ class Tasks:
 
     def _compare_batches(self, work: Work, reported: int) -> None:
         """Warn once if a learner trains on another number of batches than its simulated time was computed from."""
-        if max(reported, work.batches) > _BATCHES_TOLERANCE * min(reported, work.batches) and not self._has_warned:
+        counts_differ = max(reported, work.batches) > _BATCHES_TOLERANCE * min(reported, work.batches)
+        if counts_differ and not self._has_warned:
             self._has_warned = True
             message = (
                 f"train() reports {reported} batches, but its simulated time is that of {work.batches}, which follows "
@@ -344,10 +363,11 @@ class Tasks:
             self._link.calls.warn(work.session.learner, [warning])
 
     def _forget_step(self, work: Work) -> None:
+        """Remove the current step from a task, and cancel its job if that has been started."""
         if work.step is not None and work.step.submitted is not None:
             work.step.submitted.cancel()
             work.step.submitted = None
-            self._at_workers -= 1
+            self._submitted_count -= 1
         work.step = None
 
     def _end(self, work: Work) -> None:
@@ -357,24 +377,26 @@ class Tasks:
         counts = self._tally.counts
         self._forget_step(work)
         session.work = None
+
         if work.version is not None:
-            sent = round(work.bytes_down * _share(now, work.began_at, work.downloaded_at))
-            counts.bytes_sent += sent
-            self._metrics.sent(sent)
+            bytes_sent = round(work.bytes_down * _fraction_done(now, work.began_at, work.downloaded_at))
+            counts.bytes_sent += bytes_sent
+            self._metrics.sent(bytes_sent)
         if work.trains:
             assert session.client is not None
-            received = round(self._traffic.up * _share(now, work.trained_at, work.ends_at))
-            counts.bytes_received += received
-            self._metrics.received(received)
+            bytes_received = round(self._traffic.up * _fraction_done(now, work.trained_at, work.ends_at))
+            counts.bytes_received += bytes_received
+            self._metrics.received(bytes_received)
             self._tally.worked(session.client, now - work.began_at)
             session.has_trained = True
+
         # Events of an ended task stay in the clock's queue, and must not keep its model in memory.
         work.version = None
         self._link.show(session.learner, pb.ACTIVITY_IDLE)
         self._on_end(session)
 
 
-def _share(now: float, start: float, stop: float) -> float:
+def _fraction_done(now: float, start: float, stop: float) -> float:
     """Return how much of a transfer has been done, from 0 to 1."""
     if now >= stop:
         return 1.0

@@ -46,21 +46,25 @@ class Clients:
 
         Trace files are looked up in `folder`. Raises InputError.
         """
-        described = {group.name: group for group in population.groups}
+        population_groups = {group.name: group for group in population.groups}
         names = [group.name for group in spec.training_groups]
-        unknown = [name for name in described if name not in names]
+        unknown = [name for name in population_groups if name not in names]
         if unknown:
             raise InputError(
                 f"the population has a group '{unknown[0]}', but the learner groups that train are {', '.join(names)}"
             )
         if sum(group.clients or 0 for group in population.groups) > MAX_CLIENTS:
             raise InputError(f"the population has more than {MAX_CLIENTS:,} clients")
-        groups = [
-            _columns(described.get(group.name) or Group(name=group.name), group, population.seed, folder)
+
+        columns_by_group = [
+            _columns(population_groups.get(group.name) or Group(name=group.name), group, population.seed, folder)
             for group in spec.training_groups
         ]
-        sizes = {name: len(columns[0]) for name, columns in zip(names, groups, strict=True)}
-        return cls(sizes, *(np.concatenate(parts) for parts in zip(*groups, strict=True)))
+        sizes = {name: len(columns[0]) for name, columns in zip(names, columns_by_group, strict=True)}
+
+        # Join each column over all groups.
+        whole_columns = [np.concatenate(parts) for parts in zip(*columns_by_group, strict=True)]
+        return cls(sizes, *whole_columns)
 
     def __len__(self) -> int:
         return len(self.batch_seconds)
@@ -69,22 +73,24 @@ class Clients:
     def digest(self) -> str:
         """SHA-256 of all values."""
         digest = hashlib.sha256(repr(dict(self.sizes)).encode())
-        for column in fields(self)[1:]:
+        for column in fields(self)[1:]:  # All fields after `sizes` are arrays.
             digest.update(getattr(self, column.name))
         return digest.hexdigest()
 
     @cached_property
     def ranges(self) -> Mapping[str, range]:
         """The clients of each group."""
-        return {name: range(start, start + self.sizes[name]) for name, start in zip(*self._starts, strict=True)}
+        names, starts = self._group_names_and_starts
+        return {name: range(start, start + self.sizes[name]) for name, start in zip(names, starts, strict=True)}
 
     @cached_property
-    def _starts(self) -> tuple[list[str], list[int]]:
+    def _group_names_and_starts(self) -> tuple[list[str], list[int]]:
+        """The names of the groups, and the number of each group's first client."""
         return list(self.sizes), [0, *accumulate(self.sizes.values())][:-1]
 
     def identity(self, client: int) -> tuple[str, int]:
         """Return the client's group and its ordinal in that group."""
-        names, starts = self._starts
+        names, starts = self._group_names_and_starts
         group = bisect_right(starts, client) - 1
         return names[group], client - starts[group]
 
@@ -102,23 +108,27 @@ class Clients:
 
         Times are seconds since the simulation began, which was at hour 0 of a day.
         """
-        length = self.available_percent.item(client) / 100 * DAY
-        if length >= DAY:
+        length_seconds = self.available_percent.item(client) / 100 * DAY
+        if length_seconds >= DAY:
             return 0.0, np.inf
-        first = self.available_from_hour.item(client) * 3600
-        start = first + (now - first) // DAY * DAY
-        if now >= start + length:
+
+        # Find the latest period that has begun. If it is over, take that of the next day.
+        first_start = self.available_from_hour.item(client) * 3600
+        start = first_start + (now - first_start) // DAY * DAY
+        if now >= start + length_seconds:
             start += DAY
-        return start, start + length
+        return start, start + length_seconds
 
 
 def _columns(group: Group, learners: LearnerGroup, seed: int, folder: Path) -> list[Column]:
     """Return the values of one group's clients, in the order of the fields of `Clients`."""
     trace = read_trace(folder / group.trace) if group.trace else {}
-    rows = len(trace["batchSeconds"]) if trace else None
-    count = next(each for each in (group.clients, rows, learners.size) if each is not None)
-    if rows is not None and rows < count:
-        raise InputError(f"{folder / str(group.trace)}: has {rows} clients, but group '{group.name}' needs {count}")
+    trace_rows = len(trace["batchSeconds"]) if trace else None
+    count = next(size for size in (group.clients, trace_rows, learners.size) if size is not None)
+    if trace_rows is not None and trace_rows < count:
+        raise InputError(
+            f"{folder / str(group.trace)}: has {trace_rows} clients, but group '{group.name}' needs {count}"
+        )
 
     def generator(column: str) -> np.random.Generator:
         # One for each column, so that changing one field does not change the others' values.

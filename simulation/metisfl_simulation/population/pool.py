@@ -23,8 +23,12 @@ class Pool:
 
     def take(self, now: float) -> int | None:
         """Remove a client that is available now from the pool, and return it. Returns None if there is none."""
+        # Put back the clients whose period of availability has begun.
         while self._asleep and self._asleep[0][0] <= now:
-            self.put(heapq.heappop(self._asleep)[1])
+            _, woken_client = heapq.heappop(self._asleep)
+            self.put(woken_client)
+
+        # Take clients until one is available, and set the others aside.
         while self._size:
             self._size -= 1
             client: int = self._stack.item(self._size)

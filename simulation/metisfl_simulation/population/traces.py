@@ -50,14 +50,14 @@ _IGNORED = ("client", "")
 def read_trace(file: Path) -> dict[str, NDArray[np.float64]]:
     """Read a trace, and return its columns by name, each with shape (rows,). Raises InputError."""
     try:
-        return _parsed(_text(file))
+        return _parse_trace(_read_text(file))
     except (ValueError, csv.Error) as error:
         raise InputError(f"{file}: {error}") from error
     except OSError as error:
         raise InputError(f"{file}: cannot be read: {error.strerror or error}") from error
 
 
-def _text(file: Path) -> str:
+def _read_text(file: Path) -> str:
     if file.stat().st_size > MAX_BYTES:
         raise ValueError(f"the file is larger than {MAX_BYTES >> 30} GiB")
     content = file.read_bytes()
@@ -68,7 +68,7 @@ def _text(file: Path) -> str:
         return decoded(content.decode("latin-1").encode())
 
 
-def _first_line(lines: Iterable[str]) -> tuple[int, str]:
+def _read_header_line(lines: Iterable[str]) -> tuple[int, str]:
     """Read up to the header, past empty lines and Excel's `sep=`. Returns its number and its text."""
     for number, line in enumerate(lines, 1):
         if line.strip() and not line.startswith("sep="):
@@ -76,13 +76,13 @@ def _first_line(lines: Iterable[str]) -> tuple[int, str]:
     return 0, ""
 
 
-def _parsed(text: str) -> dict[str, NDArray[np.float64]]:
+def _parse_trace(text: str) -> dict[str, NDArray[np.float64]]:
     """Parse the text of a trace file, and return the values of each known column by its name.
 
     Raises ValueError if the file is malformed, or if a row is a summary such as a total, and not a client.
     """
     lines = io.StringIO(text)
-    header_number, header = _first_line(lines)
+    header_number, header = _read_header_line(lines)
     separator = max(",;\t|", key=header.count)
     headings = next(csv.reader([header], delimiter=separator, skipinitialspace=True), [])
     names = [_column(heading.strip()) for heading in headings]
@@ -103,14 +103,15 @@ def _parsed(text: str) -> dict[str, NDArray[np.float64]]:
         # The cells of the other columns form the row's label, which may mark it as a summary.
         label = " ".join(row[position].strip() for position in label_positions).strip()
         # Most names end with a digit, and the search is slow.
-        if (not label[-1:].isdigit() or " " in label) and _LABEL.search(label):
+        is_numbered_name = label[-1:].isdigit() and " " not in label
+        if not is_numbered_name and _LABEL.search(label):
             if summaries.is_plain_label(label):
                 raise ValueError(_SUMMARY.format(line))
             summary_labels[len(line_numbers)] = label
 
         line_numbers.append(line)
         for position, values in columns.items():
-            values.append(_value(row[position], names[position], line, separator))
+            values.append(_parse_value(row[position], names[position], line, separator))
     if not any(columns.values()):
         raise ValueError("the file has no rows below its header")
 
@@ -125,31 +126,38 @@ def _parsed(text: str) -> dict[str, NDArray[np.float64]]:
 
 def _column(written: str) -> str:
     """Return the column that a heading means. `batch_seconds` and `Batch Seconds` are accepted, too."""
-    folded = written.lower().replace("_", "").replace(" ", "")
-    return next((name for name in (*_COLUMNS, *_IGNORED) if name.lower() == folded), written)
+    normalised = written.lower().replace("_", "").replace(" ", "")
+    return next((name for name in (*_COLUMNS, *_IGNORED) if name.lower() == normalised), written)
 
 
 def _check_header(names: list[str]) -> None:
+    """Raise ValueError if a required column is missing, or if a column is unknown or appears twice."""
     missing = [name for name in _REQUIRED if name not in names]
     if missing:
-        found = listed(repr(name[:40]) for name in names) or "nothing"
-        raise ValueError(f"column {' and '.join(missing)} is missing; the first line has {found}")
+        headings = listed(repr(name[:40]) for name in names) or "nothing"
+        raise ValueError(f"column {' and '.join(missing)} is missing; the first line has {headings}")
     for name in names:
         if name not in _COLUMNS and name not in _IGNORED:
-            meant = closest(name, _COLUMNS)
-            hint = f"did you mean {meant}?" if meant else f"allowed: client, {', '.join(_COLUMNS)}"
+            suggestion = closest(name, _COLUMNS)
+            hint = f"did you mean {suggestion}?" if suggestion else f"allowed: client, {', '.join(_COLUMNS)}"
             raise ValueError(f"column {name[:40]!r} is unknown; {hint}")
         if name in _COLUMNS and names.count(name) > 1:
             raise ValueError(f"there are two columns {name}")
 
 
-def _value(text: str, column: str, line: int, separator: str) -> float:
+def _parse_value(text: str, column: str, line: int, separator: str) -> float:
+    """Parse a cell of this `column` as a number, with a decimal point or a decimal comma.
+
+    Raises ValueError, which names the `line`, if the number is ambiguous or outside of the column's range.
+    """
     allowed = _COLUMNS[column]
-    whole, comma, fraction = text.strip().partition(",")
+
     # The mark in 1,000 or 1.000 could be a decimal point or separate thousands. Between commas, a point is decimal.
     ambiguous = _THOUSANDS.fullmatch(text.strip()) if column in _WITH_THOUSANDS else None
     if ambiguous and (ambiguous[1], separator) != (".", ","):
         raise ValueError(f"line {line}: {column} is {text!r}; write it without a separator for thousands")
+
+    whole, comma, fraction = text.strip().partition(",")
     try:
         value = float(f"{whole}.{fraction}" if comma else whole)
     except ValueError:

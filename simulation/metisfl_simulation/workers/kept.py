@@ -61,16 +61,18 @@ class KeptLearner:
     def __init__(self, learner_class: type[Learner], new_context: Callable[[], LearnerContext]) -> None:
         # Otherwise, a learner that is not kept would draw the same numbers in all workers.
         with borrowed_generators({}):
-            values, states = _without_weights(learner_class, new_context())
+            reference_values, reference_states = _reference_values_and_states(learner_class, new_context())
             self._learner, self._context, self._snapshot = _construct(learner_class, new_context(), seed=1)
+
             # The two constructors began with different states, so equal ones show that they seed the generator.
             self._seeded = {}
             for generator in GLOBAL_GENERATORS:
                 state = generator.get_state()
-                if state in states:
+                if state in reference_states:
                     self._seeded[generator] = state
-        self._unseeded = [each for each in GLOBAL_GENERATORS if each not in self._seeded]
-        for path, value in values.items():
+        self._unseeded = [generator for generator in GLOBAL_GENERATORS if generator not in self._seeded]
+
+        for path, value in reference_values.items():
             if self._snapshot.values.get(path) != value:
                 raise NotKeptError(f"{path} differs between new instances; seed it, or set it in load_client()")
 
@@ -83,6 +85,7 @@ class KeptLearner:
             self._snapshot.restore()
         except Exception as error:
             raise NotKeptError(f"it cannot be reset after a task: {error}") from error
+
         vars(self._context).update({name: getattr(client, name) for name in (*_OF_CLIENT, "logger")})
         for generator, state in self._seeded.items():
             generator.set_state(state)
@@ -96,7 +99,7 @@ def generator_states() -> dict[GlobalGenerator, object]:
     # A learner may use PyTorch without the adapter, which registers its types.
     if "torch" in sys.modules:
         importlib.import_module("metisfl_learner.adapters.torch.snapshots")
-    return {each: each.get_state() for each in GLOBAL_GENERATORS}
+    return {generator: generator.get_state() for generator in GLOBAL_GENERATORS}
 
 
 @contextmanager
@@ -109,30 +112,36 @@ def borrowed_generators(states: Mapping[GlobalGenerator, object]) -> Iterator[No
         yield
 
 
-def _without_weights(learner_class: type[Learner], context: LearnerContext) -> tuple[dict[str, str], list[object]]:
+def _reference_values_and_states(
+    learner_class: type[Learner], context: LearnerContext
+) -> tuple[dict[str, str], list[object]]:
     """Construct a learner, and return the values that a second instance must share, and the random generators' states.
 
     Weights are left out, because the federation replaces them and they may therefore be random. Further copies of them
     are not replaced, so they are included.
     """
     learner, _, snapshot = _construct(learner_class, context, seed=0)
-    states = [each.get_state() for each in GLOBAL_GENERATORS]
-    weights = Counter[str]()
+    states = [generator.get_state() for generator in GLOBAL_GENERATORS]
+
+    weight_digests = Counter[str]()
     with suppress(Exception):  # The weights may not exist before load_client().
         tensors = (*learner.initial_weights().values(), *documented(learner).frozen_weights().values())
-        weights.update(map(digest, tensors))
-    unreplaced = Counter(snapshot.values.values()) - weights
-    return {path: value for path, value in snapshot.values.items() if value in unreplaced}, states
+        weight_digests.update(map(digest, tensors))
+
+    other_digests = Counter(snapshot.values.values()) - weight_digests
+    values = {path: value for path, value in snapshot.values.items() if value in other_digests}
+    return values, states
 
 
 def _construct(
     learner_class: type[Learner], client: LearnerContext, seed: int
 ) -> tuple[Learner, LearnerContext, Snapshot]:
     """Construct a learner with a context that has no client, and return it with that context and a snapshot of both."""
-    group = logs.logger("metisfl_learner", group=client.learner_id.rpartition("-")[0])
-    context = _GroupContext(**vars(replace(client, logger=group)))
+    group_logger = logs.logger("metisfl_learner", group=client.learner_id.rpartition("-")[0])
+    context = _GroupContext(**vars(replace(client, logger=group_logger)))
     for name in _OF_CLIENT:
         del vars(context)[name]
+
     for generator in GLOBAL_GENERATORS:
         generator.seed(seed)
     seed_construction(context)

@@ -19,8 +19,8 @@ from metisfl_simulation.workers.shared_memory import SharingConnection
 
 def gpus_of_workers(spec: FederationSpec, environment: Mapping[str, str]) -> list[str]:
     """Return the GPUs that are divided among workers. There are none if parameter `device` names one by its number."""
-    parameters = [spec.learner.parameters, *(group.parameters for group in spec.learner_groups)]
-    if any(":" in each.get("device", "") for each in parameters):
+    parameter_sets = [spec.learner.parameters, *(group.parameters for group in spec.learner_groups)]
+    if any(":" in parameters.get("device", "") for parameters in parameter_sets):
         return []
     return visible_gpus(environment)
 

@@ -42,11 +42,13 @@ def ray_workers(
         cpus = int(resources.get("CPU", 0))
         if not cpus:
             raise SimulationError(f"the Ray cluster at {address} has no CPUs for workers")
+
         options = {"num_cpus": 1, "num_gpus": min(gpus, 1), "runtime_env": {"env_vars": dict(environment)}}
-        actor = ray.remote(**options)(_Actor)
+        actor_class = ray.remote(**options)(_Actor)
         arguments = (setup, ray.put(code))
-        stored: WeakKeyDictionary[Version, Any] = WeakKeyDictionary()
-        yield [RayWorker(actor, arguments, stored) for _ in range(min(gpus or cpus, cpus))]
+        stored_versions: WeakKeyDictionary[Version, Any] = WeakKeyDictionary()
+        worker_count = min(gpus or cpus, cpus)  # A worker with a GPU also needs a CPU.
+        yield [RayWorker(actor_class, arguments, stored_versions) for _ in range(worker_count)]
     finally:
         ray.shutdown()
 
@@ -90,6 +92,7 @@ class _Actor:
 
 
 async def _result(reference: Any) -> Any:
+    """Wait for the result of a remote call. Raises SimulationError if it has failed, or WorkerLostError."""
     try:
         return await reference
     except ray.exceptions.RayTaskError as error:
@@ -105,10 +108,10 @@ def _code_in(folders: Iterable[Path]) -> dict[str, bytes]:
     """
     files: dict[str, Path] = {}
     for folder in folders:
-        found = [*folder.glob("*.py"), *folder.glob("given_learner.pickle")]
-        for marker in folder.glob("*/__init__.py"):
-            found += marker.parent.rglob("*.py")
-        for file in found:
+        source_files = [*folder.glob("*.py"), *folder.glob("given_learner.pickle")]
+        for init_file in folder.glob("*/__init__.py"):
+            source_files += init_file.parent.rglob("*.py")
+        for file in source_files:
             files.setdefault(str(file.relative_to(folder)), file)
     if sum(file.stat().st_size for file in files.values()) > MAX_CODE_BYTES:
         raise SimulationError(

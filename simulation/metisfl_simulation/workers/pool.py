@@ -57,14 +57,14 @@ class Workers:
         self.count = len(workers)
         self.together = 1
         """How many jobs like the last ones a worker may get at once."""
-        self._patience = patience
+        self._patience_seconds = patience
         self._note = note
         self._queue: asyncio.PriorityQueue[_Request] = asyncio.PriorityQueue()
         self._numbers = count()
         self._broken: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         self._serving = [asyncio.create_task(self._serve(worker)) for worker in workers]
         for task in self._serving:
-            task.add_done_callback(self._ended)
+            task.add_done_callback(self._on_serving_end)
 
     def submit(self, job: Job, version: Version | None = None) -> asyncio.Future[Answer]:
         """Queue a job. If the returned future is cancelled before a worker is free, the job is skipped."""
@@ -76,13 +76,15 @@ class Workers:
         """Wait for a job's answer. Raises SimulationError if the learner cannot work, or if no worker answers."""
         if not submitted.done():
             waited: list[asyncio.Future[Answer] | asyncio.Future[None]] = [submitted, self._broken]
-            await asyncio.wait(waited, timeout=self._patience, return_when=asyncio.FIRST_COMPLETED)
+            await asyncio.wait(waited, timeout=self._patience_seconds, return_when=asyncio.FIRST_COMPLETED)
         if self._broken.done():
-            self._broken.result()
+            self._broken.result()  # This raises the error that has ended a worker's task.
         if not submitted.done():
             raise SimulationError(
-                f"no worker has answered for {self._patience:.0f} s; for such long tasks, raise roundDeadlineSeconds"
+                f"no worker has answered for {self._patience_seconds:.0f} s; "
+                "for such long tasks, raise roundDeadlineSeconds"
             )
+
         answer = submitted.result()
         if isinstance(answer, Fatal):
             raise SimulationError(answer.message)
@@ -100,11 +102,16 @@ class Workers:
             task.cancel()
         await asyncio.gather(*self._serving, return_exceptions=True)
 
-    def _ended(self, task: asyncio.Task[None]) -> None:
+    def _on_serving_end(self, task: asyncio.Task[None]) -> None:
+        """Record the first error that ends a worker's task, so that `answer` raises it."""
         if not task.cancelled() and (error := task.exception()) and not self._broken.done():
             self._broken.set_exception(error)
 
     async def _serve(self, worker: Worker) -> None:
+        """Give jobs to one worker until cancelled, and start it again whenever it is lost.
+
+        Raises SimulationError if it fails to start MAX_ATTEMPTS times in a row.
+        """
         failed_starts = 0
         while True:
             try:
@@ -130,7 +137,7 @@ class Workers:
             if first.answer.done():
                 continue
 
-            requests = self._with_next(first)
+            requests = self._take_batch(first)
             version = first.version
             try:
                 several = Several([request.job for request in requests], _TOGETHER_SECONDS)
@@ -143,14 +150,14 @@ class Workers:
                 raise
             held_version = version or held_version
 
-    def _with_next(self, first: _Request) -> list[_Request]:
+    def _take_batch(self, first: _Request) -> list[_Request]:
         """Return `first`, and the next requests for the same version that a worker can get with it."""
         requests = [first]
         if first.alone or first.version is None:
             return requests
         # A worker takes fewer as the queue empties, so that all finish at the same time.
-        most = min(self.together, 1 + self._queue.qsize() // (self.count + 1))
-        for _ in range(most - 1):
+        max_requests = min(self.together, 1 + self._queue.qsize() // (self.count + 1))
+        for _ in range(max_requests - 1):
             request = self._queue.get_nowait()
             if request.alone or request.version is not first.version:
                 self._queue.put_nowait(request)
@@ -169,15 +176,20 @@ class Workers:
                 request.answer.set_result(answer)
         for request in requests[len(done.answers) :]:
             self._queue.put_nowait(request)
+
+        # A worker gets as many jobs as it can do in _TOGETHER_SECONDS, if their results fit into one segment.
         if (version := requests[0].version) is not None:
-            in_time = int(len(done.answers) * _TOGETHER_SECONDS / done.seconds)
-            nbytes = sum(each.size for each in (version.received.model, version.received.control) if each is not None)
-            self.together = max(1, min(_MOST_TOGETHER, in_time, SEGMENT_BYTES // max(1, nbytes)))
+            jobs_in_time = int(len(done.answers) * _TOGETHER_SECONDS / done.seconds)
+            buffers = (version.received.model, version.received.control)
+            model_bytes = sum(buffer.size for buffer in buffers if buffer is not None)
+            jobs_in_segment = SEGMENT_BYTES // max(1, model_bytes)
+            self.together = max(1, min(_MOST_TOGETHER, jobs_in_time, jobs_in_segment))
 
     def _repeat(self, request: _Request, error: WorkerLostError) -> None:
+        """Queue a lost worker's request again, to run alone. After MAX_ATTEMPTS losses, answer it with `Fatal`."""
         request.alone = True
         if request.attempts < MAX_ATTEMPTS:
             self._queue.put_nowait(request)
         elif not request.answer.done():
-            whose = getattr(request.job, "learner", "a learner")
-            request.answer.set_result(Fatal(f"the code of {whose} has ended {MAX_ATTEMPTS} workers: {error}"))
+            learner = getattr(request.job, "learner", "a learner")
+            request.answer.set_result(Fatal(f"the code of {learner} has ended {MAX_ATTEMPTS} workers: {error}"))

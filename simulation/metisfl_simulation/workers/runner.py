@@ -56,7 +56,7 @@ class Runner:
         """The groups whose learner has passed the trial with a few examples, each with whether it trained privately."""
         self._kept: dict[str, KeptLearner | str] = {}
         """The kept instance of each group, or the reason why it has none."""
-        self._after_import: dict[GlobalGenerator, object] = {}
+        self._states_after_import: dict[GlobalGenerator, object] = {}
         """The states of the global generators after the import of a `Reusable` class."""
         self._model: ReceivedModel | None = None
         self._learner = ""
@@ -75,12 +75,12 @@ class Runner:
                 case jobs.Execute():
                     return self._execute(job)
                 case jobs.Several():
-                    return self._several(job)
+                    return self._run_several(job)
         except (FatalError, LearnerError) as error:
             logs.logger(__name__, learner=self._learner).error("%s", error, exc_info=error.__cause__)
             return jobs.Fatal(f"{self._learner}: {error}")
 
-    def _several(self, several: jobs.Several) -> jobs.Answers:
+    def _run_several(self, several: jobs.Several) -> jobs.Answers:
         began = time.perf_counter()
         answers = []
         for job in several.jobs:
@@ -90,17 +90,21 @@ class Runner:
         return jobs.Answers(answers, time.perf_counter() - began)
 
     def _introduce(self, job: jobs.Introduce) -> jobs.Introduction:
-        with self._created(job.learner, {}, noise=job.trains) as first:
-            kind = type(first.learner)
-            found = jobs.Introduction(first.description, kind.framework, announced(kind.supports))
+        """Describe the first learner. With training, also take its initial weights and test if it is repeatable."""
+        with self._prepared_learner(job.learner, {}, noise=job.trains) as first:
+            learner_class = type(first.learner)
+            introduction = jobs.Introduction(
+                first.description, learner_class.framework, announced(learner_class.supports)
+            )
             if not job.trains:
-                return found
+                return introduction
             # With differential privacy, these must be the weights from before the learner has seen any example.
             weights = first.untrained or checks.copy_of("initial_weights()", first.learner.initial_weights())
         del first  # Free its model, which may be large.
-        with self._created(job.learner, {}, noise=False) as kept:
-            repeatable = self._is_repeatable(kept)
-            return replace(found, initial_weights=weights, repeatable=repeatable, uses_gpu=_uses_gpu(kept))
+
+        with self._prepared_learner(job.learner, {}, noise=False) as second:
+            repeatable = self._is_repeatable(second)
+            return replace(introduction, initial_weights=weights, repeatable=repeatable, uses_gpu=_uses_gpu(second))
 
     def _is_repeatable(self, kept: PreparedLearner) -> bool:
         """Return whether a second training has the same result in the instance `kept` as in a new one."""
@@ -118,13 +122,13 @@ class Runner:
 
         try:
             train(kept, 1)
-            state = read_state(_folder(kept))
+            state = read_state(_state_dir(kept))
             expected = train(kept, 2)
-            with self._created(kept.context.learner_id, state, noise=False) as new:
-                found = train(new, 2)
+            with self._prepared_learner(kept.context.learner_id, state, noise=False) as new_instance:
+                actual = train(new_instance, 2)
             if not _uses_gpu(kept):
-                return np.array_equal(found, expected)
-            return step_deviation(*map(kept.layout.views, (model, expected, found))) <= _GPU_ROUNDING
+                return np.array_equal(actual, expected)
+            return step_deviation(*map(kept.layout.views, (model, expected, actual))) <= _GPU_ROUNDING
         except (LearnerError, TaskCancelled):
             return True  # The first real task reports it.
 
@@ -132,7 +136,7 @@ class Runner:
         began = time.perf_counter()
         sizes = []
         for learner in job.learners:
-            with self._created(learner, {}, reuses=True) as prepared:
+            with self._prepared_learner(learner, {}, reuses=True) as prepared:
                 _require_same_model(job.expected, prepared.description)
                 sizes.append((prepared.description.train_examples, prepared.description.test_examples))
         return jobs.Measurements(sizes, time.perf_counter() - began)
@@ -145,7 +149,7 @@ class Runner:
         began = time.perf_counter()
         done = jobs.Executed(failures=job.failures)
         task = job.task
-        with self._created(job.learner, job.state, reuses=True) as prepared:
+        with self._prepared_learner(job.learner, job.state, reuses=True) as prepared:
             if task.without_ties or job.initial_weights:
                 prepared = replace(prepared, without_ties=task.without_ties, untrained=job.initial_weights)
             prepared.context.warnings.round = task.round
@@ -156,7 +160,7 @@ class Runner:
             pays_for_metrics = job.evaluate and prepared.context.private_metrics
             budget = None
             if pays_for_training or pays_for_metrics:
-                budget = (self._terms_of(job.learner), _folder(prepared))
+                budget = (self._terms_of(job.learner), _state_dir(prepared))
 
             steps = local_steps(task, prepared, budget)
             try:
@@ -173,10 +177,10 @@ class Runner:
             # Collect the warnings and the state that the job has left.
             message = WarningSender(prepared.context.warnings, share_text=True).attach(pb.LearnerMessage())
             done.warnings = list(message.warnings)
-            done.state = read_state(_folder(prepared))
+            done.state = read_state(_state_dir(prepared))
             if done.uploads and prepared.encoder.stateful:
                 prepared.encoder.accepted(task.task_id)
-                done.state_if_accepted = read_state(_folder(prepared))
+                done.state_if_accepted = read_state(_state_dir(prepared))
         return done
 
     def _work(self, steps: TaskSteps, job: jobs.Execute, done: jobs.Executed) -> None:
@@ -196,9 +200,13 @@ class Runner:
         done.failures = 0
 
     def _load_frozen(self, prepared: PreparedLearner, task: pb.Task) -> None:
-        own = prepared.description.unsent.frozen
+        """Load the federation's frozen tensors into the learner, if the task names others than it has.
+
+        Raises LearnerError if their file cannot be reached from this worker.
+        """
+        own_frozen = prepared.description.unsent.frozen
         path = self._setup.frozen_file
-        if own is None or task.frozen_sha256.hex() in ("", own.sha256):
+        if own_frozen is None or task.frozen_sha256.hex() in ("", own_frozen.sha256):
             return
         if not path.exists():
             raise LearnerError(f"it needs the frozen tensors in {path}; put --output on storage that all nodes share")
@@ -206,7 +214,7 @@ class Runner:
             execution.load_frozen(prepared, file)
 
     @contextmanager
-    def _created(
+    def _prepared_learner(
         self, learner: str, state: jobs.State, *, noise: bool = True, reuses: bool = False
     ) -> Iterator[PreparedLearner]:
         """Yield a learner with these files in its state directory. Raises FatalError.
@@ -219,23 +227,28 @@ class Runner:
         terms = self._terms_of(learner)
         if not noise:
             terms = replace(terms, differential_privacy=None)
+
         with self._directories.containing(state) as folder:
             learner_class = load_class(entrypoint)
             context = local_context(terms, {}, folder)
-            loaded = None
+            reused_learner = None
             if issubclass(learner_class, Reusable):
-                self._after_import = self._after_import or generator_states()
+                self._states_after_import = self._states_after_import or generator_states()
                 if reuses:
-                    loaded, context = self._reused(learner_class, terms, context)
+                    reused_learner, context = self._reuse_instance(learner_class, terms, context)
+
+            # The first learner of each group is tried with a few examples, and so is one with other threads.
             group = learner.rpartition("-")[0]
-            tried = (group, context.private_training)
-            first = tried not in self._tried or context.parameters.get("threads") != self._threads
-            prepared = execution.prepare(entrypoint, learner_class, context, terms.transport, first=first, kept=loaded)
-            self._tried.add(tried)
+            trial = (group, context.private_training)
+            is_first = trial not in self._tried or context.parameters.get("threads") != self._threads
+            prepared = execution.prepare(
+                entrypoint, learner_class, context, terms.transport, first=is_first, kept=reused_learner
+            )
+            self._tried.add(trial)
             self._threads = context.parameters.get("threads")
             yield prepared
 
-    def _reused(
+    def _reuse_instance(
         self, learner_class: type[Learner], terms: Terms, client: LearnerContext
     ) -> tuple[Learner | None, LearnerContext]:
         """Return the group's reused instance with this client loaded, and its context.
@@ -253,6 +266,7 @@ class Runner:
                 return learner, context
         except NotKeptError as error:
             self._kept[group] = kept = str(error)
+
         problem = f"{learner_class.__name__} is created for each task although it is Reusable, which is slower: {kept}"
         client.warn("LearnerNotKept", problem, harmless=True)
         return None, client
@@ -261,7 +275,11 @@ class Runner:
         """Start the group's first learner as a run does. Otherwise, what the user's code caches, such as a random split
         of the data, would depend on the seed of this worker's first client. Errors are left to the clients' jobs."""
         learner = self._learner
-        with borrowed_generators(self._after_import), suppress(FatalError), self._created(f"{group}-0", {}):
+        with (
+            borrowed_generators(self._states_after_import),
+            suppress(FatalError),
+            self._prepared_learner(f"{group}-0", {}),
+        ):
             pass
         self._learner = learner
 
@@ -300,7 +318,7 @@ def _model_for(learner: Learner, shared: ReceivedModel) -> ReceivedModel:
     return ReceivedModel(_copy(shared.model), shared.control)
 
 
-def _folder(prepared: PreparedLearner) -> Path:
+def _state_dir(prepared: PreparedLearner) -> Path:
     assert prepared.context.state_dir is not None
     return prepared.context.state_dir
 

@@ -54,9 +54,9 @@ class SharingConnection:
     def __init__(self, connection: Connection) -> None:
         self.connection = connection
         self._numbers = count()
-        self._own: dict[int, mmap.mmap] = {}
+        self._own_segments: dict[int, mmap.mmap] = {}
         self._spare: list[int] = []
-        self._theirs: dict[int, mmap.mmap] = {}
+        self._their_segments: dict[int, mmap.mmap] = {}
         self._returned: deque[int] = deque()
         """The other side's segments that this side no longer reads. The garbage collector adds to it, in any thread."""
 
@@ -74,51 +74,56 @@ class SharingConnection:
         sizes = [array.nbytes for array in arrays]
         returned = [self._returned.popleft() for _ in range(len(self._returned))]
         if not arrays:
-            self.connection.send(_Envelope(pickled, -1, sizes, returned, []))
+            self.connection.send(_Envelope(pickled, segment=-1, sizes=sizes, returned=returned, closed=[]))
             return
 
         # Keep a few spare segments of exactly the needed size, and close the others.
         *starts, nbytes = _starts(sizes)
-        reusable = [number for number in self._spare if len(self._own[number]) == nbytes][-_SPARE_SEGMENTS:]
+        same_size = [number for number in self._spare if len(self._own_segments[number]) == nbytes]
+        reusable = same_size[-_SPARE_SEGMENTS:]
         to_close = [number for number in self._spare if number not in reusable]
         for number in to_close:
-            del self._own[number]
+            del self._own_segments[number]
+
         file: BinaryIO | None = None
         if reusable:
             number = reusable.pop()
         else:
-            number, file = self._create(nbytes)
+            number, file = self._create_segment(nbytes)
         self._spare = reusable
 
         for start, array in zip(starts, arrays, strict=True):
-            self._own[number][start : start + array.nbytes] = array
-        self.connection.send(_Envelope(pickled, number, sizes, returned, to_close))
+            self._own_segments[number][start : start + array.nbytes] = array
+        self.connection.send(_Envelope(pickled, segment=number, sizes=sizes, returned=returned, closed=to_close))
         if file is not None:  # The receiver needs the handle of a new segment.
             with file:
                 send_handle(self.connection, file.fileno(), None)
 
     def receive(self) -> Any:
+        """Receive a message. Its large arrays are views of the sender's segment, which is returned after their use."""
         envelope: _Envelope = self.connection.recv()
         self._spare += envelope.returned
         for number in envelope.closed:
-            del self._theirs[number]
+            del self._their_segments[number]
         if not envelope.sizes:
             return pickle.loads(envelope.pickled)
+
         *starts, nbytes = _starts(envelope.sizes)
-        if envelope.segment not in self._theirs:
+        if envelope.segment not in self._their_segments:
             with os.fdopen(recv_handle(self.connection), "r+b") as file:
-                self._theirs[envelope.segment] = mmap.mmap(file.fileno(), nbytes)
+                self._their_segments[envelope.segment] = mmap.mmap(file.fileno(), nbytes)
+
         # Every array of the message refers to this one.
-        whole = np.frombuffer(self._theirs[envelope.segment], np.uint8)
+        whole = np.frombuffer(self._their_segments[envelope.segment], np.uint8)
         weakref.finalize(whole, self._returned.append, envelope.segment)
         arrays = [whole[start : start + size] for start, size in zip(starts, envelope.sizes, strict=True)]
         return pickle.loads(envelope.pickled, buffers=arrays)
 
-    def _create(self, nbytes: int) -> tuple[int, BinaryIO]:
+    def _create_segment(self, nbytes: int) -> tuple[int, BinaryIO]:
         file = _anonymous_file()
         number = next(self._numbers)
         file.truncate(nbytes)
-        self._own[number] = mmap.mmap(file.fileno(), nbytes)
+        self._own_segments[number] = mmap.mmap(file.fileno(), nbytes)
         return number, file
 
 

@@ -233,7 +233,7 @@ def answers(folder, kind):
 
 def of_new_instances(folder, kind, monkeypatch):
     with monkeypatch.context() as patch:
-        patch.setattr(runner.Runner, "_reused", lambda self, kind, terms, client: (None, client))
+        patch.setattr(runner.Runner, "_reuse_instance", lambda self, kind, terms, client: (None, client))
         return answers(folder, kind)
 
 
