@@ -74,13 +74,14 @@ def document_of(result: Result) -> AnalysisResult:
     """
     if isinstance(result, AnalysisResult):
         return result
-    values = json.loads(json.dumps(result, default=_plain), parse_constant=lambda _: None)
+    values = json.loads(json.dumps(result, default=_to_json_value), parse_constant=lambda _: None)
     if not isinstance(values, dict):
         raise TypeError(f"step must return a Question or a dictionary, and returned {type(result).__name__}")
     return CustomResult(values=values)
 
 
-def _plain(value: object) -> Any:
+def _to_json_value(value: object) -> Any:
+    """Convert a NumPy array or scalar for `json.dumps`. Raises TypeError for any other value."""
     if isinstance(value, np.ndarray | np.generic):
         return value.tolist()
     raise TypeError(f"a result holds numbers, texts, lists, arrays and dictionaries, not {type(value).__name__}")

@@ -67,6 +67,7 @@ class RowReader(Analysis):
         return ["All"] if self.spec.by is None else self.declared[self.spec.by].values or []
 
     def used(self, rows: Rows) -> NDArray[np.bool_]:
+        """Return a mask of the rows that have a value in every required column."""
         if "used" not in rows.cache:
             rows.cache["used"] = rows.complete(*self.required, *self.also_required)
         return np.asarray(rows.cache["used"])
@@ -97,6 +98,7 @@ class RowReader(Analysis):
         return values
 
     def not_negative(self, rows: Rows, name: str) -> Floats:
+        """Return a column's values in the used rows. Raises AnalysisError if a value is negative."""
         values = self.values(rows, name)
         if (values < 0).any():
             raise AnalysisError(f"column '{name}' has negative values; if they mean 'missing', leave these cells empty")
@@ -121,6 +123,7 @@ class RowReader(Analysis):
         return self.values(rows, by).astype(np.intp)
 
     def left_out(self, rows: Rows) -> int:
+        """Return the number of the site's rows that are not used because they lack a value."""
         return int((~self.used(rows)).sum()) + rows.incomplete
 
     def event_values(self, name: str | None) -> dict[str, str]:
@@ -168,6 +171,7 @@ class BuiltIn(RowReader):
         return is_small(counts, self.table.min_count)
 
     def shown(self, count: Any) -> int | None:
+        """Return the count, or None if it is too small to be shown."""
         return None if self.small(count) else int(count)
 
     def summary(self, rows: int | None, totals: Arrays, problems: Iterable[Problem]) -> dict[str, Any]:
@@ -176,26 +180,29 @@ class BuiltIn(RowReader):
         A problem is added if rows were left out for missing values, which `totals["left_out"]` counts.
         """
         left_out = self.shown(totals["left_out"])
-        found = list(problems)
+        all_problems = list(problems)
         if left_out != 0:
-            count = f"fewer than {self.table.min_count} rows" if left_out is None else f"{left_out:,} of the rows"
+            omitted_rows = (
+                f"fewer than {self.table.min_count} rows" if left_out is None else f"{left_out:,} of the rows"
+            )
             if self.small(totals.get("left_out_persons", 0)):
                 left_out = None
-                count = f"rows of fewer than {self.table.min_count} persons"
+                omitted_rows = f"rows of fewer than {self.table.min_count} persons"
             required = list(dict.fromkeys([*self.required, *self.also_required]))
             where = "a column of any analysis" if self.table.has_complete_rows else listed(required, "or")
-            message = f"left out {count} for a missing value in {where}"
-            found.append(Problem(reason=ProblemReason.ROWS_LEFT_OUT, message=message))
+            message = f"left out {omitted_rows} for a missing value in {where}"
+            all_problems.append(Problem(reason=ProblemReason.ROWS_LEFT_OUT, message=message))
         return {
             "rows": None if rows is None else self.shown(rows),
             "rows_left_out": left_out,
             "min_count": self.table.min_count,
             "labels": self._labels(),
-            "problems": found,
+            "problems": all_problems,
             **self.event_values(self.spec.event),
         }
 
     def _labels(self) -> dict[str, ColumnLabel]:
+        """Return the label, the unit and the value labels of each column that declares any of them."""
         labels = {}
         for name in (*self.columns, *self.also_required):
             column = self.declared[name]
@@ -211,7 +218,10 @@ class BuiltIn(RowReader):
         too few sites.
         """
         small = self.small(sizes)
-        if not small.any() or not sizes[~small].any() or (of_few_sites & ~small).any():
+        if not small.any():
+            return None
+        has_other_rows = sizes[~small].any()
+        if not has_other_rows or (of_few_sites & ~small).any():
             return None
         return rounded_count(int(sizes.sum()))
 
@@ -234,6 +244,7 @@ class BuiltIn(RowReader):
         return np.asarray(others.any(axis=-1) | self.of_few_sites(question, totals, "varies"))
 
     def few_sites(self, question: Question, withheld: str, what: str, names: Iterable[str] = ()) -> Problem:
+        """Return the problem that too few sites have `what`. `withheld` says what the result lacks as a consequence."""
         message = (
             f"{withheld}: fewer than minContributors ({question[MIN_SITES]}) sites have {what}, so masks would not "
             "hide their sums; merge values, leave out the column, or ask these sites to set showOwnSums"
@@ -260,6 +271,7 @@ def without(question: Question, *names: str) -> Question:
 
 
 def counts_sites(question: Question) -> bool:
+    """Return whether the question asks to count the sites that contribute to each sum."""
     return MIN_SITES in question and int(question.checked(MIN_SITES, (), 1)) > 1
 
 
@@ -269,7 +281,7 @@ def presence(question: Question, **counts: Any) -> dict[str, Any]:
     Their totals show whether enough sites are behind each sum. The result is empty unless the question asks to count
     sites.
     """
-    return {sites.PREFIX + name: sites.presence(each) for name, each in counts.items() if counts_sites(question)}
+    return {sites.PREFIX + name: sites.presence(count) for name, count in counts.items() if counts_sites(question)}
 
 
 def variation(question: Question, cells: Counts, varies: Any) -> dict[str, Any]:
@@ -308,11 +320,12 @@ def none_for_nan(value: float) -> float | None:
 
 
 def code_counts(values: Floats) -> Counts:
-    """How many values are equal to each of CODES."""
+    """Return how many values are equal to each of CODES."""
     return np.array([np.count_nonzero(values == code) for code in CODES], np.int64)
 
 
 def power_sums(values: Floats) -> Floats:
+    """Return the sum of the values and the sum of their squares."""
     return np.array([values.sum(), values @ values])
 
 
@@ -321,7 +334,9 @@ def effective_rows(sums: Floats) -> Counts:
 
     `sums` has Σw and Σw² along its first axis. The result is 0 only if there are no rows.
     """
-    return np.asarray(sums[0] ** 2 / np.where(sums[1] > 0, sums[1], 1) + 1e-6).astype(np.int64)
+    sizes = sums[0] ** 2 / np.where(sums[1] > 0, sums[1], 1)
+    # The margin keeps a floating-point error from lowering a whole number.
+    return np.asarray(sizes + 1e-6).astype(np.int64)
 
 
 def rough_scale(count: int, sums: Floats) -> tuple[float, float]:
@@ -331,8 +346,9 @@ def rough_scale(count: int, sums: Floats) -> tuple[float, float]:
     They are rounded because sites see them.
     """
     mean = float(sums[0]) / count
+    variance = max(float(sums[1]) / count - mean**2, 0)
     # A smaller deviation is lost in the rounding of the squares.
-    deviation = max(math.sqrt(max(float(sums[1]) / count - mean**2, 0)), 1e-7 * abs(mean))
+    deviation = max(math.sqrt(variance), 1e-7 * abs(mean))
     scale = 2.0 ** round(math.log2(deviation)) if deviation > 1e-25 else 1.0
     return round(mean / scale) * scale, scale
 
@@ -349,7 +365,9 @@ def rounded(value: float, least: float) -> float:
     if not least:
         return value
     step = round_step(least)
-    return round(round(value / step) * step, 1 - math.floor(math.log10(step)))
+    decimals = 1 - math.floor(math.log10(step))
+    # The outer rounding removes the floating-point error of the product.
+    return round(round(value / step) * step, decimals)
 
 
 def outwards(least: float, most: float, places: int) -> tuple[float, float]:
@@ -362,6 +380,7 @@ def outwards(least: float, most: float, places: int) -> tuple[float, float]:
 
 
 def significant(value: float, digits: int = 2) -> float:
+    """Round a value to `digits` significant digits."""
     return float(f"{value:.{digits}g}")
 
 
@@ -372,8 +391,9 @@ def triangle(matrix: Floats) -> Floats:
 
 def symmetric(half: Floats) -> Floats:
     """Rebuild a symmetric matrix from the vector that `triangle` returns."""
-    size = math.isqrt(2 * len(half))
+    size = math.isqrt(2 * len(half))  # The triangle has size·(size + 1) / 2 entries.
     matrix = np.zeros((size, size))
     upper = np.triu_indices(size)
-    matrix[upper] = matrix[upper[::-1]] = half
+    lower = upper[::-1]  # The indices of rows and columns are swapped.
+    matrix[upper] = matrix[lower] = half
     return matrix

@@ -39,7 +39,7 @@ class Course:
         """
         self._name = entry.name
         self._min_sites = min_sites
-        with _explained("the constructor"):
+        with _as_analysis_error("the constructor"):
             self._analysis = build_analysis(entry, table, masked=masked, study=study)
         # Kept for its cache, which the steps of an analysis share.
         self._no_rows = Rows.empty(self._analysis.columns)
@@ -50,7 +50,7 @@ class Course:
         `pools_curves` says whether all sites have the capability PooledCurves.
         """
         analysis = self._analysis
-        with _explained("first()"):
+        with _as_analysis_error("first()"):
             question = analysis.first_after(results or {}) if isinstance(analysis, BuiltIn) else analysis.first()
         if not isinstance(question, Question):
             raise AnalysisError(f"first() must return a Question, and returned {type(question).__name__}")
@@ -63,14 +63,16 @@ class Course:
     def after(self, step: Step, total: Summands) -> Step | AnalysisResult:
         """Return the next step or the result, from the total of a step. Raises SumError and AnalysisError."""
         totals = step.totals(total)
-        with _explained("step()"):
-            found = self._analysis.step(step.question, totals)
-            if not isinstance(found, Question):
-                result = document_of(found)
-                return result.model_copy(update={"problems": [*self._unchecked(step), *result.problems]})
-        return self._step(step.step + 1, found)
+        with _as_analysis_error("step()"):
+            question_or_result = self._analysis.step(step.question, totals)
+            if not isinstance(question_or_result, Question):
+                result = document_of(question_or_result)
+                problems = [*self._unchecked_disclosure_problems(step), *result.problems]
+                return result.model_copy(update={"problems": problems})
+        return self._step(step.step + 1, question_or_result)
 
-    def _unchecked(self, step: Step) -> Iterator[Problem]:
+    def _unchecked_disclosure_problems(self, step: Step) -> Iterator[Problem]:
+        """Yield a problem if disclosure rules apply, but a site was too old to send what they need."""
         analysis = self._analysis
         has_rules = isinstance(analysis, BuiltIn) and (analysis.masked or analysis.table.min_count > 1)
         if has_rules and MIN_SITES not in step.arrays:
@@ -82,13 +84,15 @@ class Course:
             yield Problem(reason=ProblemReason.DISCLOSURE_NOT_CHECKED, message=message)
 
     def _step(self, number: int, question: Question) -> Step:
-        with _explained("contribute(), for a site without rows,"):
+        """Return the step for a question. The shapes of its answer are taken from a contribution without rows."""
+        with _as_analysis_error("contribute(), for a site without rows,"):
             empty = self._analysis.contribute(self._no_rows, question)
             return Step.of(self._name, number, question, empty)
 
 
 @contextmanager
-def _explained(what: str) -> Iterator[None]:
+def _as_analysis_error(what: str) -> Iterator[None]:
+    """Raise any error of the block as an AnalysisError. `what` names the code that the block runs."""
     try:
         yield
     except AnalysisError:

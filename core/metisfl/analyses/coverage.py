@@ -34,9 +34,11 @@ class Coverage:
         `left_out` has the names of the sites without usable rows, unless masks hide them.
         """
         problems = list(result.problems)
-        if count := self.contributors - self.sites:
-            who = text.listed(left_out) if len(left_out) == count else text.plural(count, "site")
-            message = f"the result rests on {self.sites} of {self.contributors} sites: no row of {who} can be used"
+        if unused_count := self.contributors - self.sites:
+            unused_sites = text.listed(left_out) if len(left_out) == unused_count else text.plural(unused_count, "site")
+            message = (
+                f"the result rests on {self.sites} of {self.contributors} sites: no row of {unused_sites} can be used"
+            )
             if self.lacking:
                 message += f"; at some sites, {listed(self.lacking, 'or')} is missing in all rows"
             problems.insert(0, Problem(reason=ProblemReason.SITES_LEFT_OUT, message=message, terms=self.lacking))

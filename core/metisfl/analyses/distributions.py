@@ -17,6 +17,7 @@ def two_sided_p(statistic: float, freedom: int | None = None) -> float:
     x = freedom / (freedom + square)
     rest = square / (freedom + square)
     a = freedom / 2
+    # The continued fraction converges quickly below this limit. Above it, Iₓ(a, b) = 1 - I₁₋ₓ(b, a) is used.
     if x < (a + 1) / (a + 2.5):
         return _incomplete_beta(a, 0.5, x, rest)
     return 1 - _incomplete_beta(0.5, a, rest, x)
@@ -24,7 +25,7 @@ def two_sided_p(statistic: float, freedom: int | None = None) -> float:
 
 @cache
 def critical_value(freedom: int | None = None) -> float:
-    """The statistic whose two-sided p is 0.05."""
+    """Return the statistic whose two-sided p-value is 0.05. For Student's t, it is found by bisection."""
     if freedom is None:
         return Z95
     low = Z95
@@ -47,8 +48,8 @@ def chi_square_p(statistic: float, freedom: int) -> float:
     half = statistic / 2
     is_odd = freedom % 2
     powers = (index + is_odd / 2 for index in range(freedom // 2))
-    terms = sum(math.exp(power * math.log(half) - half - math.lgamma(power + 1)) for power in powers)
-    return min(terms + is_odd * math.erfc(math.sqrt(half)), 1.0)
+    series = sum(math.exp(power * math.log(half) - half - math.lgamma(power + 1)) for power in powers)
+    return min(series + is_odd * math.erfc(math.sqrt(half)), 1.0)
 
 
 def _incomplete_beta(a: float, b: float, x: float, rest: float) -> float:

@@ -22,17 +22,17 @@ def counts(excluded: Sequence[NDArray[np.bool_]], persons: NDArray[Any] | None) 
 
     A person counts only under the first criterion that excludes them, so that merged counts are never too large.
     """
-    found = []
-    seen = np.zeros(0, np.uint64)
+    flat_pairs = []
+    seen_persons = np.zeros(0, np.uint64)
     for rows in excluded:
         count = int(rows.sum())
         new_persons = count
         if persons is not None:
-            before = len(seen)
-            seen = np.union1d(seen, persons[rows])
-            new_persons = len(seen) - before
-        found += [count, new_persons]
-    return found
+            seen_count = len(seen_persons)
+            seen_persons = np.union1d(seen_persons, persons[rows])
+            new_persons = len(seen_persons) - seen_count
+        flat_pairs += [count, new_persons]
+    return flat_pairs
 
 
 def exclusions(criteria: Sequence[Node], total: NDArray[np.int64], min_count: int) -> list[Exclusion]:
@@ -45,17 +45,20 @@ def exclusions(criteria: Sequence[Node], total: NDArray[np.int64], min_count: in
     def size_of(steps: list[int]) -> int:
         return int(persons[steps].sum())
 
+    # A step is the index of a criterion. The last step, which has no criterion, counts the undecided rows.
     merged = sorted(([step] for step in range(len(rows)) if rows[step]), key=size_of)
     while len(merged) > 1 and is_small(merged[0]):
         smallest, second, *others = merged
         merged = sorted([sorted(smallest + second), *others], key=size_of)
-    empty = [[step] for step in range(len(criteria)) if not rows[step]]
-    groups = sorted(merged + empty)
+
+    empty_steps = [[step] for step in range(len(criteria)) if not rows[step]]
+    groups = sorted(merged + empty_steps)
     if merged and is_small(merged[0]):  # Otherwise, the list would tell which criteria a few rows have failed.
         groups = [list(range(len(rows)))]
-    found = []
+
+    result = []
     for steps in groups:
         texts = [criteria[step].text for step in steps if step < len(criteria)]
         count = None if is_small(steps) else int(rows[steps].sum())
-        found.append(Exclusion(criteria=texts, undecided=len(criteria) in steps, rows=count))
-    return found
+        result.append(Exclusion(criteria=texts, undecided=len(criteria) in steps, rows=count))
+    return result

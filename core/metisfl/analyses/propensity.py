@@ -63,9 +63,9 @@ class Weighted(BuiltIn):
             errors=self.spec.errors,
         )
         self._balance = WeightedTable(entry, self.table.model_copy(update={"columns": columns}), self.masked)
-        self._of_model = model.reads(self.table)
-        self.columns = list(dict.fromkeys([*inner.columns, *self._of_model]))
-        inner.also_required = self._of_model
+        self._model_columns = model.reads(self.table)
+        self.columns = list(dict.fromkeys([*inner.columns, *self._model_columns]))
+        inner.also_required = self._model_columns
         self._balance.also_required = self.required
 
     def _with_arms(self, column: ColumnSpec) -> ColumnSpec:
@@ -76,7 +76,7 @@ class Weighted(BuiltIn):
 
     @property
     def required(self) -> list[str]:
-        return list(dict.fromkeys([*self._inner.required, *self._of_model]))
+        return list(dict.fromkeys([*self._inner.required, *self._model_columns]))
 
     def first_after(self, results: Mapping[str, AnalysisResult]) -> Question:
         """Return the first question, with the propensity model's coefficients. It is empty if one is missing."""
@@ -86,7 +86,7 @@ class Weighted(BuiltIn):
             coefficients += _coefficients(model)
         if model is None or len(coefficients) != len(self._design.terms) + 1:
             return Question()
-        is_confounded = any(each.reason is ProblemReason.SITES_CONFOUND for each in model.problems)
+        is_confounded = any(problem.reason is ProblemReason.SITES_CONFOUND for problem in model.problems)
         return Question(propensity=coefficients, confounded=is_confounded and not self._tests_sites)
 
     @property
@@ -118,23 +118,24 @@ class Weighted(BuiltIn):
 
         Raises AnalysisError if a site without masks would show a few of its rows.
         """
-        fitted = rows.complete(*self._of_model)
-        treated, eta = self._log_odds(rows, fitted, beta)
-        weights = self._weights(treated, eta)[self.used(rows)[fitted]]
-        bounded = weights.clip(_SMALLEST_WEIGHT, self._options.largest)
-        analysis_rows = replace(rows, cache={}, weights=bounded)
-        balance_rows = replace(rows, cache={}, weights=bounded)
+        in_model = rows.complete(*self._model_columns)
+        treated, eta = self._log_odds(rows, in_model, beta)
+        weights = self._weights(treated, eta)[self.used(rows)[in_model]]
+        bounded_weights = weights.clip(_SMALLEST_WEIGHT, self._options.largest)
+        analysis_rows = replace(rows, cache={}, weights=bounded_weights)
+        balance_rows = replace(rows, cache={}, weights=bounded_weights)
 
-        capped = self._capped(rows, weights > bounded)
+        capped_counts = self._count_capped(rows, weights > bounded_weights)
         if not self.masked:
-            refuse_small(_judged(capped), self.table.min_count, "rows of a group on one side of weights.max")
+            counts_to_check = _counts_in_capped_groups(capped_counts)
+            refuse_small(counts_to_check, self.table.min_count, "rows of a group on one side of weights.max")
             self._inner.check(analysis_rows, self.table.min_count)
             self._balance.check(balance_rows, self.table.min_count)
 
-        has_capped_weights = (weights > bounded).any()
-        model_has_other_rows = (fitted & ~self.used(rows)).any()
+        has_capped_weights = (weights > bounded_weights).any()
+        model_has_other_rows = (in_model & ~self.used(rows)).any()
         flags = [has_capped_weights, model_has_other_rows]  # `_problems` reads them in this order.
-        sums = {"weight_flags": np.array(flags), "capped": capped, **self._treatment_by_site(treated, eta)}
+        sums = {"weight_flags": np.array(flags), "capped": capped_counts, **self._treatment_by_site(treated, eta)}
         return analysis_rows, balance_rows, sums
 
     def step(self, question: Question, totals: Arrays) -> Question | Result:
@@ -150,7 +151,7 @@ class Weighted(BuiltIn):
             return self._without_result([Problem(reason=ProblemReason.NO_WEIGHTS, message=message)])
 
         if "balance" not in question:
-            if self.small(_judged(totals["capped"])).any():
+            if self.small(_counts_in_capped_groups(totals["capped"])).any():
                 message = (
                     f"there is no result: in a group, fewer than {self.table.min_count} rows have weights on one side "
                     f"of weights.max ({self._options.largest}), and a result with other weights would differ by their "
@@ -183,9 +184,8 @@ class Weighted(BuiltIn):
     def _treatment_by_site(self, treated: NDArray[np.bool_], eta: Floats) -> dict[str, ArrayLike]:
         """Return a site's sums for a test of whether treatment rates differ between sites more than the model explains.
 
-        The model's last query had the same sums.
-
-        Curves and tables pool the sites without a test, so such sites confound them even if no coefficient moves.
+        Curves and tables pool the sites without a test, so such sites confound them even if no coefficient moves. The
+        sums reveal nothing new, because the propensity model's last query had the same ones.
         """
         if isinstance(self._inner, Regression) or self._has_site_intercepts:
             return {}
@@ -203,7 +203,7 @@ class Weighted(BuiltIn):
             return np.asarray(odds_of_other_arm / (1 + odds_of_other_arm))  # The probability of the other arm.
         return np.asarray(1 + odds_of_other_arm)  # The inverse of the probability of the row's own arm.
 
-    def _capped(self, rows: Rows, is_capped: NDArray[np.bool_]) -> Counts:
+    def _count_capped(self, rows: Rows, is_capped: NDArray[np.bool_]) -> Counts:
         """Count the persons whose weights are unchanged, and those whose weights were lowered to `weights.max`.
 
         The result has the shape (groups, treatment arms, 2).
@@ -238,7 +238,7 @@ class Weighted(BuiltIn):
     def _weighting(self, question: Question) -> Weighting:
         """Return the result's description of the weights: their effective sizes, and the balance before and after."""
         rows, weights, effective = question["arms"].T
-        lines = [(each.name, value) for each in self._balance.variables for value in each.values or (None,)]
+        lines = [(variable.name, value) for variable in self._balance.variables for value in variable.values or (None,)]
         differences = (map(none_for_nan, pair) for pair in question["balance"].tolist())
         return Weighting(
             model=self._options.from_,
@@ -273,7 +273,9 @@ class Weighted(BuiltIn):
         for reason, message in compress(zip(reasons, messages, strict=True), question["weight_flags"]):
             yield Problem(reason=reason, message=message)
 
-        names = list(dict.fromkeys(each.column for each in weighting.balance if (each.after or 0) > _IMBALANCE))
+        names = list(
+            dict.fromkeys(balance.column for balance in weighting.balance if (balance.after or 0) > _IMBALANCE)
+        )
         if names:
             message = (
                 f"after weighting, the groups of '{self._treatment}' still differ in {listed(names)} by more than "
@@ -281,7 +283,7 @@ class Weighted(BuiltIn):
             )
             yield Problem(reason=ProblemReason.IMBALANCE, message=message, terms=names)
 
-        names = list(dict.fromkeys(each.column for each in weighting.balance if each.after is None))
+        names = list(dict.fromkeys(balance.column for balance in weighting.balance if balance.after is None))
         if names:
             message = (
                 f"after weighting, the groups of '{self._treatment}' may still differ in {listed(names)}: the balance "
@@ -291,6 +293,7 @@ class Weighted(BuiltIn):
             yield Problem(reason=ProblemReason.IMBALANCE, message=message, terms=names)
 
     def _without_result(self, problems: list[Problem]) -> AnalysisResult:
+        """Return a result of this analysis's type that has the problems and no estimates."""
         spec = self.spec
         fields: dict[str, Any] = {"problems": problems, "min_count": self.table.min_count}
         match spec.type:
@@ -316,8 +319,8 @@ def _coefficients(model: RegressionResult) -> list[float]:
     return coefficients
 
 
-def _judged(capped: Counts) -> Counts:
-    """Return the counts of `_capped` that must not be small: those of the groups in which a weight was lowered.
+def _counts_in_capped_groups(capped: Counts) -> Counts:
+    """Return the counts of `_count_capped` that must not be small: those of the groups in which a weight was lowered.
 
     Otherwise, comparing two results with different limits on the weights would reveal the sums of a few rows.
     """

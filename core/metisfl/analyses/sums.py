@@ -59,10 +59,12 @@ class Sizes(NamedTuple):
 
 
 def _summands(sizes: Sizes, wide: Iterable[int], counts: NDArray[np.int64]) -> Summands:
+    """Return an answer or a total whose wide numbers begin with the header: the sum of the counts, and the sizes."""
     return Summands((int(counts.sum()), *sizes, *wide), counts)
 
 
 def _check_total(total: Summands) -> None:
+    """Raise SumError if a count of the total has overflowed."""
     if total.wide[0] != total.counts.sum():
         raise SumError(f"a total of counts has reached {MAX_COUNT}; send such numbers as floats")
 
@@ -96,16 +98,18 @@ class CensusOf:
     """Builds and reads the census of a study: its first query, which counts the sites that have rows and values."""
 
     def __init__(self, analyses: list[AnalysisSpec], table: TableSpec) -> None:
-        read = {(entry.where, name) for entry in analyses for name in entry.reads(table)}
+        columns_read = {(entry.where, name) for entry in analyses for name in entry.reads(table)}
         self._names = [entry.name for entry in analyses]
         self._table = table
         recipe = recipe_of(table)
         self.wheres = list(dict.fromkeys(entry.where for entry in analyses))
         """The different criteria of the analyses, with None for those that have none."""
-        self._columns = [(where, each) for where in self.wheres for each in table.columns if (where, each.name) in read]
+        self._columns = [
+            (where, column) for where in self.wheres for column in table.columns if (where, column.name) in columns_read
+        ]
         self._pairs = list(combinations(self.wheres, 2))
         self._criteria = {None: recipe.criteria} | {
-            each: recipe.criteria_of(each) for each in filter(None, self.wheres)
+            where: recipe.criteria_of(where) for where in filter(None, self.wheres)
         }
 
         # The positions among the counts at which the flags of the pairs and the counts of excluded rows begin.
@@ -129,19 +133,19 @@ class CensusOf:
         """
         flags = list(has_rows)
         rows = len(next(iter(columns.values())))
-        within = {}
+        rows_by_where = {}
         for where in self.wheres:
-            within[where] = np.ones(rows, np.bool_) if where is None else (selected or {})[where]
+            rows_by_where[where] = np.ones(rows, np.bool_) if where is None else (selected or {})[where]
 
         for where, column in self._columns:
-            values = columns[column.name][within[where] & ~np.isnan(columns[column.name])]
+            values = columns[column.name][rows_by_where[where] & ~np.isnan(columns[column.name])]
             only_value = None
             if masked and len(values) > 0 and values.min() == values.max():
                 only_value = int(values[0] != 0 if column.is_number else values[0])
             flags.append(len(values) > 0)
             flags.extend(index == only_value for index in range(_width(column)))
 
-        flags += [masked and not np.array_equal(within[one], within[other]) for one, other in self._pairs]
+        flags += [masked and not np.array_equal(rows_by_where[one], rows_by_where[other]) for one, other in self._pairs]
         return _summands(Sizes(rows, rows + 1), (), np.array([*flags, *excluded], np.int64))
 
     @staticmethod
@@ -164,8 +168,9 @@ class CensusOf:
         site.
         """
         flags = (total.counts[: len(self._names)] > 0).tolist()
-        for sites, only in self._flags(total).values():
-            flags += [sites > 0, *((only == sites) & (only > 0))]
+        for with_values, by_only_value in self._flags(total).values():
+            is_only_value_of_group = (by_only_value == with_values) & (by_only_value > 0)
+            flags += [with_values > 0, *is_only_value_of_group]
         flags += [*(total.counts[self._pairs_at : self._flow_at] > 0), *total.counts[self._flow_at :]]
         return _summands(Sizes.of(total), (), np.array(flags, np.int64))
 
@@ -222,6 +227,7 @@ class CensusOf:
         return int(total.counts[self._names.index(entry.name)])
 
     def coverage(self, total: Summands, entry: AnalysisSpec, contributors: int) -> Coverage:
+        """Return how many sites have rows for an analysis, and which of its columns are missing or constant at some."""
         flags = self._flags(total)
         sites = self.has_rows(total, entry)
         lacking = [name for name in entry.reads(self._table) if flags[entry.where, name].has_values < contributors]
@@ -232,6 +238,7 @@ class CensusOf:
         return Coverage(contributors, sites, lacking, constant if entry.entrypoint else [])
 
     def _flags(self, total: Summands) -> dict[tuple[str | None, str], _Flags]:
+        """Return the flags of each column in a total, by the `where` of the rows and the column's name."""
         counts = iter(total.counts[len(self._names) :].tolist())
         return {
             (where, column.name): _Flags(next(counts), np.fromiter(counts, np.int64, _width(column)))
@@ -291,17 +298,17 @@ class Step(_Model):
             raise AnalysisError(f"there is no result after {MAX_STEPS} steps")
         parts = {name: _Part.of(name, np.asarray(values)) for name, values in sorted(empty.items())}
         arrays = {name: _Array.of(array) for name, array in question.items()}
-        made = cls(analysis=analysis, step=step, parts=parts, arrays=arrays)
-        for what, size in (("question", len(made.to_json().encode())), ("answer", 4 * made.shape.words)):
+        new_step = cls(analysis=analysis, step=step, parts=parts, arrays=arrays)
+        for what, size in (("question", len(new_step.to_json().encode())), ("answer", 4 * new_step.shape.words)):
             if size > _MAX_BYTES:
                 raise AnalysisError(f"the {what} of step {step} has {size} bytes, and a message holds {_MAX_BYTES}")
-        return made
+        return new_step
 
     @property
     def question(self) -> Question:
         """The question that this step carries. Raises ValueError."""
         arrays = self.arrays.items()
-        return Question(**{name: np.frombuffer(each.data, each.dtype).reshape(each.shape) for name, each in arrays})
+        return Question(**{name: np.frombuffer(array.data, array.dtype).reshape(array.shape) for name, array in arrays})
 
     @property
     def shape(self) -> Shape:
@@ -317,8 +324,8 @@ class Step(_Model):
         counts = [np.zeros(0, np.int64)]
         for name, part in self.parts.items():
             values = np.asarray(contribution[name])
-            found = _Part.of(name, values)
-            if found.shape != part.shape or (part.counts and not found.counts):
+            actual = _Part.of(name, values)
+            if actual.shape != part.shape or (part.counts and not actual.counts):
                 raise AnalysisError(f"'{name}' has another shape or type than without rows, or than at the controller")
             if part.counts:
                 if not 0 <= values.min(initial=0) <= int(values.max(initial=0)) < MAX_COUNT:

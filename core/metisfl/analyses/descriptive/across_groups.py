@@ -24,12 +24,16 @@ def total_of(line: Characteristic, groups: list[Group]) -> Cell:
     rows = sum(filter(None, sizes))
     if line.kind != "Number":
         return Cell(count=count, percent=100 * count / rows if count is not None and rows else None)
-    filled = [cell for cell in line.cells if cell.count != 0]
-    if not count or any(cell.mean is None for cell in filled):
+    cells_with_values = [cell for cell in line.cells if cell.count != 0]
+    if not count or any(cell.mean is None for cell in cells_with_values):
         return Cell(count=count)
-    n, means, deviations = np.array([(cell.count, cell.mean, cell.deviation or 0) for cell in filled], np.float64).T
+
+    moments = [(cell.count, cell.mean, cell.deviation or 0) for cell in cells_with_values]
+    n, means, deviations = np.array(moments, np.float64).T
     mean = float(n @ means / n.sum())
-    deviation = math.sqrt(((n - 1) @ deviations**2 + n @ (means - mean) ** 2) / max(n.sum() - 1, 1))
+    squares_within_groups = (n - 1) @ deviations**2
+    squares_between_groups = n @ (means - mean) ** 2
+    deviation = math.sqrt((squares_within_groups + squares_between_groups) / max(n.sum() - 1, 1))
     return Cell(count=count, mean=mean, deviation=deviation if count > 1 else None)
 
 
@@ -50,7 +54,11 @@ def standardised_difference(line: Characteristic, groups: list[Group]) -> float 
             moments.append((share, share * (1 - share)))
         elif group.rows != 0 and cell.count != 0:
             return None
-    pairs = [(abs(a - b), math.sqrt((v + w) / 2)) for (a, v), (b, w) in combinations(moments, 2)]
+
+    pairs = [
+        (abs(mean - other_mean), math.sqrt((variance + other_variance) / 2))
+        for (mean, variance), (other_mean, other_variance) in combinations(moments, 2)
+    ]
     if any(distance and not spread for distance, spread in pairs):
         return None
     return max((distance and distance / spread for distance, spread in pairs), default=None)

@@ -59,17 +59,19 @@ class Admission(Rules):
         """
         counts = self.sums.counts(rows)
         min_count = self.min_count
-        parts = [parts_of(column, counts[f"counts{i}"])[:, :-1] for i, column in enumerate(self.analysis.variables)]
+        counts_without_missing = [
+            parts_of(column, counts[f"counts{i}"])[:, :-1] for i, column in enumerate(self.analysis.variables)
+        ]
         suspects = [
             rules.is_suspect(values, min_count, counts_sites=counts_sites(question))
             for column in self.sums.numbers
             for values in self.sums.by_group(rows, column)
         ]
-        groups = len(self.analysis.groups)
-        cells = np.hstack([np.zeros((groups, 0)), *parts])
+        group_count = len(self.analysis.groups)
+        cells = np.hstack([np.zeros((group_count, 0)), *counts_without_missing])
         return {
             **presence(question, groups=counts["sizes"], cells=cells),
-            "suspects": np.array(suspects, np.bool_).reshape(len(self.sums.numbers), groups),
+            "suspects": np.array(suspects, np.bool_).reshape(len(self.sums.numbers), group_count),
         }
 
     def surveyed(self, question: Question, totals: Arrays) -> dict[str, ArrayLike]:
@@ -77,17 +79,19 @@ class Admission(Rules):
 
         `few` and `few_groups` mark the cells and the groups to which too few sites contribute.
         """
-        groups = len(self.analysis.groups)
-        shape = (len(self.sums.numbers), groups)
-        width = sum(map(level_count, self.analysis.variables))
-        at_few_sites = np.broadcast_to(self.analysis.of_few_sites(question, totals, "cells"), (groups, width))
+        group_count = len(self.analysis.groups)
+        shape = (len(self.sums.numbers), group_count)
+        cells_per_group = sum(map(level_count, self.analysis.variables))
+        at_few_sites = np.broadcast_to(
+            self.analysis.of_few_sites(question, totals, "cells"), (group_count, cells_per_group)
+        )
         numbers_at_few_sites = np.array(
-            [self.sums.by_column(at_few_sites)[each.name][:, 0] for each in self.sums.numbers]
+            [self.sums.by_column(at_few_sites)[column.name][:, 0] for column in self.sums.numbers]
         ).reshape(shape)
         has_rules = self.min_count > 1 or question.get(MIN_SITES, 1) > 1
         return {
             "few": at_few_sites,
-            "few_groups": np.broadcast_to(self.analysis.of_few_sites(question, totals, "groups"), groups),
+            "few_groups": np.broadcast_to(self.analysis.of_few_sites(question, totals, "groups"), group_count),
             "verdicts": np.where(numbers_at_few_sites, FEW_SITES, SHOWN).astype(np.int8),
             "suspects": (totals.get("suspects", np.zeros(shape)) > 0) & has_rules,
         }
@@ -95,7 +99,7 @@ class Admission(Rules):
     def wanted(self, question: Question, counts: Mapping[str, Counts]) -> Mask:
         """Return a mask of shape (numeric columns, groups) for the cells whose moments may be summed."""
         verdicts = question["verdicts"]
-        allowed = np.array([self._may_describe(counts[each.name]) for each in self.sums.numbers], np.bool_)
+        allowed = np.array([self._may_describe(counts[column.name]) for column in self.sums.numbers], np.bool_)
         return np.asarray(allowed.reshape(verdicts.shape) & (verdicts == SHOWN))
 
     def review(self, question: Question, moments: Moments) -> Question | None:
@@ -112,20 +116,20 @@ class Admission(Rules):
 
     def histograms(self, rows: Rows, question: Question, stage: Reviewing) -> dict[str, ArrayLike]:
         """Return a site's histograms and power sums for as many of the suspect cells as fit into one answer."""
-        chosen = np.argwhere(stage.suspects)[:_HISTOGRAMS]
-        cells = np.zeros((len(chosen), rules.CELLS), np.int64)
-        powers = np.zeros((len(chosen), 2))
-        varying = np.zeros(len(chosen), np.bool_)
-        for number in np.unique(chosen[:, 0]):
-            by_group = self.sums.by_group(rows, self.sums.numbers[number])
-            for index in np.flatnonzero(chosen[:, 0] == number):
-                place = tuple(chosen[index])
+        suspect_places = np.argwhere(stage.suspects)[:_HISTOGRAMS]
+        cells = np.zeros((len(suspect_places), rules.CELLS), np.int64)
+        powers = np.zeros((len(suspect_places), 2))
+        varying = np.zeros(len(suspect_places), np.bool_)
+        for column_index in np.unique(suspect_places[:, 0]):
+            by_group = self.sums.by_group(rows, self.sums.numbers[column_index])
+            for index in np.flatnonzero(suspect_places[:, 0] == column_index):
+                place = tuple(suspect_places[index])
                 values = (by_group[place[1]] - stage.origins[place]) / stage.scales[place]
                 cells[index] = rules.histogram(values)
                 powers[index] = power_sums(values)
                 varying[index] = varies(values)
-        sites = variation(question, cells, varying) | presence(question, values=cells)
-        return {"cells": cells, "powers": powers, **sites}
+        site_flags = variation(question, cells, varying) | presence(question, values=cells)
+        return {"cells": cells, "powers": powers, **site_flags}
 
     def judge(self, question: Question, totals: Arrays) -> Question:
         """Return the question with the verdicts on the suspects whose histograms were summed."""
@@ -166,7 +170,8 @@ class Admission(Rules):
 
         The last question has the array `quartiles`, with NaN for those that are withheld.
         """
-        present, missing = np.array([parts_of(each, counts[each.name]) for each in self.sums.ranked]).transpose(2, 0, 1)
+        parts = np.array([parts_of(column, counts[column.name]) for column in self.sums.ranked])
+        present, missing = parts.transpose(2, 0, 1)  # Each has the shape (ranked columns, groups).
         if "searched" not in question:
             return self._start_search(question, present)
 
@@ -195,7 +200,9 @@ class Admission(Rules):
 
         `present` has the number of values, with the shape (ranked columns, groups).
         """
-        at_few_sites = np.array([self.sums.by_column(question["few"])[each.name][:, 0] for each in self.sums.ranked])
+        at_few_sites = np.array(
+            [self.sums.by_column(question["few"])[column.name][:, 0] for column in self.sums.ranked]
+        )
         may_search = (present >= self.min_count) & ~at_few_sites & ~question["few_groups"]
         searched = _with_total(may_search, present)
         return question.replace(searched=searched, grids=np.zeros((*searched.shape, 2)))
@@ -221,4 +228,6 @@ def _with_total(shown: Mask, present: Counts) -> Mask:
 
     The total is only shown if every group with values is, because subtraction would otherwise reveal a hidden group.
     """
-    return np.column_stack([shown, (shown | (present == 0)).all(axis=1) & shown.any(axis=1)])
+    hides_no_values = (shown | (present == 0)).all(axis=1)
+    shows_total = hides_no_values & shown.any(axis=1)
+    return np.column_stack([shown, shows_total])

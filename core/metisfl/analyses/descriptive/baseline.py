@@ -55,10 +55,10 @@ class Table(BuiltIn):
                 return self._admission.histograms(rows, question, stage)
 
     def step(self, question: Question, totals: Arrays) -> Question | TableResult:
-        found = self.exact_step(question, totals)
-        if isinstance(found, Question):
-            return found
-        return self._results.with_rounded_counts(found, self._surveyed(question, totals), totals)
+        question_or_result = self.exact_step(question, totals)
+        if isinstance(question_or_result, Question):
+            return question_or_result
+        return self._results.with_rounded_counts(question_or_result, self._surveyed(question, totals), totals)
 
     def exact_step(self, question: Question, totals: Arrays) -> Question | TableResult:
         """Take a step like `step`, but return a result that has only exact counts."""

@@ -56,26 +56,31 @@ class TableSums:
         return [column for column in self.numbers if column.name in (self.spec.medians or ())]
 
     def counts(self, rows: Rows) -> dict[str, Any]:
+        """Return a site's group sizes, its number of omitted rows, and the counts of each column in each group."""
         group = self.reader.group_of(rows)
-        groups = len(self.reader.groups)
+        group_count = len(self.reader.groups)
         if "counts" not in rows.cache:
             rows.cache["counts"] = {
-                "sizes": np.bincount(group, minlength=groups),
+                "sizes": np.bincount(group, minlength=group_count),
                 "left_out": self.reader.left_out(rows),
                 **{f"counts{i}": self._count(rows, column, group) for i, column in enumerate(self.reader.variables)},
             }
         return dict(rows.cache["counts"])
 
     def counts_by_column(self, totals: Arrays) -> dict[str, Counts]:
-        return {each.name: totals[f"counts{i}"] for i, each in enumerate(self.reader.variables)}
+        return {column.name: totals[f"counts{i}"] for i, column in enumerate(self.reader.variables)}
 
     def power_sums(self, rows: Rows, stage: Summing) -> Floats:
+        """Return the sums and the sums of squares of the centred values, with 0 for cells that are not wanted.
+
+        The result has the shape (2, numeric columns, groups).
+        """
         group = self.reader.group_of(rows)
-        groups = len(self.reader.groups)
+        group_count = len(self.reader.groups)
         moments = np.zeros((2, *stage.wanted.shape))
         for index, column in enumerate(self.numbers):
             values = np.nan_to_num(self.reader.values(rows, column.name) - stage.centres[index][group])
-            moments[:, index] = [np.bincount(group, each, groups) for each in (values, values * values)]
+            moments[:, index] = [np.bincount(group, summands, group_count) for summands in (values, values * values)]
         return moments * stage.wanted
 
     def moments(self, question: Question, totals: Arrays, wanted: Mask) -> Question | Moments:
@@ -89,17 +94,21 @@ class TableSums:
         shape = wanted.shape
         if wanted.any() and "wanted" not in question:
             return question.replace(wanted=wanted, centres=np.zeros(shape))
-        present = np.array([counts[each.name][:, :-1].sum(axis=1) for each in self.numbers]).reshape(shape)
+
+        present = np.array([counts[column.name][:, :-1].sum(axis=1) for column in self.numbers]).reshape(shape)
         sums, squares = totals.get("moments", np.zeros((2, *shape)))
         shifts = sums / np.maximum(present, 1)
         means = question.get("centres", 0) + shifts
-        spread = np.maximum(squares - sums * shifts, 0)
-        is_lost = spread < 1e-5 * squares
-        if is_lost.any() and "centred" not in question:
+        centred_squares = np.maximum(squares - sums * shifts, 0)
+
+        loses_precision = centred_squares < 1e-5 * squares
+        if loses_precision.any() and "centred" not in question:
+            rough_deviations = np.sqrt(centred_squares / np.maximum(present, 1))
+            least_step = rough_deviations + 1e-7 * np.abs(means) + 1e-300  # It must be positive for the logarithm.
             # Sites see the centres, so they have too few digits to show a hidden count.
-            step = 2.0 ** np.ceil(np.log2(np.sqrt(spread / np.maximum(present, 1)) + 1e-7 * np.abs(means) + 1e-300))
-            return question.replace(centres=np.round(means / step) * step * is_lost, centred=1)
-        deviations = np.sqrt(spread / np.maximum(present - 1, 1))
+            step = 2.0 ** np.ceil(np.log2(least_step))
+            return question.replace(centres=np.round(means / step) * step * loses_precision, centred=1)
+        deviations = np.sqrt(centred_squares / np.maximum(present - 1, 1))
         return Moments(wanted, means, deviations)
 
     def by_group(self, rows: Rows, column: ColumnSpec) -> list[Floats]:
@@ -111,14 +120,21 @@ class TableSums:
         return np.split(values[present][group.argsort(kind="stable")], ends[:-1])
 
     def by_column(self, cells: NDArray[np.bool_]) -> dict[str, NDArray[np.bool_]]:
+        """Split a mask of shape (groups, values of all columns) into one mask for each column, by name."""
         ends = np.cumsum([level_count(column) for column in self.reader.variables], dtype=np.intp)
-        return dict(zip((each.name for each in self.reader.variables), np.split(cells, ends, axis=1), strict=False))
+        names = [column.name for column in self.reader.variables]
+        return dict(zip(names, np.split(cells, ends, axis=1), strict=False))
 
     def _count(self, rows: Rows, column: ColumnSpec, group: NDArray[np.intp]) -> Counts:
+        """Count a column's values in each group.
+
+        The result has the shape (groups, values + 1), with the missing values last.
+        """
         values = self.reader.values(rows, column.name)
         width = len(column.values or (*CODES, "other")) + 1
         levels = np.where(np.isin(values, CODES), values, len(CODES)) if column.is_number else values
-        cells = group * width + np.where(np.isnan(values), width - 1, levels).astype(np.intp)
+        index_in_group = np.where(np.isnan(values), width - 1, levels).astype(np.intp)
+        cells = group * width + index_in_group
         return np.bincount(cells, minlength=len(self.reader.groups) * width).reshape(-1, width)
 
 

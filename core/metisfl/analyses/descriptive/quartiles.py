@@ -34,10 +34,11 @@ def finer(counts: Counts, grid: Floats) -> Floats:
     cells = counts.cumsum().searchsorted(_ranks(counts))
     low, high = _edges(grid)[[cells.min() - 1, cells.max()]]
     # Where the quartiles are equal, the search ends at twelve digits.
-    step = _power_of_ten(max((high - low) / 100, 1e-11 * max(-low, high), 1e-21))
-    if 0 < grid[1] <= step:
+    step = _floor_to_power_of_ten(max((high - low) / 100, 1e-11 * max(-low, high), 1e-21))
+    current_step = grid[1]
+    if 0 < current_step <= step:
         return grid
-    centre = round((low + high) / 200 / step) * 100 * step
+    centre = round((low + high) / 200 / step) * 100 * step  # The midpoint, rounded to a multiple of 100 steps.
     return np.array([centre, step])
 
 
@@ -48,10 +49,12 @@ def differ_in_scale(counts: Counts) -> bool:
     False if the lower quartile is negative, because values such as changes may well be near 0.
     """
     cells = counts.cumsum().searchsorted(_ranks(counts)[:, 0])
-    if cells[0] <= _REACH:
+    zero_cell = _REACH + 1
+    if cells[0] < zero_cell:
         return False
-    ends = _edges(np.zeros(2)).take(cells[cells > _REACH + 1], mode="clip")
-    return bool(len(ends) and 50 * ends[0] < ends[-1])
+    logarithmic_edges = _edges(np.zeros(2))
+    upper_edges = logarithmic_edges.take(cells[cells > zero_cell], mode="clip")
+    return bool(len(upper_edges) and 50 * upper_edges[0] < upper_edges[-1])
 
 
 def of(counts: Counts, grid: Floats, min_count: int, *, shows_count: bool) -> list[float]:
@@ -75,7 +78,7 @@ def of(counts: Counts, grid: Floats, min_count: int, *, shows_count: bool) -> li
         digits = 1 - round(math.log10(grid_step))  # One more, for the mean of two cells.
         if counts[quartile_cells].min() < min_count:
             distance = min((abs(value - other) for other in values if other != value), default=0)
-            steps.append(_power_of_ten(max(distance / 10, grid_step)))
+            steps.append(_floor_to_power_of_ten(max(distance / 10, grid_step)))
             digits = -round(math.log10(steps[-1]))
         quartiles.append(round(value, digits) + 0.0)  # The addition removes a negative zero.
     return [*quartiles, math.nan if np.isnan(quartiles).all() else max(steps)]
@@ -88,6 +91,7 @@ def fields(found: Floats) -> dict[str, float | None]:
 
 
 def _edges(grid: Floats) -> Floats:
+    """Return the CELLS - 1 edges between the cells of a grid. A step of 0 stands for the logarithmic grid."""
     centre, step = grid
     if step <= 0:
         return np.concatenate([-_MAGNITUDES[::-1], _MAGNITUDES])
@@ -103,5 +107,5 @@ def _ranks(counts: Counts) -> Counts:
     return np.column_stack([(quarters + 3) // 4, quarters // 4 + 1])
 
 
-def _power_of_ten(most: float) -> float:
+def _floor_to_power_of_ten(most: float) -> float:
     return float(f"1e{math.floor(math.log10(most) + 1e-9)}")

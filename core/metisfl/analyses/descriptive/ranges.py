@@ -29,27 +29,27 @@ def with_ranges(line: Characteristic, groups: list[Group], min_count: int) -> Ch
 
     A group's rounded mean and deviation remain beside their ranges. All other values that get a range become None.
     """
-    cells = [_cell(line, cell, group.rows) for cell, group in zip(line.cells, groups, strict=True)]
+    cells = [_cell_with_ranges(line, cell, group.rows) for cell, group in zip(line.cells, groups, strict=True)]
     line = line.model_copy(update={"cells": cells})
     if line.total is None:
         return line
     total = line.total
     if line.kind != "Number":
-        total = _cell(line, total, sum(group.rows or 0 for group in groups))
+        total = _cell_with_ranges(line, total, sum(group.rows or 0 for group in groups))
     if not any(cell.rounded for cell in cells):
         return line.model_copy(update={"total": total})
 
-    filled = [(cell, group.rows) for cell, group in zip(cells, groups, strict=True) if cell.count != 0]
-    moments_or_none = [_moments(line, cell, rows) for cell, rows in filled]
-    moments = [each for each in moments_or_none if each]
-    all_are_known = len(moments) == len(filled)
+    cells_with_values = [(cell, group.rows) for cell, group in zip(cells, groups, strict=True) if cell.count != 0]
+    moments_or_none = [_moments(line, cell, rows) for cell, rows in cells_with_values]
+    moments = [cell_moments for cell_moments in moments_or_none if cell_moments]
+    all_are_known = len(moments) == len(cells_with_values)
     if line.kind == "Number":
         total = total.model_copy(update={"mean": None, "deviation": None})
         if all_are_known:
-            sizes = np.array([_most_values(cell, rows) for cell, rows in filled], np.float64)
-            missing = (min_count - 1) * sum(cell.rounded for cell in cells)
-            total = _with_moments(total, _of_all_groups(moments, sizes, missing))
-    least, most = _difference(moments) if all_are_known else (None, None)
+            sizes = np.array([_most_values(cell, rows) for cell, rows in cells_with_values], np.float64)
+            most_missing = (min_count - 1) * sum(cell.rounded for cell in cells)
+            total = _with_moment_ranges(total, _pooled_moments(moments, sizes, most_missing))
+    least, most = _difference_range(moments) if all_are_known else (None, None)
     fields = {"total": total, "standardised_difference": None, "difference_least": least, "difference_most": most}
     return line.model_copy(update=fields)
 
@@ -59,12 +59,13 @@ def _most_values(cell: Cell, rows: int | None) -> int | None:
     return rows if cell.rounded else cell.count
 
 
-def _cell(line: Characteristic, cell: Cell, rows: int | None) -> Cell:
+def _cell_with_ranges(line: Characteristic, cell: Cell, rows: int | None) -> Cell:
+    """Return a rounded cell with the ranges of its moments or its percentage, and any other cell unchanged."""
     moments = _moments(line, cell, rows)
     if not cell.rounded or moments is None:
         return cell
     if line.kind == "Number":
-        return _with_moments(cell, moments)
+        return _with_moment_ranges(cell, moments)
     least, most = outwards(100 * moments.mean[0], 100 * moments.mean[1], 1)
     return cell.model_copy(update={"percent": None, "percent_least": least, "percent_most": most})
 
@@ -98,12 +99,12 @@ def _largest_step(mean: float, deviation: float, rows: int) -> float:
     larger than the rounded one. For a column of codes, it is at least 2 / rows.
     """
     least = 4 * deviation / (rows - 5)
-    if all(rounded(each, 2 / rows) == each for each in (mean, deviation)):
+    if all(rounded(moment, 2 / rows) == moment for moment in (mean, deviation)):
         least = max(least, 2 / rows)
     return round_step(least) if least else 0
 
 
-def _of_all_groups(moments: list[_Moments], sizes: Floats, missing: int) -> _Moments | None:
+def _pooled_moments(moments: list[_Moments], sizes: Floats, missing: int) -> _Moments | None:
     """Return the ranges of the moments of all groups together, if they can be bounded.
 
     `sizes` are the most values that each group can have. Together, the groups have at most `missing` fewer.
@@ -130,7 +131,7 @@ def _weighted_mean(ranges: Floats, weights: Floats, missing: int) -> Floats:
     return np.asarray(weights @ ranges / weights.sum() + shift * [-1, 1], np.float64)
 
 
-def _difference(moments: list[_Moments]) -> tuple[float, float] | tuple[None, None]:
+def _difference_range(moments: list[_Moments]) -> tuple[float, float] | tuple[None, None]:
     """Return the range of `across_groups.standardised_difference`, if it has a limit."""
     least = most = 0.0
     for one, other in combinations(moments, 2):
@@ -145,7 +146,8 @@ def _difference(moments: list[_Moments]) -> tuple[float, float] | tuple[None, No
     return outwards(least, most, 2) if len(moments) > 1 else (None, None)
 
 
-def _with_moments(cell: Cell, moments: _Moments | None) -> Cell:
+def _with_moment_ranges(cell: Cell, moments: _Moments | None) -> Cell:
+    """Return the cell with the lower and upper bounds of its mean and deviation, rounded outwards."""
     if moments is None:
         return cell
     fields = {}

@@ -40,21 +40,30 @@ class Results(Rules):
         sizes = totals["sizes"]
         counts = self.sums.counts_by_column(totals)
         moments = zip(found.wanted, found.means, found.deviations, strict=True)
-        few = self.sums.by_column(question["few"])
+        at_few_sites = self.sums.by_column(question["few"])
         left_out = self.analysis.small(sizes) | question["few_groups"]
         lines: list[Characteristic] = []
         for column in self.analysis.variables:
             if column.is_number:
-                lines += self._number(column, counts[column.name], few[column.name], left_out, *next(moments))
+                wanted, means, deviations = next(moments)
+                lines += self._numeric_lines(
+                    column,
+                    counts[column.name],
+                    few=at_few_sites[column.name],
+                    left_out=left_out,
+                    wanted=wanted,
+                    means=means,
+                    deviations=deviations,
+                )
             else:
-                lines += self._category(column, counts[column.name], few[column.name], left_out)
+                lines += self._category_lines(column, counts[column.name], at_few_sites[column.name], left_out)
 
         # The total would show the size of a group that is left out.
         rows = None if left_out.any() else int(sizes.sum())
         groups = []
         for name, size, is_left_out in zip(self.analysis.groups, sizes, left_out, strict=True):
             groups.append(Group(name=name, rows=None if is_left_out else int(size)))
-        lines = [self._completed(line, groups, question) for line in lines]
+        lines = [self._with_statistics(line, groups, question) for line in lines]
         problems = [*self._problems(question, sizes, counts, lines), *self._quartile_problems(question, groups, lines)]
         return TableResult(
             **self.analysis.summary(rows, totals, problems),
@@ -84,6 +93,7 @@ class Results(Rules):
         `parts` has the column's counts for each group, with the missing values last. `few` marks those of few sites.
         """
         values = self.analysis.declared[line.column].values or []
+        # `part` is the index of this line's count among the counts of its column.
         part = {"Number": 0, "Missing": -1}[line.kind] if line.value is None else values.index(line.value)
         few = np.pad(few, ((0, 0), (0, 1)))  # It has no entry for the missing values.
         protects_sites = np.asarray((few & ~self.analysis.small(parts)).any(axis=1))
@@ -100,11 +110,12 @@ class Results(Rules):
         return line.model_copy(update={"total": total})
 
     def _rounded_cell(self, cell: Cell, count: int, rows: int | None) -> Cell:
+        """Return a hidden cell with its rounded count, unless that count is small or `rows` is hidden or 0."""
         if cell.count is not None or not rows or self.analysis.small(count):
             return cell
         return cell.model_copy(update={"count": rounded_count(count), "rounded": True})
 
-    def _completed(self, line: Characteristic, groups: list[Group], question: Question) -> Characteristic:
+    def _with_statistics(self, line: Characteristic, groups: list[Group], question: Question) -> Characteristic:
         """Return the line with its total, its standardised difference, and its quartiles."""
         cells = [*line.cells, total_of(line, groups)]
         ranked = [column.name for column in self.sums.ranked]
@@ -114,14 +125,14 @@ class Results(Rules):
             cells = [
                 cell.model_copy(update=quartiles.fields(cell_quartiles)) for cell, cell_quartiles in cells_and_quartiles
             ]
-        *of_groups, total = cells
-        line_with_cells = line.model_copy(update={"cells": of_groups, "has_median": has_median})
+        *group_cells, total = cells
+        line_with_cells = line.model_copy(update={"cells": group_cells, "has_median": has_median})
         if len(groups) < 2:
             return line_with_cells
         difference = standardised_difference(line, groups)
         return line_with_cells.model_copy(update={"total": total, "standardised_difference": difference})
 
-    def _number(
+    def _numeric_lines(
         self,
         column: ColumnSpec,
         counts: Counts,
@@ -136,7 +147,9 @@ class Results(Rules):
         If a cell's count is hidden, its mean and standard deviation are rounded.
         """
         parts = parts_of(column, counts)
-        present, missing = zip(*map(self._cells, parts, few, left_out), strict=True)
+        cells_by_group = map(self._cells, parts, few, left_out)
+        present, missing = zip(*cells_by_group, strict=True)
+
         cells = []
         for index, cell in enumerate(present):
             mean = float(means[index])
@@ -153,13 +166,17 @@ class Results(Rules):
             else:
                 cells.append(Cell(count=cell.count, mean=mean, deviation=deviation if cell.count > 1 else None))
         yield Characteristic(column=column.name, kind="Number", cells=cells)
-        yield from _missing(column, missing)
+        yield from _missing_line(column, missing)
 
-    def _category(self, column: ColumnSpec, counts: Counts, few: Mask, left_out: Mask) -> Iterator[Characteristic]:
-        *lines, missing = zip(*map(self._cells, counts, few, left_out), strict=True)
+    def _category_lines(
+        self, column: ColumnSpec, counts: Counts, few: Mask, left_out: Mask
+    ) -> Iterator[Characteristic]:
+        """Yield a line for each value of a category, and a line for its missing values if it has any."""
+        cells_by_group = map(self._cells, counts, few, left_out)
+        *lines, missing = zip(*cells_by_group, strict=True)
         for value, cells in zip(column.values or (), lines, strict=True):
             yield Characteristic(column=column.name, kind="Value", value=value, cells=list(cells))
-        yield from _missing(column, missing)
+        yield from _missing_line(column, missing)
 
     def _cells(self, counts: Counts, few: Mask, is_left_out: bool) -> list[Cell]:
         """Return the cells for one column's counts in one group, hiding those that may not be shown.
@@ -184,8 +201,8 @@ class Results(Rules):
         """Yield the problems that explain why groups, cells or means of the table are hidden or rounded."""
         yield from self._group_problems(question, sizes)
         limit = self.min_count
-        shown = ~(self.analysis.small(sizes) | question["few_groups"])
-        verdicts = dict(zip((each.name for each in self.sums.numbers), question["verdicts"], strict=True))
+        is_shown_group = ~(self.analysis.small(sizes) | question["few_groups"])
+        verdicts = dict(zip((column.name for column in self.sums.numbers), question["verdicts"], strict=True))
 
         # Blame too few sites only for cells whose count is not small, because a small count is hidden anyway.
         hidden_for_sites = {}
@@ -196,11 +213,13 @@ class Results(Rules):
             hides_count = (at_few_sites & ~is_small).any(axis=1)
             hides_mean = (verdicts.get(column.name, SHOWN) == FEW_SITES) & ~at_few_sites.any(axis=1)
             hidden_for_sites[column.name] = hides_count | hides_mean
-        names = [name for name, groups in hidden_for_sites.items() if groups[shown].any()]
+        names = [name for name, groups in hidden_for_sites.items() if groups[is_shown_group].any()]
         if names:
             yield self.analysis.few_sites(question, f"some cells of {listed(names)} are hidden", "these values", names)
 
-        names = [name for name, each in verdicts.items() if (each[shown] == FEW_ROWS).any()]
+        names = [
+            name for name, group_verdicts in verdicts.items() if (group_verdicts[is_shown_group] == FEW_ROWS).any()
+        ]
         if names:
             message = (
                 f"some means of {listed(names)} are hidden: fewer than {limit} rows make up nearly all the variance, "
@@ -209,18 +228,21 @@ class Results(Rules):
             yield Problem(reason=ProblemReason.FEW_ROWS_DOMINATE, message=message, terms=names)
 
         # Small counts are the cause for all other incomplete cells.
-        explained = {name: each | (verdicts.get(name, SHOWN) == FEW_ROWS) for name, each in hidden_for_sites.items()}
-        incomplete = (
+        explained = {
+            name: groups | (verdicts.get(name, SHOWN) == FEW_ROWS) for name, groups in hidden_for_sites.items()
+        }
+        incomplete_columns = (
             line.column
             for line in lines
-            for cell, is_unexplained in zip(line.cells, shown & ~explained[line.column], strict=True)
+            for cell, is_unexplained in zip(line.cells, is_shown_group & ~explained[line.column], strict=True)
             if is_unexplained and _is_incomplete(line, cell)
         )
-        if names := list(dict.fromkeys(incomplete)):
+        if names := list(dict.fromkeys(incomplete_columns)):
             message = f"some cells of {listed(names)} are hidden or rounded, as they would show a count below {limit}"
             yield Problem(reason=ProblemReason.SMALL_GROUP, message=message, terms=names)
 
     def _group_problems(self, question: Question, sizes: Counts) -> Iterator[Problem]:
+        """Yield the problems that explain why whole groups are hidden."""
         is_small = self.analysis.small(sizes)
         if sizes.sum() < self.min_count:
             yield self.analysis.too_few_rows()
@@ -236,7 +258,9 @@ class Results(Rules):
     ) -> Iterator[Problem]:
         """Yield the problems that explain why medians or quartiles are hidden or coarsely rounded."""
         hidden_for_sites = [
-            each.name for each, few in zip(self.sums.ranked, question.get("ranks_of_few", ()), strict=True) if few
+            column.name
+            for column, is_at_few_sites in zip(self.sums.ranked, question.get("ranks_of_few", ()), strict=True)
+            if is_at_few_sites
         ]
         if hidden_for_sites:
             yield self.analysis.few_sites(
@@ -245,7 +269,7 @@ class Results(Rules):
 
         if self.sums.ranked:
             skewed = question["skewed"] & ~np.isnan(question["quartiles"]).any(axis=-1)
-            names = [each.name for each, groups in zip(self.sums.ranked, skewed, strict=True) if groups.any()]
+            names = [column.name for column, groups in zip(self.sums.ranked, skewed, strict=True) if groups.any()]
             if names:
                 message = (
                     f"the quartiles of {listed(names)} lie on very different scales, so the small ones are rounded "
@@ -274,6 +298,7 @@ def _is_incomplete(line: Characteristic, cell: Cell) -> bool:
     return line.kind == "Number" and cell.count != 0 and cell.mean is None
 
 
-def _missing(column: ColumnSpec, cells: tuple[Cell, ...]) -> Iterator[Characteristic]:
+def _missing_line(column: ColumnSpec, cells: tuple[Cell, ...]) -> Iterator[Characteristic]:
+    """Yield the line for a column's missing values, unless all its cells show a count of 0."""
     if any(cell.count != 0 for cell in cells):
         yield Characteristic(column=column.name, kind="Missing", cells=list(cells))

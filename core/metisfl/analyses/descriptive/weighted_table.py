@@ -45,21 +45,23 @@ class WeightedTable(Table):
         # For the weights w and the standardised values z, the moments are Σw, Σw², Σwz, Σ(wz)² and Σwz².
         moments = np.zeros((*shape, 5))
         cells = np.zeros((*shape, rules.CELLS), np.int64)
-        for number, column in enumerate(self.sums.numbers):
+        for column_index, column in enumerate(self.sums.numbers):
             values = self.values(rows, column.name)
-            for at in np.flatnonzero(deviations[number] >= 0):
-                chosen = (group == at) & ~np.isnan(values)
+            for group_index in np.flatnonzero(deviations[column_index] >= 0):
+                chosen = (group == group_index) & ~np.isnan(values)
                 row_weights = weights[chosen]
-                standardised = (values[chosen] - means[number, at]) / (deviations[number, at] or 1)
+                scale = deviations[column_index, group_index] or 1
+                standardised = (values[chosen] - means[column_index, group_index]) / scale
                 person_weights, person_sums = (
-                    self._of_persons(rows, chosen, each) for each in (row_weights, row_weights * standardised)
+                    self._sums_by_person(rows, chosen, summands)
+                    for summands in (row_weights, row_weights * standardised)
                 )
-                moments[number, at] = (
+                moments[column_index, group_index] = (
                     *power_sums(person_weights),
                     *power_sums(person_sums),
                     row_weights @ (standardised * standardised),
                 )
-                cells[number, at] = rules.histogram(person_sums)
+                cells[column_index, group_index] = rules.histogram(person_sums)
 
         for column in self.variables:
             if column.values:
@@ -77,22 +79,22 @@ class WeightedTable(Table):
 
         groups = self._weighted_groups(result.groups, totals)
         lines = []
-        with_hidden_cells = []
+        columns_with_hidden_cells = []
         for line in result.characteristics:
             cells = [Cell()] * len(groups)
-            for at, group in enumerate(groups):
+            for group_index, group in enumerate(groups):
                 if group.weight is not None:
-                    cells[at] = self._weighted(result, line, at, question, totals)
+                    cells[group_index] = self._weighted_cell(result, line, group_index, question, totals)
             pairs = zip(line.cells, cells, strict=True)
             if line.kind != "Missing" and any(
                 unweighted.count and weighted == Cell() for unweighted, weighted in pairs
             ):
-                with_hidden_cells.append(line.column)
+                columns_with_hidden_cells.append(line.column)
             difference = standardised_difference(line.model_copy(update={"cells": cells}), groups)
             lines.append(line.model_copy(update={"weighted_cells": cells, "weighted_difference": difference}))
 
         problems = list(result.problems)
-        if names := list(dict.fromkeys(with_hidden_cells)):
+        if names := list(dict.fromkeys(columns_with_hidden_cells)):
             message = (
                 f"some weighted cells of {listed(names)} are hidden: fewer than {self.table.min_count} rows would "
                 "dominate them; lower weights.max, or use the estimand Overlap"
@@ -122,7 +124,9 @@ class WeightedTable(Table):
                 weighted_groups.append(group)
         return weighted_groups
 
-    def _weighted(self, result: TableResult, line: Characteristic, at: int, question: Question, totals: Arrays) -> Cell:
+    def _weighted_cell(
+        self, result: TableResult, line: Characteristic, at: int, question: Question, totals: Arrays
+    ) -> Cell:
         """Return the weighted cell of a line in the group with index `at`, or an empty cell if it has to be hidden."""
         column = self.declared[line.column]
         min_count = self.table.min_count
@@ -130,7 +134,9 @@ class WeightedTable(Table):
             sums = totals[f"weights of {column.name}"][:, at]
             hidden = np.zeros(len(column.values) + 1, np.bool_)
             hidden_unweighted = [
-                each.cells[at].count is None for each in result.characteristics if each.column == line.column
+                other_line.cells[at].count is None
+                for other_line in result.characteristics
+                if other_line.column == line.column
             ]
             hidden[: len(hidden_unweighted)] = hidden_unweighted
             effective_sizes = effective_rows(sums)
@@ -140,24 +146,26 @@ class WeightedTable(Table):
             return Cell() if hidden[level] else Cell(percent=100 * sums[0, level] / sums[0].sum())
 
         # The column is numeric. `contribute` lists the five moments.
-        number = self.sums.numbers.index(column)
-        mean, deviation = question["weighed"][:, number, at]
-        moments = totals["weighted_moments"][number, at]
-        cells = totals["weighted_cells"][number, at]
-        if line.kind == "Missing" or deviation < 0 or effective_rows(moments[:2]) < max(min_count, 2):
+        column_index = self.sums.numbers.index(column)
+        mean, deviation = question["weighed"][:, column_index, at]
+        moments = totals["weighted_moments"][column_index, at]
+        cells = totals["weighted_cells"][column_index, at]
+        lacks_exact_moments = line.kind == "Missing" or deviation < 0
+        if lacks_exact_moments or effective_rows(moments[:2]) < max(min_count, 2):
             return Cell()
         if rules.exceptions(cells, rules.squares_of(cells.sum(), moments[2:4]), min_count):
             return Cell()
-        w, ww, wz, _, wzz = moments.tolist()
+        weight_sum, weight_squares, weighted_sum, _, weighted_squares = moments.tolist()
         # Austin and Stuart, Statistics in Medicine 34:3661, 2015.
-        variance = max(wzz - wz * wz / w, 0) / (w - ww / w)
-        return Cell(mean=mean + deviation * wz / w, deviation=deviation * math.sqrt(variance))
+        centred_squares = max(weighted_squares - weighted_sum * weighted_sum / weight_sum, 0)
+        variance = centred_squares / (weight_sum - weight_squares / weight_sum)
+        return Cell(mean=mean + deviation * weighted_sum / weight_sum, deviation=deviation * math.sqrt(variance))
 
     def _weight_sums(self, rows: Rows, levels: ArrayLike, width: int) -> Floats:
         """Return Σw and Σw² of each level in each group, with the shape (2, groups, width)."""
         cells = self.group_of(rows) * width + np.asarray(levels)
         weights = self.weights(rows)
-        if (persons := self._persons(rows)) is not None:
+        if (persons := self._person_indices(rows)) is not None:
             # Add up the weights of each person within each cell, before they are squared.
             cell_count = len(self.groups) * width
             pairs, pair_of_row = np.unique(persons * cell_count + cells, return_inverse=True)
@@ -166,13 +174,15 @@ class WeightedTable(Table):
         sums = [np.bincount(cells, weights**power, len(self.groups) * width) for power in (1, 2)]
         return np.array(sums, np.float64).reshape(2, -1, width)
 
-    def _persons(self, rows: Rows) -> NDArray[np.intp] | None:
+    def _person_indices(self, rows: Rows) -> NDArray[np.intp] | None:
+        """Return the person of each used row as an index from 0, or None unless errors are clustered by person."""
         if self.spec.errors is not Errors.CLUSTERED or rows.persons is None:
             return None
         return np.unique(rows.persons[self.used(rows)], return_inverse=True)[1]
 
-    def _of_persons(self, rows: Rows, chosen: NDArray[np.bool_], values: Floats) -> Floats:
+    def _sums_by_person(self, rows: Rows, chosen: NDArray[np.bool_], values: Floats) -> Floats:
         """Add up the `values` of the `chosen` used rows for each person."""
-        if (persons := self._persons(rows)) is None:
+        if (persons := self._person_indices(rows)) is None:
             return values
-        return np.asarray(np.bincount(np.unique(persons[chosen], return_inverse=True)[1], values), np.float64)
+        _, person_of_row = np.unique(persons[chosen], return_inverse=True)
+        return np.asarray(np.bincount(person_of_row, values), np.float64)

@@ -65,19 +65,19 @@ class Admission(Rules):
 
         sums = self.description.counts(rows) | self.description.describe(rows)
         site_sums = {name: np.asarray(value) for name, value in sums.items()}
-        size = site_sums.get("persons", site_sums["rows"])
+        unit_count = site_sums.get("persons", site_sums["rows"])
         needed = ROWS_PER_TERM * len(self.model.terms)
-        refuse_small(size, needed, f"usable {self._units} ({ROWS_PER_TERM} for each term)")
-        refuse_small(self._judged_outcomes(site_sums), min_count, f"{self._units} with one of the outcomes")
-        if rare := list(self._rare(site_sums, min_count)):
+        refuse_small(unit_count, needed, f"usable {self._units} ({ROWS_PER_TERM} for each term)")
+        refuse_small(self._outcome_sizes(site_sums), min_count, f"{self._units} with one of the outcomes")
+        if rare_names := list(self._names_with_rare_values(site_sums, min_count)):
             # The count of 1 stands for any small count, so this always raises.
-            refuse_small(1, min_count, f"{self._units} with a value of {listed(rare, 'or')}")
+            refuse_small(1, min_count, f"{self._units} with a value of {listed(rare_names, 'or')}")
 
         # Run the design review on these rows alone.
         if site_sums["rows"]:
             scales = Question(**self.description.scaling(site_sums), **self.description.outcome_scaling(site_sums))
             scaling = scaling_of(scales, len(self.model.terms))
-            design = self._reviewed(rows, scaling)
+            design = self._reviewed_design(rows, scaling)
             if finding := design_review.of_own_rows(design, min_count, self.model.persons(rows), rows.weights):
                 combination, _ = self._combination(finding, scaling)
                 refuse_small(1, min_count, f"{self._units} that dominate {combination}")
@@ -99,7 +99,7 @@ class Admission(Rules):
             message = f"fewer than {needed} persons can be used, so there is no result"
             return Problem(reason=ProblemReason.TOO_FEW_ROWS, message=message)
 
-        if min(self._judged_outcomes(totals), default=min_count) < min_count:
+        if min(self._outcome_sizes(totals), default=min_count) < min_count:
             count = "no" if min_count == 1 else f"fewer than {min_count}"
             units = f"effective {self._units}" if "outcome_weights" in totals else self._units
             message = f"there are {count} {units} {self.model.with_event}, so no model was fitted"
@@ -109,7 +109,7 @@ class Admission(Rules):
         has_no_estimate = coding.hidden | coding.dropped
         shows_an_effect = not has_no_estimate[self.model.has_intercept :].all()
         tolerated = coding.rare_columns if shows_an_effect else []
-        names = [name for name in self._rare(totals, min_count) if name not in tolerated]
+        names = [name for name in self._names_with_rare_values(totals, min_count) if name not in tolerated]
         if names:
             message = (
                 f"fewer than {min_count} {self._units} have one of the values of {listed(names)}, so no model was "
@@ -134,7 +134,7 @@ class Admission(Rules):
         fit.
         """
         design = self.model.design
-        in_compound_terms = {name for term in design.terms if term.entry for name in design.columns_of(term)}
+        compound_columns = {name for term in design.terms if term.entry for name in design.columns_of(term)}
         states = {}
         for column, rows in self.description.counts_of_levels(totals):
             persons = totals.get(f"cells of {column.name}", rows)
@@ -144,7 +144,7 @@ class Admission(Rules):
 
             if RARE in value_states:
                 sites_can_review = MIN_SITES in question
-                needs_coding = sites_can_review and column.name not in in_compound_terms
+                needs_coding = sites_can_review and column.name not in compound_columns
                 if column.is_number:
                     needs_coding &= self._is_nearly_one_code(rows, totals)
             elif column.is_number:
@@ -166,6 +166,7 @@ class Admission(Rules):
         return bool(self.analysis.small(exceptions))
 
     def outcomes_of_few_sites(self, question: Question, totals: Arrays) -> Problem | None:
+        """Return the problem if too few sites have rows in one of the outcome groups, and otherwise None."""
         if self.analysis.of_few_sites(question, totals, "outcomes").any():
             return self.analysis.few_sites(question, "no model was fitted", f"rows {self.model.with_event}")
         return None
@@ -178,7 +179,7 @@ class Admission(Rules):
 
     def review_sums(self, rows: Rows, stage: Reviewing) -> dict[str, ArrayLike]:
         """Return a site's sums for one step of the design review. The first step also has the `_cell_counts`."""
-        design = self._reviewed(rows, stage.scaling)
+        design = self._reviewed_design(rows, stage.scaling)
         persons = self.model.persons(rows)
         sums: dict[str, ArrayLike] = {}
         if stage.is_first:
@@ -240,25 +241,26 @@ class Admission(Rules):
         return without(question, *design_review.STATE)
 
     def _unshown(self, stage: Reviewing) -> design_review.Unshown:
-        """Return the parts of the `_reviewed` design for which the result has no coefficient."""
+        """Return the parts of the `_reviewed_design` for which the result has no coefficient."""
         summed_count = len(self._summed_names(stage.scaling))
         rare = stage.coding.rare_combinations(stage.scaling.centre, stage.scaling.scale)
         # The padding stands for the leading constant and the trailing `summed` numbers, which are never dropped.
         dropped = np.pad(stage.coding.dropped[self.model.has_intercept :], (1, summed_count))
         return design_review.Unshown(dropped, np.pad(rare, ((0, 0), (0, summed_count))))
 
-    def _reviewed(self, rows: Rows, scaling: Scaling) -> Floats:
+    def _reviewed_design(self, rows: Rows, scaling: Scaling) -> Floats:
         """Return the design that is reviewed: a constant, the other terms, and the model's `summed` numbers."""
         terms = self.model.scaled_design(rows, scaling)[self.model.has_intercept :]
         return np.vstack([np.ones(terms.shape[1]), terms, *self.model.summed(rows, scaling).values()])
 
     def _summed_names(self, scaling: Scaling) -> list[str]:
+        """Return the names of the numbers that `Model.summed` adds to the reviewed design."""
         return list(self.model.summed(Rows.empty([*self.analysis.columns, *self.analysis.also_required]), scaling))
 
     def _combination(self, finding: design_review.Finding, scaling: Scaling) -> tuple[str, list[str]]:
         """Return a finding's combination in words, and the names of its columns."""
         summed = self._summed_names(scaling)
-        # The table's columns behind each line of the `_reviewed` design. Its constant has none.
+        # The table's columns behind each line of the `_reviewed_design`. Its constant has none.
         sources = [[], *map(self.model.design.columns_of, self.model.design.terms), *([name] for name in summed)]
         involved = compress(sources, finding.columns)
         names = list(dict.fromkeys(name for columns in involved for name in columns))
@@ -308,7 +310,7 @@ class Admission(Rules):
         has_more_cells_than_terms = np.count_nonzero(counts.any(axis=0)) > rank
         if has_more_cells_than_terms or not self._shows_small_count(counts, totals, coding):
             return None
-        names = [each.name for each in self.analysis.variables]
+        names = [column.name for column in self.analysis.variables]
         message = (
             f"a cell of {listed(names)} has fewer than {self.min_count} rows with one of the outcomes, and a "
             "model with a coefficient for each cell would reveal that count, so none was fitted"
@@ -320,7 +322,7 @@ class Admission(Rules):
         """The number of terms, including a constant."""
         return len(self.model.terms) + (not self.model.has_intercept)
 
-    def _judged_outcomes(self, totals: Arrays) -> list[int]:
+    def _outcome_sizes(self, totals: Arrays) -> list[int]:
         """Return the sizes of the outcome groups, each of which must reach minCount.
 
         A group is measured in rows, and also in persons and effective rows if `totals` has them. A stratified model
@@ -367,7 +369,7 @@ class Admission(Rules):
         revealed_others = others * is_share
         return bool(self.analysis.small([revealed_events, revealed_others]).any())
 
-    def _rare(self, totals: Arrays, min_count: int) -> Iterator[str]:
+    def _names_with_rare_values(self, totals: Arrays, min_count: int) -> Iterator[str]:
         """Yield the names of the columns and interactions that have a value or cell with fewer than `min_count` rows.
 
         A numeric column is included if all but a few of its rows have the same one of CODES.
@@ -377,8 +379,8 @@ class Admission(Rules):
         yield from with_small_cell
         for column, counts in self.description.counts_of_levels(totals):
             # For a numeric column, the rows that differ from each code are counted.
-            judged = totals["rows"] - counts if column.is_number else counts
-            is_rare = is_small(judged, min_count).any()
+            counts_to_check = totals["rows"] - counts if column.is_number else counts
+            is_rare = is_small(counts_to_check, min_count).any()
             if is_rare and column.name not in with_small_cell:
                 yield column.name
 
@@ -409,15 +411,14 @@ class PiecewiseAdmission(Admission):
         if (problem := super().obstacle(question, totals, coding)) is not None:
             return problem
 
-        lacking = (totals["piece_events"] < self.min_count) | (totals["piece_times"] <= 0)
-        if lacking.any():
+        lacks_events = (totals["piece_events"] < self.min_count) | (totals["piece_times"] <= 0)
+        if lacks_events.any():
             count = "no" if self.min_count == 1 else f"fewer than {self.min_count}"
-            message = (
-                f"{self.model.piece_name(lacking)} has {count} events, so no model was fitted; remove one of its cuts"
-            )
+            piece = self.model.piece_name(lacks_events)
+            message = f"{piece} has {count} events, so no model was fitted; remove one of its cuts"
             return Problem(reason=ProblemReason.TOO_FEW_EVENTS, message=message)
 
-        for name in (each.removeprefix(AT_RISK) for each in totals if each.startswith(AT_RISK)):
+        for name in (key.removeprefix(AT_RISK) for key in totals if key.startswith(AT_RISK)):
             few_at_risk = self.analysis.small(totals[AT_RISK + name])  # The shape is (values, pieces).
             if name in coding.rare_columns:
                 # A value that is rare from the first piece on already has its coefficient hidden.
@@ -431,7 +432,9 @@ class PiecewiseAdmission(Admission):
                 )
                 return Problem(reason=ProblemReason.SMALL_GROUP, message=message, terms=[name])
 
-        few = self.analysis.of_few_sites(question, totals, "pieces")
-        if few.any():
-            return self.analysis.few_sites(question, "no model was fitted", f"events in {self.model.piece_name(few)}")
+        at_few_sites = self.analysis.of_few_sites(question, totals, "pieces")
+        if at_few_sites.any():
+            return self.analysis.few_sites(
+                question, "no model was fitted", f"events in {self.model.piece_name(at_few_sites)}"
+            )
         return None

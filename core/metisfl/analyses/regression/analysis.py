@@ -66,14 +66,14 @@ class Regression(BuiltIn):
     def contribute(self, rows: Rows, question: Question) -> Mapping[str, ArrayLike]:
         match self.stage(question):
             case Describing():
-                described = self._description.counts(rows) | self._description.describe(rows)
-                return described | self._admission.survey(rows, question)
+                description_sums = self._description.counts(rows) | self._description.describe(rows)
+                return description_sums | self._admission.survey(rows, question)
             case Reviewing() as stage:
                 return self._description.counts(rows) | self._admission.review_sums(rows, stage)
             case Fitting() as stage:
                 sums = self._fitter.contribute(rows, stage) | self._results.contribute(rows, stage)
                 if self.spec.heterogeneity and stage.compares_sites:
-                    sums |= self._own_part(rows, stage)
+                    sums |= self._heterogeneity_sums(rows, stage)
                 return sums
 
     def step(self, question: Question, totals: Arrays) -> Question | RegressionResult:
@@ -81,12 +81,15 @@ class Regression(BuiltIn):
             case Describing():
                 return self._admit(question, totals)
             case Reviewing() as stage:
-                found = self._admission.review(stage, totals)
-                return self._results.result(totals, [found]) if isinstance(found, Problem) else found
+                question_or_problem = self._admission.review(stage, totals)
+                if isinstance(question_or_problem, Problem):
+                    return self._results.result(totals, [question_or_problem])
+                return question_or_problem
             case Fitting() as stage:
                 return self._fit(stage, totals)
 
     def _admit(self, question: Question, totals: Arrays) -> Question | RegressionResult:
+        """Return the first question of the review or the fit, or an empty result if no model may be fitted."""
         coding = self._admission.coding(question, totals)
         if problem := self._admission.obstacle(question, totals, coding):
             return self._results.result(totals, [problem])
@@ -97,19 +100,22 @@ class Regression(BuiltIn):
         )
 
     def _fit(self, stage: Fitting, totals: Arrays) -> Question | RegressionResult:
-        found = self._fitter.advance(stage, totals)
-        if isinstance(found, Question):
-            return found
-        result = self._results.of_fit(stage, totals, found)
+        """Advance the fit and then the test of heterogeneity, and return the next question or the result."""
+        question_or_fit = self._fitter.advance(stage, totals)
+        if isinstance(question_or_fit, Question):
+            return question_or_fit
+        result = self._results.of_fit(stage, totals, question_or_fit)
         if self.spec.heterogeneity and result.terms:
-            compared = heterogeneity.advance(stage.question, totals, result)
-            if isinstance(compared, Question):
-                return compared
-            result = compared
+            question_or_result = heterogeneity.advance(stage.question, totals, result)
+            if isinstance(question_or_result, Question):
+                return question_or_result
+            result = question_or_result
+
+        # A term is needless if it was reused for a former reference value that has no rows.
         is_needless = stage.coding.replaced & stage.coding.dropped
         return result.model_copy(update={"terms": list(compress(result.terms, ~is_needless))})
 
-    def _own_part(self, rows: Rows, stage: Fitting) -> dict[str, ArrayLike]:
+    def _heterogeneity_sums(self, rows: Rows, stage: Fitting) -> dict[str, ArrayLike]:
         """Fit the model to a site's rows alone, and return the site's sums for the test of heterogeneity."""
         if "own_estimates" not in rows.cache:
             rows.cache["own_estimates"] = self._fitter.alone(rows, stage.coding)[:, self.model.has_intercept :]

@@ -95,8 +95,9 @@ class Coding:
             places = self._places(name)
             if self._design.columns[name].is_number:
                 # The column in its own unit, minus its common code.
-                (at,) = places
-                combinations.append(scale[at] * terms[at] + (centre[at] - CODES[self.reference(name)]) * constant)
+                (term_index,) = places
+                offset = centre[term_index] - CODES[self.reference(name)]
+                combinations.append(scale[term_index] * terms[term_index] + offset * constant)
             else:
                 # The indicator of the first value is the constant minus those of the other values.
                 indicators = np.vstack([constant - terms[list(places)].sum(axis=0), terms[list(places)]])
@@ -106,9 +107,10 @@ class Coding:
     def _places(self, column: str) -> dict[int, int]:
         """Map the index of each term in which a column occurs to the index of the column's value in that term."""
         parts = enumerate(self._design.parts, self._has_intercept)
-        return {at: values[column] for at, values in parts if column in values}
+        return {term_index: values[column] for term_index, values in parts if column in values}
 
     def _code_numeric(self, column: str) -> None:
+        """Hide the coefficients that depend on the rare values of a numeric column."""
         self.hidden[list(self._places(column))] = True
         if self._has_intercept and CODES[self.reference(column)] != 0:
             self.hidden[0] = True  # The intercept is the prediction at 0, which only the rare rows determine.
@@ -119,18 +121,20 @@ class Coding:
         values = column.values or []
         reference = self.reference(column.name)
         places = self._places(column.name)
-        for at, declared in places.items():
+        for term_index, declared_value in places.items():
             # The term of the new reference is reused for the first declared value.
-            value = 0 if declared == reference else declared
-            self.replaced[at] |= declared == reference
-            self.dropped[at] |= states[value] == ABSENT
-            self.hidden[at] |= states[value] == RARE
-            if self.terms[at].column is not None:
+            value = 0 if declared_value == reference else declared_value
+            self.replaced[term_index] |= declared_value == reference
+            self.dropped[term_index] |= states[value] == ABSENT
+            self.hidden[term_index] |= states[value] == RARE
+            if self.terms[term_index].column is not None:
                 name = f"{column.name}={values[value]}"
-                self.terms[at] = Term(name=name, column=column.name, value=values[value], reference=values[reference])
-            if declared == reference and states[0] == RARE:
+                self.terms[term_index] = Term(
+                    name=name, column=column.name, value=values[value], reference=values[reference]
+                )
+            if declared_value == reference and states[0] == RARE:
                 # Express the coefficients relative to the new reference, instead of the rare first value.
                 present_terms = [place for place in places if states[places[place]] != ABSENT]
-                self.change[present_terms, at] = -1
+                self.change[present_terms, term_index] = -1
                 if self._has_intercept:
-                    self.change[0, at] = 1
+                    self.change[0, term_index] = 1

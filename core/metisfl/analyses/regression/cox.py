@@ -56,8 +56,8 @@ class _Stratum:
         """Return, for each event, the sum of `values` over the rows at risk, less Efron's fraction of the tied
         events' sum.
         """
-        tied = np.add.reduceat(values[self.events], self.starts)
-        return np.asarray(values.cumsum()[self.ends][self.tie] - self.fractions * tied[self.tie])
+        tie_sums = np.add.reduceat(values[self.events], self.starts)
+        return np.asarray(values.cumsum()[self.ends][self.tie] - self.fractions * tie_sums[self.tie])
 
     def while_at_risk(self, values: Floats) -> Floats:
         """Return, for each row, the sum of `values` over the events for which it is at risk: the transpose of
@@ -70,6 +70,7 @@ class _Stratum:
         return sums
 
     def mean_of_ties(self, values: Floats) -> Floats:
+        """Return, for each event, the mean of `values` over the events that have the same time."""
         return np.asarray((np.add.reduceat(values, self.starts) / self.sizes)[self.tie])
 
     def trend(self, pooled_curve: Callable[[Floats], Floats] | None) -> Floats:
@@ -80,8 +81,11 @@ class _Stratum:
         """
         if pooled_curve is not None:
             return 0.5 - pooled_curve(self.event_times)
-        factors = (1 - self.sizes / (self.ends + 1))[::-1]
-        return np.asarray(0.5 - np.append(1, factors.cumprod()[:-1])[::-1][self.tie])
+        # The product runs from the earliest tie to the latest, which is the reverse of the order of the rows.
+        rows_at_risk = self.ends + 1
+        factors = (1 - self.sizes / rows_at_risk)[::-1]
+        survival_before_tie = np.append(1, factors.cumprod()[:-1])[::-1]
+        return np.asarray(0.5 - survival_before_tie[self.tie])
 
     def derivatives(
         self, beta: Floats, trend: Floats | None, *, with_meat: bool
@@ -102,18 +106,19 @@ class _Stratum:
         hazards = self.weights * np.exp(eta)
         event_weights = self.weights[self.events]
         risk = self.at_risk(hazards)
-        shares = self.mean_of_ties(event_weights)
+        mean_tie_weights = self.mean_of_ties(event_weights)
         # For each term and event, the mean of the term over the rows at risk, weighted by their hazards.
         means = np.array([self.at_risk(hazards * line) / risk for line in self.x])
         trends = [np.ones(len(event_weights))] if trend is None else [np.ones(len(event_weights)), trend]
 
         def expected(factors: Floats) -> Floats:
             """Return each row's expected number of events, in which each event counts with its factor."""
-            return hazards * self.while_at_risk(factors * shares / risk)
+            return hazards * self.while_at_risk(factors * mean_tie_weights / risk)
 
         def information(factors: Floats) -> Floats:
             # With each row's expected number of events as its weight, no matrix is needed for each time.
-            return np.asarray((self.x * expected(factors)) @ self.x.T - (means * (factors * shares)) @ means.T)
+            second_moments = (self.x * expected(factors)) @ self.x.T
+            return np.asarray(second_moments - (means * (factors * mean_tie_weights)) @ means.T)
 
         def residuals(trend: Floats) -> Floats:
             observed_minus_expected = -expected(trend)
@@ -122,7 +127,8 @@ class _Stratum:
 
         if with_meat:
             scores = np.vstack([self.x * residuals(trend) for trend in trends])
-            for line, (factor, mean) in zip(scores, ((each, mean) for each in trends for mean in means), strict=True):
+            factors_and_means = ((factor, mean) for factor in trends for mean in means)
+            for line, (factor, mean) in zip(scores, factors_and_means, strict=True):
                 line += expected(factor * mean)
                 line[self.events] -= factor * event_weights * self.mean_of_ties(mean)
             meat = meat_of(scores, self.persons)
@@ -131,7 +137,7 @@ class _Stratum:
         blocks = []
         for one in trends:
             blocks.append([information(one * other) for other in trends])
-        likelihood = float(event_weights @ eta[self.events] - shares @ np.log(risk))
+        likelihood = float(event_weights @ eta[self.events] - mean_tie_weights @ np.log(risk))
         return likelihood, score, np.block(blocks), meat
 
 
@@ -178,16 +184,17 @@ class Hazards(Model):
         yield from ()
 
     def estimates(self, stage: Fitting, totals: Arrays, fit: newton.Fit) -> Estimates:
+        """Return the estimates in the units of the terms, and the tests of proportional hazards."""
         size = len(fit.beta)
-        hidden = self.hidden_coefficients
+        hidden_count = self.hidden_coefficients
         units = self.units(stage)
         covariance = fit.covariance
         if "meat" in totals:
             covariance = covariance @ symmetric(totals["meat"])[:size, :size] @ covariance
-        shown_fit, information = newton.without_first(hidden, fit, symmetric(totals["information"]))
+        shown_fit, information = newton.without_first(hidden_count, fit, symmetric(totals["information"]))
         return Estimates(
             beta=units @ shown_fit.beta,
-            covariance=units @ covariance[hidden:, hidden:] @ units.T,
+            covariance=units @ covariance[hidden_count:, hidden_count:] @ units.T,
             fit=shown_fit,
             information=information,
             problems=list(self.further_problems(stage, totals, fit)),
@@ -200,20 +207,20 @@ class Hazards(Model):
         information = symmetric(totals["trend_information"])
         size = len(fit.beta)
         # Remove from the score of the trend terms what the fitted coefficients explain.
-        adjusted = np.hstack([-information[size:, :size] @ fit.covariance, np.eye(len(self.terms))])
-        score = adjusted @ totals["trend_score"]
-        variance = adjusted @ (symmetric(totals["meat"]) if "meat" in totals else information) @ adjusted.T
+        adjustment = np.hstack([-information[size:, :size] @ fit.covariance, np.eye(len(self.terms))])
+        score = adjustment @ totals["trend_score"]
+        variance = adjustment @ (symmetric(totals["meat"]) if "meat" in totals else information) @ adjustment.T
 
         # The entry None stands for the test of all terms.
         entries = [term.entry or term.column for term in self.terms]
         for entry in (*dict.fromkeys(entries), None):
             belongs_to_entry = [entry in (term_entry, None) for term_entry in entries]
-            chosen = fit.kept[self.hidden_coefficients :] & ~fit.unbounded & belongs_to_entry
-            part = variance[np.ix_(chosen, chosen)]
-            kept = newton.estimable(part, floor=1e-3 * float(totals["events"]))
-            if kept.any() and (inverse := newton.inverse(part, kept)) is not None:
-                statistic = float(score[chosen] @ inverse @ score[chosen])
-                freedom = int(kept.sum())
+            is_tested = fit.kept[self.hidden_coefficients :] & ~fit.unbounded & belongs_to_entry
+            entry_variance = variance[np.ix_(is_tested, is_tested)]
+            is_estimable = newton.estimable(entry_variance, floor=1e-3 * float(totals["events"]))
+            if is_estimable.any() and (inverse := newton.inverse(entry_variance, is_estimable)) is not None:
+                statistic = float(score[is_tested] @ inverse @ score[is_tested])
+                freedom = int(is_estimable.sum())
                 p = chi_square_p(statistic, freedom)
                 yield HazardsTest(
                     term=entry, chi_square=statistic, degrees_of_freedom=freedom, p=p, time_scale=self.time_scale
@@ -232,6 +239,7 @@ class Cox(Hazards):
         return _Stratum(design, self.times(rows), self.outcome(rows), self.reader.weights(rows), self.persons(rows))
 
     def derivatives(self, prepared: _Stratum, stage: Fitting) -> dict[str, ArrayLike]:
+        """Return a site's partial log-likelihood, score and information, and the meat if the errors are robust."""
         with_meat = self.wants_meat(stage)
         trend = prepared.trend(stage.pooled_curve) if self.has_diagnostics(stage) else None
         likelihood, score, information, meat = prepared.derivatives(stage.beta, trend, with_meat=with_meat)

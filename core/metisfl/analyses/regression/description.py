@@ -7,7 +7,7 @@ from functools import partial
 from typing import Any
 
 import numpy as np
-from numpy.typing import ArrayLike
+from numpy.typing import ArrayLike, NDArray
 
 from metisfl.analyses.built_in import (
     CODES,
@@ -45,11 +45,13 @@ class Description:
             events = np.count_nonzero(outcome) if self.model.has_events else 0
             rows.cache["counts"] = {"rows": len(outcome), "left_out": self.reader.left_out(rows), "events": events}
             if self.model.errors is Errors.CLUSTERED:
-                left_out = () if rows.persons is None else np.unique(rows.persons[~self.reader.used(rows)])
+                left_out_persons = () if rows.persons is None else np.unique(rows.persons[~self.reader.used(rows)])
                 rows.cache["counts"] |= {
                     "persons": self.model.count_persons(rows, np.ones(len(outcome), np.bool_)),
-                    "outcome_persons": [self.model.count_persons(rows, each) for each in (outcome != 0, outcome == 0)],
-                    "left_out_persons": len(left_out) + rows.incomplete_persons,
+                    "outcome_persons": [
+                        self.model.count_persons(rows, group) for group in (outcome != 0, outcome == 0)
+                    ],
+                    "left_out_persons": len(left_out_persons) + rows.incomplete_persons,
                 }
             if self.model.is_stratified and self.model.both_outcomes:
                 rows.cache["counts"]["rarer_outcome"] = self._rarer_outcome(rows)
@@ -62,33 +64,37 @@ class Description:
         """
         columns = [(column, self.reader.values(rows, column.name)) for column in self.described]
         sums: dict[str, ArrayLike] = {
-            "levels": np.concatenate([_levels(column, values) for column, values in columns]),
+            "levels": np.concatenate([_level_counts(column, values) for column, values in columns]),
             "moments": np.array([power_sums(values) for column, values in columns if column.is_number]).reshape(-1, 2),
         }
         if len(self.reader.variables) == 1:
             (column, values) = columns[0]
             outcome = self.model.outcome(rows)
-            sums["cross_table"] = np.array([_levels(column, values[chosen]) for chosen in (outcome == 0, outcome != 0)])
+            sums["cross_table"] = np.array(
+                [_level_counts(column, values[chosen]) for chosen in (outcome == 0, outcome != 0)]
+            )
             sums["ones"] = np.count_nonzero(outcome == 1)
         return sums | self._further_description(rows) | self.model.starting_sums(rows)
 
     def counts_of_levels(self, totals: Arrays) -> Iterator[tuple[ColumnSpec, Counts]]:
+        """Return each described column with its part of the total `levels`."""
         ends = np.cumsum([len(column.values or CODES) for column in self.described])
         return zip(self.described, np.split(totals["levels"], ends[:-1]), strict=True)
 
     def scaling(self, totals: Arrays) -> dict[str, Floats]:
         """Return the rough centre and scale of each term. The indicator of a category's value keeps 0 and 1."""
-        numbers = (each.name for each in self.described if each.is_number)
-        moments = dict(zip(numbers, totals["moments"], strict=True))
-        compound = iter(totals.get("compound_moments", ()))
-        pairs = []
+        numeric_names = (column.name for column in self.described if column.is_number)
+        moments = dict(zip(numeric_names, totals["moments"], strict=True))
+        compound_moments = iter(totals.get("compound_moments", ()))
+        centres_and_scales = []
         for term in self.model.terms:
-            sums = next(compound) if term.entry else moments.get(term.column or "")
-            pairs.append((0.0, 1.0) if sums is None else rough_scale(int(totals["rows"]), sums))
-        centre, scale = np.array(pairs).T
+            sums = next(compound_moments) if term.entry else moments.get(term.column or "")
+            centres_and_scales.append((0.0, 1.0) if sums is None else rough_scale(int(totals["rows"]), sums))
+        centre, scale = np.array(centres_and_scales).T
         return {"centre": centre, "scale": scale}
 
     def outcome_scaling(self, totals: Arrays) -> dict[str, Any]:
+        """Return the rough centre and scale of a linear model's outcome, or nothing for other models."""
         return {} if self.model.has_events else {"outcome": rough_scale(int(totals["rows"]), totals["moments"][-1])}
 
     def _further_description(self, rows: Rows) -> dict[str, ArrayLike]:
@@ -117,7 +123,7 @@ class Description:
                 groups.append(outcome != 0)
             if self.model.both_outcomes:
                 groups.append(outcome == 0)
-            sums["outcome_weights"] = np.array([power_sums(rows.weights[each]) for each in groups]).reshape(-1, 2).T
+            sums["outcome_weights"] = np.array([power_sums(rows.weights[group]) for group in groups]).reshape(-1, 2).T
         return sums
 
     def _rarer_outcome(self, rows: Rows) -> list[int]:
@@ -128,14 +134,17 @@ class Description:
         """
         has_event = self.model.outcome(rows) != 0
         weights = self.reader.weights(rows)
-        sizes = [
-            (int(each.sum()), self.model.count_persons(rows, each), int(effective_rows(power_sums(weights[each]))))
-            for each in (has_event, ~has_event)
-        ]
-        return list(map(min, *sizes))
+
+        def sizes_of(group: NDArray[np.bool_]) -> tuple[int, int, int]:
+            row_count = int(group.sum())
+            person_count = self.model.count_persons(rows, group)
+            return row_count, person_count, int(effective_rows(power_sums(weights[group])))
+
+        return [min(pair) for pair in zip(sizes_of(has_event), sizes_of(~has_event), strict=True)]
 
 
-def _levels(column: ColumnSpec, values: Floats) -> Counts:
+def _level_counts(column: ColumnSpec, values: Floats) -> Counts:
+    """Count the rows with each value of a category, or with each of CODES in a numeric column."""
     if column.values is None:
         return code_counts(values)
     return np.bincount(values.astype(np.intp), minlength=len(column.values))

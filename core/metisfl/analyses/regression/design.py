@@ -25,7 +25,8 @@ class Design:
         self.terms = [term for entry in entries for term in self._terms(entry)]
         """The terms, without estimates."""
 
-        self.columns = {each.column: declared[each.column] for some in self._entries.values() for each in some}
+        all_factors = [factor for factors in self._entries.values() for factor in factors]
+        self.columns = {factor.column: declared[factor.column] for factor in all_factors}
         self.parts = [parts for factors in self._entries.values() for parts in self._parts(factors)]
         """For each term, a map from the columns that it uses to the index of each column's value."""
 
@@ -38,6 +39,7 @@ class Design:
                 self.interactions[entry] = [declared[factor.column] for factor in factors]
 
     def columns_of(self, term: Term) -> list[str]:
+        """Return the names of the table's columns that a term uses."""
         if term.entry:
             return [factor.column for factor in self._entries[term.entry]]
         return [term.column or term.name]
@@ -47,7 +49,7 @@ class Design:
         for entry, factors in self._entries.items():
             if only_compound and is_plain(factors):
                 continue
-            for parts in product(*(self._basis(each, values(each.column)) for each in factors)):
+            for parts in product(*(self._basis(factor, values(factor.column)) for factor in factors)):
                 line = reduce(np.multiply, parts)
                 if not is_plain(factors) and not (np.abs(line) <= LARGEST_VALUE).all():
                     raise AnalysisError(f"the term '{entry}' has values beyond ±{LARGEST_VALUE:g}; use larger units")
@@ -62,8 +64,8 @@ class Design:
         for entry, columns in self.interactions.items():
             categories = [column for column in columns if column.values]
             if len(categories) > 1:
-                shape = [len(each.values or ()) for each in categories]
-                cells = np.ravel_multi_index([values(each.name).astype(np.intp) for each in categories], shape)
+                shape = [len(category.values or ()) for category in categories]
+                cells = np.ravel_multi_index([values(category.name).astype(np.intp) for category in categories], shape)
                 yield entry, np.asarray(cells), int(np.prod(shape))
 
     def groups(self, values: Callable[[str], Floats]) -> Iterator[tuple[str, Iterator[NDArray[np.bool_]]]]:
@@ -75,20 +77,21 @@ class Design:
         """
 
         def of_column(column: ColumnSpec) -> list[NDArray[np.bool_]]:
-            own = values(column.name)
+            column_values = values(column.name)
             if column.values:
-                return [own == level for level in range(len(column.values))]
-            return [own != code for code in CODES]
+                return [column_values == level for level in range(len(column.values))]
+            return [column_values != code for code in CODES]
 
-        singles = {name: [column] for name, column in self.columns.items()}
-        for name, columns in (singles | self.interactions).items():
+        single_columns = {name: [column] for name, column in self.columns.items()}
+        for name, columns in (single_columns | self.interactions).items():
             yield name, (reduce(np.logical_and, parts) for parts in product(*map(of_column, columns)))
 
     def _terms(self, entry: str) -> Iterator[Term]:
+        """Yield the terms of one entry of `terms`, without estimates."""
         factors = self._entries[entry]
         column = self._declared[factors[0].column]
         if not is_plain(factors):
-            is_spline = any(each.knots for each in factors)
+            is_spline = any(factor.knots for factor in factors)
             for names in product(*map(self._names, factors)):
                 yield Term(name=":".join(names), entry=entry, is_spline=is_spline or None)
         elif column.values is None:
@@ -98,10 +101,13 @@ class Design:
                 yield Term(name=name, column=column.name, value=value, reference=column.values[0])
 
     def _parts(self, factors: Sequence[Factor]) -> Iterator[dict[str, int]]:
-        for indices in product(*(range(1, len(self._names(each)) + 1) for each in factors)):
+        """Yield, for each term of an entry, a map from its columns to the index of each column's value, from 1."""
+        index_ranges = [range(1, len(self._names(factor)) + 1) for factor in factors]
+        for indices in product(*index_ranges):
             yield {factor.column: index for factor, index in zip(factors, indices, strict=True)}
 
     def _names(self, factor: Factor) -> list[str]:
+        """Return the names of a factor's lines. A category's first value is its reference, and has no line."""
         if factor.knots:
             return [f"spline({factor.column}){number}" for number in range(1, len(factor.knots))]
         values = self._declared[factor.column].values
@@ -110,6 +116,7 @@ class Design:
         return [f"{factor.column}={value}" for value in values[1:]]
 
     def _basis(self, factor: Factor, values: Floats) -> list[Floats]:
+        """Return a factor's lines: a spline basis, the number itself, or an indicator for each value but the first."""
         if factor.knots:
             return _spline(values, factor.knots)
         levels = self._declared[factor.column].values
@@ -125,9 +132,9 @@ def _spline(x: Floats, knots: Sequence[float]) -> list[Floats]:
     squared distance between those knots.
     """
     *inner, before_last, last = knots
-    *cubes, of_before_last, of_last = (np.maximum(x - knot, 0) ** 3 for knot in knots)
+    *cubes, before_last_cube, last_cube = (np.maximum(x - knot, 0) ** 3 for knot in knots)
     lines = (
-        cube - (of_before_last * (last - knot) - of_last * (before_last - knot)) / (last - before_last)
+        cube - (before_last_cube * (last - knot) - last_cube * (before_last - knot)) / (last - before_last)
         for knot, cube in zip(inner, cubes, strict=True)
     )
     return [x, *(line / (last - knots[0]) ** 2 for line in lines)]

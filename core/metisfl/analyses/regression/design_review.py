@@ -62,7 +62,8 @@ class Unshown:
         if "within" in question:
             rare[0] = 0  # Each site has subtracted the usual value.
         coordinates = np.linalg.lstsq(basis, rare, rcond=None)[0]
-        return np.asarray(coordinates[:, np.isclose(basis @ coordinates, rare, atol=1e-6).all(axis=0)])
+        is_in_span = np.isclose(basis @ coordinates, rare, atol=1e-6).all(axis=0)
+        return np.asarray(coordinates[:, is_in_span])
 
 
 def contribute(
@@ -90,7 +91,8 @@ def contribute(
     if step == _GRAM:
         return {"gram": triangle(design @ design.T)}
 
-    z = _matrix(question, "basis", len(design), len(design)) @ design
+    # `z` is the design in the coordinates of the question's basis.
+    z = _checked_matrix(question, "basis", most=len(design), width=len(design)) @ design
     if step == _SITES:
         if stratified:
             return {_DIRECTIONS: sites.directions(_centred(z) if has_events else z[:, :0])}
@@ -100,8 +102,9 @@ def contribute(
     gram = {"gram": triangle(z @ z.T)}
     if step == _LEVERAGES:
         return {**gram, "leverages": triangle(span.leverage_gram(z, persons))}
-    suspects = _matrix(question, "suspects", span.MAX_SUSPECTS, len(z))
-    return {**gram, **span.probe(z, suspects, int(question.checked("rows", (), 1)), min_count, persons)}
+    suspects = _checked_matrix(question, "suspects", most=span.MAX_SUSPECTS, width=len(z))
+    total_rows = int(question.checked("rows", (), 1))
+    return {**gram, **span.probe(z, suspects, total_rows, min_count, persons)}
 
 
 def advance(
@@ -123,7 +126,9 @@ def advance(
         gram *= np.outer(~unshown.dropped, ~unshown.dropped)
         # The first column is the constant, so this is the mean square of each column minus its squared mean.
         variances = np.maximum(gram.diagonal() / gram[0, 0] - (gram[0] / gram[0, 0]) ** 2, 1e-300)
-        state = {"basis": span.basis_of(gram, rows), "sizes": 2.0 ** np.round(np.log2(variances) / 2), "rows": rows}
+        basis = span.basis_of(gram, rows)
+        rough_deviations = 2.0 ** np.round(np.log2(variances) / 2)
+        state: dict[str, Any] = {"basis": basis, "sizes": rough_deviations, "rows": rows}
         return question.replace(review=_LEVERAGES if min_count > 1 else _SITES, **state)
 
     # Find the suspects or move them. Rare values are exempt, because their coefficients are hidden.
@@ -145,7 +150,7 @@ def advance(
 
 
 def varies_at_few_sites(question: Question, totals: Arrays, min_sites: int, unshown: Unshown) -> bool:
-    """Whether a combination is constant at so many sites that its sums within the sites would be those of a few."""
+    """Return whether a combination varies at so few sites that its sums within the sites would reveal theirs."""
     if _VARYING not in totals:
         return False
     return sites.direction_of_few(totals[_VARYING], min_sites, unshown.in_basis(question)) is not None
@@ -168,17 +173,19 @@ def of_own_rows(
 
 
 def _centred(z: Floats) -> Floats:
+    """Subtract from each line of `z` its mean over the site's rows."""
     return np.asarray(z - z.sum(axis=1, keepdims=True) / max(z.shape[1], 1))
 
 
 def _finding(question: Question, direction: Floats, *, of_sites: bool) -> Finding:
     """Return the finding for a direction in the question's basis, naming the columns with a large weight in it."""
     weights = np.abs(direction @ question["basis"]) * question["sizes"]
-    return Finding(weights >= 0.2 * weights[1:].max(), of_sites)
+    largest_weight = weights[1:].max()  # The first column is the constant.
+    return Finding(columns=weights >= 0.2 * largest_weight, of_sites=of_sites)
 
 
-def _matrix(question: Question, name: str, most: int, width: int) -> Floats:
+def _checked_matrix(question: Question, name: str, most: int, width: int) -> Floats:
     """Return a matrix of the question that has from 1 to `most` lines. Raises AnalysisError."""
-    sent = np.shape(question.get(name, ()))
-    height = min(max(sent[0], 1), most) if sent else 1
+    sent_shape = np.shape(question.get(name, ()))
+    height = min(max(sent_shape[0], 1), most) if sent_shape else 1
     return question.checked(name, (height, width)).astype(np.float64)

@@ -60,8 +60,8 @@ def confounding(
             "the sites' outcomes differ, which may confound the estimates; they were not compared with those "
             f"within the sites, because {cause}"
         )
-        differ = site_effects.outcomes_differ(totals, dispersion)
-        return [Problem(reason=ProblemReason.SITES_CONFOUND, message=message)] if differ else []
+        outcomes_differ = site_effects.outcomes_differ(totals, dispersion)
+        return [Problem(reason=ProblemReason.SITES_CONFOUND, message=message)] if outcomes_differ else []
 
     confounded = site_effects.confounded(totals, fit, dispersion)[model.hidden_coefficients :]
     if not (names := model.names(confounded & ~coding.hidden)):
@@ -93,8 +93,8 @@ def collinear(
     if model.has_intercept:
         related[:, 0] = np.abs(relations @ model.units(stage)[0]) > newton.NEGLIGIBLE
 
-    remaining = {column for column, is_kept in zip(columns, fit.kept, strict=True) if is_kept}
-    affects_related_terms = [is_alone or column in remaining for column in columns]
+    kept_columns = {column for column, is_kept in zip(columns, fit.kept, strict=True) if is_kept}
+    affects_related_terms = [is_alone or column in kept_columns for column in columns]
     unknown = ~fit.kept | related[affects_related_terms].any(axis=0)
     # Convert the mask from the declared design to the terms of the result.
     unknown = (stage.coding.change != 0) @ unknown
@@ -119,11 +119,11 @@ def faults(model: Model, coding: Coding, fit: newton.Fit, totals: Arrays) -> Ite
         )
         yield Problem(reason=ProblemReason.SEPARATION, message=message, terms=names)
 
-    slopes = int(fit.kept.sum()) - model.has_intercept
-    groups = [*model.outcome_groups(totals), *totals.get("rarer_outcome", ())[:1]]
-    if model.has_events and min(groups) < _EVENTS_PER_TERM * slopes:
+    slope_count = int(fit.kept.sum()) - model.has_intercept
+    group_sizes = [*model.outcome_groups(totals), *totals.get("rarer_outcome", ())[:1]]
+    if model.has_events and min(group_sizes) < _EVENTS_PER_TERM * slope_count:
         message = (
-            f"fewer than {_EVENTS_PER_TERM} rows {model.with_event} for each of the {slopes} terms; estimates may "
+            f"fewer than {_EVENTS_PER_TERM} rows {model.with_event} for each of the {slope_count} terms; estimates may "
             "be too large, and intervals too narrow"
         )
         yield Problem(reason=ProblemReason.TOO_FEW_EVENTS, message=message)

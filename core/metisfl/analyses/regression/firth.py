@@ -45,9 +45,9 @@ def fit(sums_at: Callable[[Floats], Arrays], beta: Floats, kept: NDArray[np.bool
         covariance = newton.inverse(symmetric(sums["information"]), kept)
         if covariance is None:
             return None
-        shifted = np.array([penalty(sums_at(beta + shift)) for shift in shifts])
+        shifted_penalties = np.array([penalty(sums_at(beta + shift)) for shift in shifts])
         score = sums["score"].copy()
-        score[kept] += (shifted - penalty(sums)) / _DIFFERENCE
+        score[kept] += (shifted_penalties - penalty(sums)) / _DIFFERENCE
         step = covariance @ score
         if step @ score < _CONVERGED:
             return beta, covariance

@@ -47,9 +47,9 @@ class Fitter:
             sums = self.model.derivatives(self._prepared(rows, stage.scaling), stage)
         # On an overflow, answer with zeros and a flag instead of failing. If the site dropped out, the difference of
         # two totals would reveal its sums.
-        overflow = not all((np.abs(each) < _LARGEST_SUM).all() for each in sums.values())
+        overflow = not all((np.abs(array) < _LARGEST_SUM).all() for array in sums.values())
         if overflow:
-            sums = {name: np.zeros_like(each) for name, each in sums.items()}
+            sums = {name: np.zeros_like(array) for name, array in sums.items()}
         if stage.is_final and (persons := self.model.persons(rows)) is not None:
             sums |= diagnostics.cluster_sizes(self.model, rows, persons, np.ones(len(persons)))
         return self.description.counts(rows) | self.model.repeated_counts(rows) | sums | {"overflow": int(overflow)}
@@ -63,12 +63,12 @@ class Fitter:
         if self.model.is_stratified:
             floor = 1e-3 * float(totals["events" if self.model.has_events else "rows"])
         dropped = np.pad(stage.coding.dropped, (self.model.hidden_coefficients, 0))
-        found = newton.advance(stage.question, totals, self._units(stage), dropped, floor)
-        if isinstance(found, newton.Fit) and not stage.is_final:
-            final = replace(stage, is_final=True)
-            if self.model.wants_meat(final) or self.model.has_diagnostics(final):
+        progress = newton.advance(stage.question, totals, self._units(stage), dropped, floor)
+        if isinstance(progress, newton.Fit) and not stage.is_final:
+            final_stage = replace(stage, is_final=True)
+            if self.model.wants_meat(final_stage) or self.model.has_diagnostics(final_stage):
                 return stage.question.replace(final=1)
-        return found
+        return progress
 
     def alone(self, rows: Rows, coding: Coding) -> Floats:
         """Return the estimates and errors of one site's rows, with the shape (2, terms) and NaN where none exists.
@@ -76,30 +76,36 @@ class Fitter:
         No threshold on events applies. It would choose the sites by their outcomes, and bias their comparison.
         For the same reason, Firth's estimate replaces an infinite one.
         """
-        own = np.full((2, len(coding.terms)), np.nan)
+        estimates_and_errors = np.full((2, len(coding.terms)), np.nan)
         rows = replace(rows, cache={})
         totals = _as_totals(self.description.counts(rows) | self.description.describe(rows))
         size = totals.get("persons", totals["rows"])
         if size < _ROWS_PER_OWN_TERM * (~coding.dropped).sum() or not self.model.can_begin(totals):
-            return own
-        question = first = Question(**self.start(totals), **self._own_coding(coding, totals).arrays)
+            return estimates_and_errors
+
+        question = first_question = Question(**self.start(totals), **self._own_coding(coding, totals).arrays)
         while True:
             stage = self.model.stage(question)
             assert isinstance(stage, Fitting)
             totals = _as_totals(self.contribute(rows, stage))
-            found = self.advance(stage, totals)
-            if not isinstance(found, Question):
+            progress = self.advance(stage, totals)
+            if not isinstance(progress, Question):
                 break
-            question = found
-        if found is not None:
-            estimates = self.model.estimates(stage, totals, found)
-            unknown, _ = diagnostics.collinear(self.model, stage, estimates, is_alone=True)
-            known = ~(unknown | found.unbounded | coding.hidden)
-            own[:, known] = estimates.beta[known], estimates.errors[known]
-            infinite = found.unbounded & ~(unknown | coding.hidden)
-            if infinite.any() and self.model.is_small_enough_to_diagnose:
-                own[:, infinite] = self._penalised(rows, replace(stage, beta=first["beta"]), found)[:, infinite]
-        return own
+            question = progress
+        if progress is None:  # The fit has not converged.
+            return estimates_and_errors
+
+        fit = progress
+        estimates = self.model.estimates(stage, totals, fit)
+        unknown, _ = diagnostics.collinear(self.model, stage, estimates, is_alone=True)
+        known = ~(unknown | fit.unbounded | coding.hidden)
+        estimates_and_errors[:, known] = estimates.beta[known], estimates.errors[known]
+
+        infinite = fit.unbounded & ~(unknown | coding.hidden)
+        if infinite.any() and self.model.is_small_enough_to_diagnose:
+            penalised = self._penalised(rows, replace(stage, beta=first_question["beta"]), fit)
+            estimates_and_errors[:, infinite] = penalised[:, infinite]
+        return estimates_and_errors
 
     def _penalised(self, rows: Rows, start: Fitting, fit: newton.Fit) -> Floats:
         """Return a site's own estimates and standard errors by Firth's method, in the same shape as `alone`.
@@ -114,10 +120,10 @@ class Fitter:
             return _as_totals(self.contribute(rows, replace(start, beta=beta, is_final=False)))
 
         units = self._units(start)
-        found = firth.fit(sums_at, start.beta, fit.kept)
-        if found is None:
+        solution = firth.fit(sums_at, start.beta, fit.kept)
+        if solution is None:
             return np.full((2, len(units)), np.nan)
-        beta, covariance = found
+        beta, covariance = solution
         return np.array([units @ beta, np.sqrt((units @ covariance @ units.T).diagonal())])
 
     def _units(self, stage: Fitting) -> Floats:
@@ -134,6 +140,7 @@ class Fitter:
         return Coding(self.model.design, states, has_intercept=self.model.has_intercept)
 
     def _prepared(self, rows: Rows, scaling: Scaling) -> Any:
+        """Return the result of `Model.prepare` for these rows. It is cached until the scaling changes."""
         key = [scaling.centre.tolist(), scaling.scale.tolist()]
         if rows.cache.get("scaling") != key:
             rows.cache.update(prepared=self.model.prepare(rows, self.model.scaled_design(rows, scaling)), scaling=key)
@@ -147,4 +154,5 @@ def parameters(totals: Arrays, fit: newton.Fit, model: Model) -> int:
 
 
 def _as_totals(answer: Mapping[str, ArrayLike]) -> Arrays:
-    return {name: np.asarray(each) for name, each in answer.items()}
+    """Convert one site's answer to arrays, so that it can be used as a total."""
+    return {name: np.asarray(array) for name, array in answer.items()}

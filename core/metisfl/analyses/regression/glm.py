@@ -89,6 +89,7 @@ class Glm(Model):
         return self.has_intercept and super().has_diagnostics(stage)
 
     def labels(self, totals: Arrays) -> dict[str, Any]:
+        """Return the fields of the result that name the model, its outcome and the kind of its ratios."""
         (method, ratio_name) = _LABELS[self.family]
         is_binary = self.is_binary(totals)
         if self.is_count and is_binary and self.spec.exposure is None:
@@ -113,12 +114,12 @@ class Glm(Model):
         return super().is_binary(totals)
 
     def outcome(self, rows: Rows) -> Floats:
-        read = {
+        readers = {
             Family.BINOMIAL: self.reader.events,
             Family.POISSON: self.reader.not_negative,
             Family.GAUSSIAN: self.reader.values,
         }
-        return read[self.family](rows, named(self.spec.outcome))
+        return readers[self.family](rows, named(self.spec.outcome))
 
     def summed(self, rows: Rows, scaling: Scaling) -> dict[str, Floats]:
         if self.family is Family.BINOMIAL:
@@ -151,7 +152,8 @@ class Glm(Model):
         saturated = 0.0
         if self.family is Family.POISSON:
             values, counts = np.unique(outcome[outcome > 0], return_counts=True)
-            saturated = float(counts @ (values * np.log(values) - values - [math.lgamma(y + 1) for y in values]))
+            log_factorials = [math.lgamma(y + 1) for y in values]
+            saturated = float(counts @ (values * np.log(values) - values - log_factorials))
         exposure = self._exposure(rows)
         if self.is_stratified:
             # The site's own intercept comes first. Centring avoids differences of large numbers.
@@ -191,7 +193,7 @@ class Glm(Model):
         information = np.zeros((len(design), len(design)))
         for start in range(0, informative_rows, _BLOCK_ROWS):
             block = slice(start, start + _BLOCK_ROWS)
-            deviances, block_residuals, variances = self._at(eta[block], outcome[block])
+            deviances, block_residuals, variances = self._row_statistics(eta[block], outcome[block])
             weights = prepared.weights[block]
             likelihood -= float(weights @ deviances) / 2
             residuals[block] = weights * block_residuals
@@ -224,7 +226,7 @@ class Glm(Model):
         deviance = max(-2 * float(totals["likelihood"]), 0.0)
         freedom = rows - parameters(totals, fit, self)
         covariance = fit.covariance
-        site_problems = self._site_problems(stage, totals, fit, deviance / freedom, freedom)
+        site_problems = self._site_problems(stage, totals, fit, mean_deviance=deviance / freedom, freedom=freedom)
         if self.is_robust:
             covariance = covariance @ symmetric(totals["meat"]) @ covariance
         elif self.family is Family.GAUSSIAN:
@@ -245,33 +247,46 @@ class Glm(Model):
             fields |= {"deviance": deviance, "log_likelihood": self._log_likelihood(totals, deviance)}
         problems = [*self._overdispersion(totals, freedom), *site_problems]
         information = symmetric(totals["information"])
-        return Estimates(beta, covariance, fit, information, problems, fields, freedom if uses_t else None)
+        return Estimates(
+            beta=beta,
+            covariance=covariance,
+            fit=fit,
+            information=information,
+            problems=problems,
+            fields=fields,
+            freedom=freedom if uses_t else None,
+        )
 
     def _own_intercept(self, eta: Floats, y: Floats, weights: Floats) -> float:
         """Return the intercept that maximises a site's likelihood, given the linear predictor of the other terms."""
         if self.family is Family.GAUSSIAN:
             return float(weights @ (y - eta) / weights.sum())
         if self.family is Family.POISSON:
-            return float(np.log(weights @ y / (weights @ np.exp(eta - eta.max()))) - eta.max())
+            # This is log(observed / expected events). Shifting `eta` by its maximum prevents an overflow.
+            shift = eta.max()
+            return float(np.log(weights @ y / (weights @ np.exp(eta - shift))) - shift)
         return site_effects.logistic_intercept(eta, y, weights)
 
     def _site_problems(
         self, stage: Fitting, totals: Arrays, fit: newton.Fit, mean_deviance: float, freedom: int
     ) -> list[Problem]:
+        """Return a problem if the sites are too small for their own intercepts, or if they confound a pooled model."""
         if self.is_stratified and self.both_outcomes and totals["rows"] < _ROWS_PER_SITE * totals["strata"]:
             message = f"the sites have fewer than {_ROWS_PER_SITE} rows on average, so odds ratios are too far from 1"
             return [Problem(reason=ProblemReason.SMALL_SAMPLE, message=message)]
         dispersion = self._dispersion(totals, freedom) if self.has_events else mean_deviance
         return diagnostics.confounding(self, stage.coding, totals, fit, dispersion, "set sites to Intercepts")
 
-    def _at(self, eta: Floats, y: Floats) -> tuple[Floats, Floats, Floats]:
-        """Each row's deviance, residual and variance, at the linear predictor `eta`."""
+    def _row_statistics(self, eta: Floats, y: Floats) -> tuple[Floats, Floats, Floats]:
+        """Return each row's deviance, residual and variance at the linear predictor `eta`."""
         if self.family is Family.GAUSSIAN:
             residuals = y - eta
             return residuals * residuals, residuals, np.ones(len(y))
         if self.family is Family.POISSON:
             mean = np.exp(eta)
-            return 2 * (y * (np.log(np.where(y > 0, y, 1)) - eta) - (y - mean)), y - mean, mean
+            log_y = np.log(np.where(y > 0, y, 1))  # It is multiplied by y, so its value at 0 does not matter.
+            return 2 * (y * (log_y - eta) - (y - mean)), y - mean, mean
+
         # In this form, probabilities near 0 and near 1 both keep their digits.
         sign = 2 * y - 1
         margin = sign * eta
@@ -283,6 +298,10 @@ class Glm(Model):
         return deviance, sign * probability_of_other_outcome, smaller_probability * larger_probability
 
     def _exposure(self, rows: Rows) -> Floats:
+        """Return the exposure of each used row, which is 1 without an exposure column.
+
+        Raises AnalysisError if an exposure is not positive.
+        """
         if self.spec.exposure is None:
             return np.ones(self.reader.used(rows).sum())
         exposure = self.reader.values(rows, self.spec.exposure)
@@ -294,6 +313,7 @@ class Glm(Model):
         return exposure
 
     def _log_likelihood(self, totals: Arrays, deviance: float) -> float | None:
+        """Return the log-likelihood that belongs to the deviance, or None for a linear model that fits exactly."""
         if self.family is not Family.GAUSSIAN:
             return float(totals.get("saturated", 0)) - deviance / 2
         rows = int(totals["rows"])
@@ -310,6 +330,7 @@ class Glm(Model):
         return max(float(totals.get("pearson", 0)) / freedom, 1)
 
     def _overdispersion(self, totals: Arrays, freedom: int) -> list[Problem]:
+        """Return a problem if the counts vary more than a Poisson model expects, unless the errors are robust."""
         dispersion = self._dispersion(totals, freedom)
         if self.is_robust or dispersion <= _OVERDISPERSED:
             return []

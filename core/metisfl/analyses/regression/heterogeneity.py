@@ -69,6 +69,7 @@ def advance(question: Question, totals: Arrays, result: RegressionResult) -> Que
         return question.replace(heterogeneity=_MOMENTS, compared=compared)
 
     # Compute Cochran's Q and the variance τ² between the sites. Terms that are not compared get placeholders of 1.
+    # The four sums are Σw, Σwb, Σwb² and Σw², as in `contribute`.
     w, wb, wbb, ww = np.where(compared, totals.get("fixed", np.ones((4, 1))), 1.0)
     q = np.maximum(wbb - wb**2 / w, 0)
     tau_squared = np.maximum(q - (site_counts - 1), 0) / np.maximum(w - ww / w, 1e-50) * compared
@@ -76,26 +77,26 @@ def advance(question: Question, totals: Arrays, result: RegressionResult) -> Que
         return question.replace(heterogeneity=_RANDOM, tau_squared=tau_squared)
 
     heterogeneity = []
-    for at in np.flatnonzero(compared):
-        unit = question["error_units"][at]
-        freedom = int(site_counts[at]) - 1
-        weight, weighted = totals["random"][:, at]
-        estimate = unit * weighted / weight
-        error = unit / math.sqrt(weight)
+    for index in np.flatnonzero(compared):
+        unit = question["error_units"][index]
+        freedom = int(site_counts[index]) - 1
+        weight_sum, weighted_sum = totals["random"][:, index]
+        estimate = unit * weighted_sum / weight_sum
+        error = unit / math.sqrt(weight_sum)
         values = {"estimate": estimate, "lower": estimate - Z95 * error, "upper": estimate + Z95 * error}
         ratios = zip(("ratio", "ratio_lower", "ratio_upper"), values.values(), strict=True)
         fields = {
-            "q": q[at],
-            "p": chi_square_p(q[at], freedom),
-            "i_squared": 100 * (1 - freedom / max(q[at], freedom)),
-            "tau_squared": tau_squared[at] * unit**2,
-            "fixed_estimate": unit * wb[at] / w[at],
-            "fixed_standard_error": unit / math.sqrt(w[at]),
+            "q": q[index],
+            "p": chi_square_p(q[index], freedom),
+            "i_squared": 100 * (1 - freedom / max(q[index], freedom)),
+            "tau_squared": tau_squared[index] * unit**2,
+            "fixed_estimate": unit * wb[index] / w[index],
+            "fixed_standard_error": unit / math.sqrt(w[index]),
             "standard_error": error,
             **values,
             **{name: math.exp(value) for name, value in ratios if result.ratio_name and value < _LARGEST_EXPONENT},
         }
-        heterogeneity.append(Heterogeneity(term=terms[at].name, sites=freedom + 1, **fields))
+        heterogeneity.append(Heterogeneity(term=terms[index].name, sites=freedom + 1, **fields))
 
     has_small_sites = bool(heterogeneity and totals["small_sites"])
     problems = [*result.problems, *_problems(question, totals, terms, at_few_sites, has_small_sites=has_small_sites)]
@@ -108,14 +109,18 @@ def _problems(
     """Yield what limits the comparison. `few` marks the terms that too few sites have estimated."""
     counts = totals["estimates"]
     estimated = np.array([term.estimate is not None for term in terms])
-    names = [terms[at].name for at in np.flatnonzero(estimated & few & (counts > 1))]
+
+    is_withheld = estimated & few & (counts > 1)
+    names = [terms[index].name for index in np.flatnonzero(is_withheld)]
     if names:
         message = (
             f"no heterogeneity for {listed(names)}: fewer than {_least(question)} sites have an estimate, so their "
             "estimates could be solved from the sums; ask these sites to set showOwnSums"
         )
         yield Problem(reason=ProblemReason.FEW_SITES, message=message, terms=names)
-    names = [terms[at].name for at in np.flatnonzero(estimated & (counts < max(totals["sites_with_rows"], 2)))]
+
+    leaves_out_sites = estimated & (counts < max(totals["sites_with_rows"], 2))
+    names = [terms[index].name for index in np.flatnonzero(leaves_out_sites)]
     if names:
         message = (
             f"the heterogeneity of {listed(names)} leaves out sites without an estimate of their own, and needs two "
@@ -123,6 +128,7 @@ def _problems(
             "0.4.0 is also left out for few events, which tends to make the effect and I² too small"
         )
         yield Problem(reason=ProblemReason.SITES_WITHOUT_ESTIMATE, message=message, terms=names)
+
     if has_small_sites:
         message = (
             "some sites have so few persons, in all or in a group, that their own robust errors tend to be too small; "
@@ -132,4 +138,5 @@ def _problems(
 
 
 def _least(question: Question) -> int:
+    """Return the number of sites that must have an estimate of a term before their estimates are compared."""
     return max(int(question[MIN_SITES]), LEAST_SITES)

@@ -130,10 +130,12 @@ class Model(ABC):
         return self.spec.errors or (Errors.ROBUST if self.spec.weights else Errors.MODEL)
 
     def method_fields(self, method: str) -> dict[str, str]:
+        """Return the result's fields `method` and `errors`. Robust or clustered errors are named in both."""
         errors = {Errors.ROBUST: " with robust standard errors", Errors.CLUSTERED: " with errors clustered by person"}
         return {"method": method + errors.get(self.errors, ""), "errors": self.errors.value}
 
     def wants_meat(self, stage: Fitting) -> bool:
+        """Return whether an answer at this stage includes the meat, or middle matrix, of the sandwich estimator."""
         return self.errors is not Errors.MODEL and stage.is_final
 
     def has_diagnostics(self, stage: Fitting) -> bool:
@@ -162,8 +164,8 @@ class Model(ABC):
         if self.errors is not Errors.CLUSTERED:
             return None
         if "persons" not in rows.cache:
-            names = np.arange(len(rows)) if rows.persons is None else rows.persons
-            rows.cache["persons"] = np.unique(names[self.reader.used(rows)], return_inverse=True)[1]
+            person_ids = np.arange(len(rows)) if rows.persons is None else rows.persons
+            rows.cache["persons"] = np.unique(person_ids[self.reader.used(rows)], return_inverse=True)[1]
         return np.asarray(rows.cache["persons"], np.intp)
 
     def count_persons(self, rows: Rows, chosen: NDArray[np.bool_]) -> int:
@@ -177,6 +179,7 @@ class Model(ABC):
 
     @property
     def with_event(self) -> str:
+        """The words with which a message describes the rows of the outcome group that must not be small."""
         if not self.both_outcomes:
             return "with an event"
         return "with the rarer outcome of their site" if self.is_stratified else "with the rarer outcome"
@@ -190,6 +193,7 @@ class Model(ABC):
         return [events] if self.has_events else []
 
     def names(self, chosen: NDArray[np.bool_]) -> list[str]:
+        """Return the names of the terms that a mask chooses."""
         return [term.name for term, is_chosen in zip(self.terms, chosen, strict=True) if is_chosen]
 
     def stage(self, question: Question) -> Describing | Reviewing | Fitting:

@@ -51,12 +51,12 @@ def estimable(information: Floats, floor: float = 0.0) -> NDArray[np.bool_]:
     left out.
     """
     kept = np.zeros(len(information), np.bool_)
-    # Gaussian elimination: `rest` is the information that the terms kept so far leave unexplained.
-    rest = information.copy()
-    for j in range(len(rest)):
-        if rest[j, j] > _COLLINEAR * max(information[j, j], floor):
+    # Gaussian elimination: each term that is kept is eliminated from the information that is still unexplained.
+    unexplained = information.copy()
+    for j in range(len(unexplained)):
+        if unexplained[j, j] > _COLLINEAR * max(information[j, j], floor):
             kept[j] = True
-            rest -= np.outer(rest[:, j], rest[j] / rest[j, j])
+            unexplained -= np.outer(unexplained[:, j], unexplained[j] / unexplained[j, j])
     return kept
 
 
@@ -75,10 +75,11 @@ def without_first(count: int, fit: Fit, information: Floats) -> tuple[Fit, Float
 
     `fit.unbounded` is kept as it is, because it already lacks the first coefficients.
     """
-    mixed = information[:count, count:]
-    rest = slice(count, None)
-    profile = information[rest, rest] - mixed.T @ np.linalg.solve(information[:count, :count], mixed)
-    return Fit(fit.beta[rest], fit.covariance[rest, rest], fit.kept[rest], fit.unbounded), profile
+    cross_information = information[:count, count:]
+    others = slice(count, None)
+    explained = cross_information.T @ np.linalg.solve(information[:count, :count], cross_information)
+    profile = information[others, others] - explained
+    return Fit(fit.beta[others], fit.covariance[others, others], fit.kept[others], fit.unbounded), profile
 
 
 def start(beta: Floats) -> dict[str, Any]:
@@ -117,7 +118,7 @@ def advance(
 
     step = covariance @ totals["score"]
     gain = float(step @ totals["score"])
-    variances = ((units @ covariance) * units).sum(axis=1)
+    variances = ((units @ covariance) * units).sum(axis=1)  # The diagonal of the covariance in the terms' own units.
     unbounded = np.zeros(len(units), np.bool_)
     if question.get("gain", np.inf) < _FLAT:
         unbounded = variances > _GROWTH * question["variances"]
@@ -135,8 +136,8 @@ def inverse(information: Floats, kept: NDArray[np.bool_]) -> Floats | None:
     part = np.ix_(kept, kept)
     covariance = np.zeros_like(information)
     try:
-        root = np.linalg.inv(np.linalg.cholesky(information[part]))
+        inverse_root = np.linalg.inv(np.linalg.cholesky(information[part]))
     except np.linalg.LinAlgError:
         return None
-    covariance[part] = root.T @ root
+    covariance[part] = inverse_root.T @ inverse_root
     return covariance

@@ -66,7 +66,7 @@ class PiecewiseCox(Hazards):
             "piece_events": self.piece_counts(rows)[0],
             "piece_times": self._exposure(rows).sum(axis=1),
         }
-        return sums | {AT_RISK + name: each for name, each in self.persons_at_risk(rows).items()}
+        return sums | {AT_RISK + name: counts for name, counts in self.persons_at_risk(rows).items()}
 
     def can_begin(self, totals: Arrays) -> bool:
         return bool(totals["piece_events"].all() and totals["piece_times"].all())
@@ -79,7 +79,13 @@ class PiecewiseCox(Hazards):
         weights = self.reader.weights(rows)
         events = self._in_piece(rows) * self.outcome(rows)
         varying = np.array([(line != line[:1]).any() for line in self._indicators(rows)])
-        return _Prepared(design, self._exposure(rows) * weights, events * weights, self.persons(rows), varying)
+        return _Prepared(
+            x=design,
+            exposure=self._exposure(rows) * weights,
+            events=events * weights,
+            persons=self.persons(rows),
+            varying=varying,
+        )
 
     def derivatives(self, prepared: _Prepared, stage: Fitting) -> dict[str, ArrayLike]:
         """Return a site's log-likelihood, score and information at `stage.beta`, and the sums for diagnostics."""
@@ -118,13 +124,16 @@ class PiecewiseCox(Hazards):
         varying = np.split(totals["varying"], np.cumsum(sizes)[:-1])
         kept = compress(self.terms, fit.kept[self.hidden_coefficients :])
         estimated = {name for term in kept for name in self.design.columns_of(term)}
-        names = [
-            column.name
-            for (column, rows), sites_where_it_varies in zip(
-                Description(self).counts_of_levels(totals), varying, strict=True
-            )
-            if column.name in estimated and ((sites_where_it_varies == 0) & (column.is_number or rows > 0)).any()
-        ]
+
+        names = []
+        level_counts = Description(self).counts_of_levels(totals)
+        for (column, rows), sites_where_it_varies in zip(level_counts, varying, strict=True):
+            if column.name not in estimated:
+                continue
+            varies_at_no_site = (sites_where_it_varies == 0) & (column.is_number or rows > 0)
+            if varies_at_no_site.any():
+                names.append(column.name)
+
         if names:
             message = (
                 f"{listed(names)} is confounded with the site: no site has the rows for this comparison, so its "
@@ -132,7 +141,7 @@ class PiecewiseCox(Hazards):
             )
             yield Problem(reason=ProblemReason.SITES_CONFOUND, message=message, terms=names)
         else:
-            yield from diagnostics.confounding(self, stage.coding, totals, fit, 1, "remove baseline")
+            yield from diagnostics.confounding(self, stage.coding, totals, fit, dispersion=1, remedy="remove baseline")
 
     def repeated_counts(self, rows: Rows) -> dict[str, ArrayLike]:
         if "levels" not in rows.cache:
@@ -160,16 +169,16 @@ class PiecewiseCox(Hazards):
         persons = self.persons(rows)
 
         def count(group: NDArray[np.bool_]) -> Counts:
-            last = pieces_reached[group]
+            last_piece = pieces_reached[group]
             if persons is not None:
-                last = np.zeros(len(persons), np.int64)
-                np.maximum.at(last, persons[group], pieces_reached[group])
+                last_piece = np.zeros(len(persons), np.int64)
+                np.maximum.at(last_piece, persons[group], pieces_reached[group])
             # A person is at risk in every piece up to the last one reached. Index 0 counts those who reach none.
-            by_last_piece = np.bincount(last, minlength=self.hidden_coefficients + 1)[1:]
+            by_last_piece = np.bincount(last_piece, minlength=self.hidden_coefficients + 1)[1:]
             return by_last_piece[::-1].cumsum()[::-1]
 
         groups = self.design.groups(lambda name: self.reader.values(rows, name))
-        return {name: np.array(list(map(count, each))) for name, each in groups}
+        return {name: np.array(list(map(count, masks))) for name, masks in groups}
 
     def _in_piece(self, rows: Rows) -> NDArray[np.bool_]:
         """Return a mask of shape (pieces, rows) for the piece in which each row's time ends.
@@ -181,7 +190,8 @@ class PiecewiseCox(Hazards):
     def _exposure(self, rows: Rows) -> Floats:
         """Return each row's time at risk in each piece, with the shape (pieces, rows)."""
         starts = np.append(0, self.cuts)[:, None]
-        return np.asarray(np.clip(self.times(rows) - starts, 0, np.diff(starts, axis=0, append=np.inf)))
+        lengths = np.diff(starts, axis=0, append=np.inf)
+        return np.asarray(np.clip(self.times(rows) - starts, 0, lengths))
 
     def piece_counts(self, rows: Rows) -> NDArray[np.int64]:
         """Count the persons with an event and those at risk in each piece. The result has the shape (2, pieces)."""
@@ -191,5 +201,8 @@ class PiecewiseCox(Hazards):
         return np.array([events, at_risk], np.int64)
 
     def piece_name(self, chosen: NDArray[np.bool_]) -> str:
-        at = int(chosen.argmax())
-        return f"the piece up to {self.cuts[at]:g}" if at < len(self.cuts) else f"the piece after {self.cuts[-1]:g}"
+        """Return the words with which a message names the first piece that a mask chooses."""
+        index = int(chosen.argmax())
+        if index < len(self.cuts):
+            return f"the piece up to {self.cuts[index]:g}"
+        return f"the piece after {self.cuts[-1]:g}"

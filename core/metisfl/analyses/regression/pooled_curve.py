@@ -62,14 +62,16 @@ def covering_curves(entry: AnalysisSpec, table: TableSpec, study: Sequence[Analy
     def criteria(analysis: AnalysisSpec) -> set[str]:
         return {criterion.text for criterion in recipe_of(table).criteria_of(analysis.where)}
 
+    earlier_analyses = takewhile(lambda analysis: analysis.name != entry.name, study)
     covering = (
-        each
-        for each in takewhile(lambda each: each.name != entry.name, study)
-        if each.type is AnalysisType.KAPLAN_MEIER
-        and (each.time, each.event) == (entry.time, entry.event)
-        and criteria(each) <= criteria(entry)
+        analysis
+        for analysis in earlier_analyses
+        if analysis.type is AnalysisType.KAPLAN_MEIER
+        and (analysis.time, analysis.event) == (entry.time, entry.event)
+        and criteria(analysis) <= criteria(entry)
     )
-    return min(covering, key=lambda each: (-len(criteria(each)), each.step_of_time), default=None)
+    # Prefer the analysis with the most criteria, and then the one with the smallest step of time.
+    return min(covering, key=lambda analysis: (-len(criteria(analysis)), analysis.step_of_time), default=None)
 
 
 class CoxWithPooledCurve(Regression):

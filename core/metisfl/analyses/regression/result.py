@@ -63,9 +63,10 @@ class Results(Rules):
             )
             problem = Problem(reason=ProblemReason.NO_CONVERGENCE, message=message)
             return self.result(totals, [problem], iterations=iterations)
-        needed = parameters(totals, fit, self.model) + 1
-        if totals["rows"] < needed:
-            return self.result(totals, [self.analysis.too_few_rows(needed)])
+        needed_rows = parameters(totals, fit, self.model) + 1
+        if totals["rows"] < needed_rows:
+            return self.result(totals, [self.analysis.too_few_rows(needed_rows)])
+
         estimates = self.model.estimates(stage, totals, fit)
         terms, problems = self._terms(stage, totals, estimates)
         fields = dict(estimates.fields)
@@ -73,12 +74,14 @@ class Results(Rules):
             message = "the model is complete, but has no sum of events: it would show those of a few rows or sites"
             problems.append(Problem(reason=ProblemReason.COUNTS_WITHHELD, message=message))
             fields["event_sum"] = None
+
         is_finite = not (fit.unbounded & ~stage.coding.hidden).any()
         if is_finite and self.model.both_outcomes and any(term.estimate is None for term in terms):
             fields["predictor"] = np.linalg.solve(stage.coding.change, estimates.beta).tolist()
         if is_finite and isinstance(self.model, Hazards) and stage.has_new_sums:
-            fields["proportional_hazards"], of_tests = self._shown_tests(stage.coding, totals, estimates.tests)
-            problems += of_tests
+            fields["proportional_hazards"], test_problems = self._shown_tests(stage.coding, totals, estimates.tests)
+            problems += test_problems
+
         result = self.result(totals, [*problems, *estimates.problems], terms=terms, iterations=iterations, **fields)
         if stage.coding.rare_columns and len(self.analysis.variables) == 1:
             # The estimates of such a model give the events of all other values.
@@ -86,6 +89,7 @@ class Results(Rules):
         return result
 
     def result(self, totals: Arrays, problems: list[Problem], **fields: Any) -> RegressionResult:
+        """Return the result with these problems and fields, and the counts of rows and events that may be shown."""
         events = int(totals["events"]) if self._shows_rows_with_event(totals) else None
         summary = self.analysis.summary(int(totals["rows"]), totals, problems)
         if "persons" in totals:
@@ -110,36 +114,41 @@ class Results(Rules):
     def _shows_rows_with_event(self, totals: Arrays) -> bool:
         rows = int(totals["rows"])
         events = int(totals["events"])
-        return (
-            self.model.has_events
-            and not self.analysis.small([rows, events, rows - events, *totals.get("outcome_persons", ())]).any()
-        )
+        if not self.model.has_events:
+            return False
+        revealed_counts = [rows, events, rows - events, *totals.get("outcome_persons", ())]
+        return not self.analysis.small(revealed_counts).any()
 
     def _terms(self, stage: Fitting, totals: Arrays, estimates: Estimates) -> tuple[list[Term], list[Problem]]:
         """Return the terms with the estimates and counts that may be shown, and the problems that explain what is
         missing.
         """
-        unknown, collinear = diagnostics.collinear(self.model, stage, estimates, is_alone=False)
+        unknown, collinear_problems = diagnostics.collinear(self.model, stage, estimates, is_alone=False)
         coding = stage.coding
         errors = estimates.errors
         terms = list(coding.terms)
-        for at in np.flatnonzero(~(unknown | estimates.fit.unbounded | coding.hidden)):
-            terms[at] = _estimated(
-                terms[at], float(estimates.beta[at]), float(errors[at]), estimates.freedom, self.model.has_events
+        for index in np.flatnonzero(~(unknown | estimates.fit.unbounded | coding.hidden)):
+            terms[index] = _with_estimate(
+                terms[index],
+                estimate=float(estimates.beta[index]),
+                error=float(errors[index]),
+                freedom=estimates.freedom,
+                has_ratio=self.model.has_events,
             )
-        terms, withheld = self._with_counts(terms, stage, totals)
+        terms, count_problems = self._with_counts(terms, stage, totals)
         # Even if the column's counts are withheld, this zero must explain why the term has no estimate.
-        for at in np.flatnonzero(coding.dropped):
-            terms[at] = terms[at].model_copy(update={"rows": 0})
+        for index in np.flatnonzero(coding.dropped):
+            terms[index] = terms[index].model_copy(update={"rows": 0})
         return terms, [
-            *self._rare(coding),
-            *collinear,
+            *self._rare_value_problems(coding),
+            *collinear_problems,
             *diagnostics.faults(self.model, coding, estimates.fit, totals),
-            *withheld,
+            *count_problems,
         ]
 
-    def _rare(self, coding: Coding) -> list[Problem]:
-        names = [coding.terms[at].name for at in np.flatnonzero(coding.hidden)]
+    def _rare_value_problems(self, coding: Coding) -> list[Problem]:
+        """Return the problem that names the terms whose estimates are hidden because of a rare value, if any."""
+        names = [coding.terms[index].name for index in np.flatnonzero(coding.hidden)]
         if not names:
             return []
         message = (
@@ -149,7 +158,7 @@ class Results(Rules):
         return [Problem(reason=ProblemReason.SMALL_GROUP, message=message, terms=names)]
 
     @cached_property
-    def _counted(self) -> list[ColumnSpec]:
+    def _counted_columns(self) -> list[ColumnSpec]:
         """The columns for whose values the result may show counts.
 
         There are none with clustered errors, where a count of rows could reveal a few persons. There are also none with
@@ -166,19 +175,22 @@ class Results(Rules):
         if "by_value" not in rows.cache:
             rows.cache["by_value"] = self._count_values(rows, stage.scaling)
         counts = rows.cache["by_value"]
-        judged = {name: counts[name] for name in ("by_value", "other_outcomes") if name in counts}
-        return {**counts, **presence(stage.question, **judged)}
+        checked_counts = {name: counts[name] for name in ("by_value", "other_outcomes") if name in counts}
+        return {**counts, **presence(stage.question, **checked_counts)}
 
     def _count_values(self, rows: Rows, scaling: Scaling) -> dict[str, ArrayLike]:
+        """Count a site's rows and events for each value of the columns, and its persons whose outcome is not 0 or 1."""
         outcome = self.model.outcome(rows)
         columns = [term.column for term in self.model.terms]
         scaled = dict(zip(columns, self.model.scaled_design(rows, scaling), strict=True))
         values = []
-        for column in self._counted:
+        for column in self._counted_columns:
             values.append(scaled[column.name] if column.is_number else self.analysis.values(rows, column.name))
         sums: dict[str, ArrayLike] = {}
         if values:
-            sums |= ValueCounts(self._counted).contribute(values, outcome, self.min_count, is_count=self.model.is_count)
+            sums |= ValueCounts(self._counted_columns).contribute(
+                values, outcome, self.min_count, is_count=self.model.is_count
+            )
         sums["other_outcomes"] = self.model.count_persons(rows, (outcome != 0) & (outcome != 1))
         return sums
 
@@ -190,26 +202,28 @@ class Results(Rules):
             return terms, []
         question = stage.question
         coding = stage.coding
-        counts = ValueCounts(self._counted)
+        counts = ValueCounts(self._counted_columns)
         min_count = self.min_count
         at_few_sites = self.analysis.of_few_sites(question, totals, "by_value")
         with_events = self.shows_events(question, totals)
         is_binary = self.model.is_binary(totals)
 
-        # `told` says whether the result reveals each value's rows without an event, and its rows with one. A linear
+        # The pair says whether the result reveals each value's rows without an event, and its rows with one. A linear
         # model of an outcome of 0 and 1 reveals both. The sum of a count does not reveal the rows without an event.
-        told = (is_binary or (self.model.is_count and not with_events), is_binary or self.model.is_count)
-        withheld = counts.withheld(totals, min_count, at_few_sites, told)
-        counted = dict(counts.counted(totals, with_events=with_events))
-        withheld |= {column.name for column in self._counted if column.values and column.name in coding.rare_columns}
+        is_revealed = (is_binary or (self.model.is_count and not with_events), is_binary or self.model.is_count)
+        withheld = counts.withheld(totals, min_count, at_few_sites, is_revealed)
+        counts_by_column = dict(counts.counted(totals, with_events=with_events))
+        withheld |= {
+            column.name for column in self._counted_columns if column.values and column.name in coding.rare_columns
+        }
 
         cells = totals["by_value"]
         fields_by_value = {}
         at_few_sites = np.broadcast_to(at_few_sites, cells.shape)
         for column, column_cells, column_at_few_sites in zip(
-            self._counted, counts.split(cells), counts.split(at_few_sites), strict=True
+            self._counted_columns, counts.split(cells), counts.split(at_few_sites), strict=True
         ):
-            shown = counted[column.name]
+            shown = counts_by_column[column.name]
             if column.name in withheld:
                 shown = shown.rounded(column_cells, column_at_few_sites, min_count)
             for index, value in enumerate(column.values or ()):
@@ -219,10 +233,10 @@ class Results(Rules):
         names = [column.name for column in self.analysis.variables if column.name in withheld]
         if not names:
             return terms, []
-        sites = f", or a count of fewer than {question[MIN_SITES]} sites" if counts_sites(question) else ""
+        or_few_sites = f", or a count of fewer than {question[MIN_SITES]} sites" if counts_sites(question) else ""
         message = (
             f"the counts of {listed(names)} are rounded or hidden: together with the model, exact ones could "
-            f"show a count below {min_count}{sites}"
+            f"show a count below {min_count}{or_few_sites}"
         )
         return terms, [Problem(reason=ProblemReason.COUNTS_WITHHELD, message=message, terms=names)]
 
@@ -287,7 +301,7 @@ class Results(Rules):
         """
         if self.analysis.small(totals.get("event_groups", 0)).any():
             return entries
-        categories = [each.name for each in self.analysis.variables if each.values]
+        categories = [column.name for column in self.analysis.variables if column.values]
         # The lines are those of `_review_of_events`: the terms, and then the reference of each category.
         entry_of_line = [*(term.entry or term.column for term in coding.terms), *categories]
         with_few_events = set()
@@ -307,6 +321,8 @@ def _not_tested(names: list[str], cause: str) -> Problem:
 
 
 def _not_proportional(tests: list[HazardsTest]) -> list[Problem]:
+    """Return a problem if the tests show that the hazards are not proportional, and otherwise an empty list."""
+
     # Among many terms, the global test can miss a single one. So each term's own test also counts, with Bonferroni's
     # correction.
     def is_significant(test: HazardsTest) -> bool:
@@ -324,9 +340,13 @@ def _not_proportional(tests: list[HazardsTest]) -> list[Problem]:
     return [Problem(reason=ProblemReason.NOT_PROPORTIONAL, message=message, terms=names)]
 
 
-def _estimated(term: Term, estimate: float, error: float, freedom: int | None, has_ratio: bool) -> Term:
-    reach = critical_value(freedom) * error
-    values = {"estimate": estimate, "lower": estimate - reach, "upper": estimate + reach}
+def _with_estimate(term: Term, estimate: float, error: float, freedom: int | None, has_ratio: bool) -> Term:
+    """Return the term with its estimate, its 95 % interval and its p-value.
+
+    With `has_ratio`, the exponentials of the estimate and of its limits are added, unless they would overflow.
+    """
+    half_width = critical_value(freedom) * error
+    values = {"estimate": estimate, "lower": estimate - half_width, "upper": estimate + half_width}
     ratios = zip(("ratio", "ratio_lower", "ratio_upper"), values.values(), strict=True)
     fields = {name: math.exp(value) for name, value in ratios if has_ratio and value < 709}
     p = two_sided_p(estimate / error, freedom) if error else None

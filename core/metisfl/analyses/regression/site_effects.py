@@ -41,7 +41,7 @@ def logistic_intercept(eta: Floats, outcome: Floats, weights: Floats) -> float:
 
     # Newton's method, with bisection whenever its step would leave the bracket from `low` to `high`.
     for _ in range(200):
-        risks = 0.5 + 0.5 * np.tanh((eta + intercept) / 2)
+        risks = 0.5 + 0.5 * np.tanh((eta + intercept) / 2)  # The logistic function, in a form that cannot overflow.
         excess = events - float(weights @ risks)
         slope = float((weights * risks) @ (1 - risks))
         if abs(excess) <= 1e-8 * slope:
@@ -109,7 +109,8 @@ def confounded(totals: Arrays, fit: newton.Fit, dispersion: float) -> NDArray[np
     shift = covariance @ score
     lost_within_sites = estimated[1:] & ~kept
     if outcomes_differ(totals, dispersion, float(shift @ score), int(lost_within_sites.sum())):
-        constant = newton.relations(newton.Fit(shift, covariance, kept, unbounded[1:]), information)[lost_within_sites]
+        fit_within_sites = newton.Fit(beta=shift, covariance=covariance, kept=kept, unbounded=unbounded[1:])
+        relations = newton.relations(fit_within_sites, information)[lost_within_sites]
         would_move = shift**2 > _SHIFT**2 * dispersion * fit.covariance.diagonal()[1:]
-        is_confounded[1:] = constant.any(axis=0) | would_move
+        is_confounded[1:] = relations.any(axis=0) | would_move
     return is_confounded & estimated

@@ -94,6 +94,7 @@ def stage_of(
 
 
 def scaling_of(question: Question, terms: int) -> Scaling:
+    """Read the centres and scales of `terms` terms and of the outcome from a question. Raises AnalysisError."""
     centre = 0.0
     scale = 1.0
     if "outcome" in question:

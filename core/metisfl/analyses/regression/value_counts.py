@@ -81,7 +81,9 @@ class ValueCounts:
 
         def totals(weights: NDArray[Any]) -> Floats:
             pairs = zip(levels, widths, strict=True)
-            return np.concatenate([np.bincount(each, weights, width) for each, width in pairs], dtype=np.float64)
+            return np.concatenate(
+                [np.bincount(level_of_row, weights, width) for level_of_row, width in pairs], dtype=np.float64
+            )
 
         sums: dict[str, NDArray[Any]] = {"by_value": np.array([totals(outcome == 0), totals(outcome != 0)], np.int64)}
         for a, b in self._pairs:
@@ -116,7 +118,7 @@ class ValueCounts:
 
         cross_tables = (totals[f"cross{a},{b}"] for a, b in self._pairs if is_discrete[a] and is_discrete[b])
         withholds_all = self._is_small_model and (
-            bool(revealing) or any(is_small(each, min_count).any() for each in cross_tables)
+            bool(revealing) or any(is_small(table, min_count).any() for table in cross_tables)
         )
         return {column.name for column in self.columns if column.values and (withholds_all or column.name in revealing)}
 
@@ -132,6 +134,7 @@ class ValueCounts:
 
     @property
     def _widths(self) -> list[int]:
+        """The number of cells in which each column is counted."""
         return [len(column.values or ()) or _CELLS for column in self.columns]
 
     @property
@@ -148,17 +151,20 @@ class ValueCounts:
 
     @property
     def _pairs(self) -> list[tuple[int, int]]:
+        """The pairs of columns, as indices, whose cross tables are checked. Only a small model has any."""
         return list(combinations(range(len(self.columns)), 2)) if self._is_small_model else []
 
     def split(self, counts: NDArray[Any]) -> list[NDArray[Any]]:
+        """Split an array whose last axis has the cells of all columns into one array for each column."""
         return np.split(counts, np.cumsum(self._widths)[:-1], axis=-1)
 
 
 def _rounded(counts: Sequence[int | None], hidden: NDArray[np.bool_]) -> list[int | None]:
-    found: list[int | None] = []
+    """Round the counts, and replace the hidden ones by None."""
+    shown_counts: list[int | None] = []
     for count, is_hidden in zip(counts, hidden, strict=True):
-        found.append(None if is_hidden or count is None else rounded_count(count))
-    return found
+        shown_counts.append(None if is_hidden or count is None else rounded_count(count))
+    return shown_counts
 
 
 def _cells(scaled: Floats, min_count: int) -> NDArray[np.intp]:

@@ -40,8 +40,8 @@ class Estimate:
         self._rows = int(counts.sum())
         self._risk = at_risk(counts)
         events = counts[1]
-        self._lost, self._ended = counts.cumsum(axis=1)
-        self._remaining = self._rows - self._lost - self._ended
+        self._censored_so_far, self._events_so_far = counts.cumsum(axis=1)
+        self._remaining = self._rows - self._censored_so_far - self._events_so_far
         self._survival, self._error = self._estimate(counts)
         self._lower, self._upper = log_log_interval(self._survival, self._error)
         self._counts = counts
@@ -52,16 +52,18 @@ class Estimate:
         self._is_round[::stride] = self._is_round[[*chosen, -1]] = True
 
         # The number of events also reveals the censored rows, as rows minus events, so neither count may be small.
-        self._shows_events = not self._small([self._ended[-1], self._lost[-1]]).any()
+        self._shows_events = not self._small([self._events_so_far[-1], self._censored_so_far[-1]]).any()
         self._shown = self._shown_cells()
 
         by_priority = sorted(self._shown, key=lambda cell: cell not in chosen)
         # A chosen time without an estimate gets a narrower range of rows at risk if its censored rows may be shown.
         # That requires enough rows to be censored later. Otherwise, a reader who infers that enough rows remain could
         # count the last events.
-        by_priority += [cell for cell in chosen if self._lost[-1] - self._lost[cell] >= min_count]
-        self._with_lost = set(spaced(self._lost, by_priority, min_count) if self._shows_events else ())
-        self._with_risk = self._with_lost & set(self._shown)
+        censored_later = self._censored_so_far[-1] - self._censored_so_far
+        by_priority += [cell for cell in chosen if censored_later[cell] >= min_count]
+        cells_with_censored = spaced(self._censored_so_far, by_priority, min_count) if self._shows_events else ()
+        self._cells_with_censored = set(cells_with_censored)
+        self._cells_with_risk = self._cells_with_censored & set(self._shown)
 
     def curve(self, name: str, *, is_rounded: bool) -> Curve:
         """Return what is shown of the estimate. `is_rounded` says that some times were not at the end of their cell."""
@@ -69,15 +71,15 @@ class Estimate:
         events_before = 0
         for cell in self._shown:
             # A last point without events says until when the curve stays level.
-            events = int(self._ended[cell] - events_before)
+            events = int(self._events_so_far[cell] - events_before)
             if events or (cell == self._shown[-1] and self._risk[cell]):
-                points.append(CurvePoint(**self._at(cell), events=events if self._shows_events else None))
-            events_before = self._ended[cell]
-        has_median = points and not self._small(self._ended[-1])
+                points.append(CurvePoint(**self._point_fields(cell), events=events if self._shows_events else None))
+            events_before = self._events_so_far[cell]
+        has_median = points and not self._small(self._events_so_far[-1])
         curve = Curve(
             name=name,
             rows=self._rows,
-            events=int(self._ended[-1]) if self._shows_events else None,
+            events=int(self._events_so_far[-1]) if self._shows_events else None,
             points=points,
             at_times=[self._at_chosen(cell) for cell in self._chosen],
             **(self._median(is_rounded) if has_median else withheld_median()),
@@ -85,7 +87,8 @@ class Estimate:
         return self._with_rounded(curve) if self._has_rounded_curve() else curve
 
     def _has_rounded_curve(self) -> bool:
-        return self._min_count > 1 and not self._small(self._ended[-1])
+        """Return whether a curve from rounded counts is added, which needs a threshold and enough events."""
+        return self._min_count > 1 and not self._small(self._events_so_far[-1])
 
     def _estimate(self, counts: Counts) -> tuple[Floats, Floats]:
         """Return the survival in each cell, and the standard error of its logarithm."""
@@ -103,8 +106,8 @@ class Estimate:
         at_times = [rounded.at(cell) for cell in self._chosen]
         completed = curve.model_copy(
             update={
-                "at_times": list(map(_completed, curve.at_times, at_times)),
-                "rounded_events": rounded_count(self._ended[-1]),
+                "at_times": list(map(_filled_from_rounded, curve.at_times, at_times)),
+                "rounded_events": rounded_count(self._events_so_far[-1]),
                 "rounded_points": rounded.points(cells),
                 "rounded_at_times": at_times,
                 "rounding_error": rounded.largest_error(self._survival, cells),
@@ -120,38 +123,41 @@ class Estimate:
 
         If the last rows are few, this includes the cells after them, which would show the longest time.
         """
-        last = self._remaining[self._is_round & (self._remaining > 0)][-1:]
-        return np.asarray(self._small(self._remaining) | ((self._remaining == 0) & self._small(last).any()))
+        last_remaining = self._remaining[self._is_round & (self._remaining > 0)][-1:]
+        follows_few_rows = (self._remaining == 0) & self._small(last_remaining).any()
+        return np.asarray(self._small(self._remaining) | follows_few_rows)
 
     def _shown_cells(self) -> list[int]:
         """Return the cells that are shown.
 
         No small number of events lies between two of them, and none leaves a small number of events or rows.
         """
-        if self._small(self._ended[-1]):
+        if self._small(self._events_so_far[-1]):
             return []
 
         # If few rows have no event, the last level of the curve shows their number, also after they are censored.
-        may_show = self._is_round & ~self._small(self._rows - self._ended) & ~self._few_remain()
+        may_show = self._is_round & ~self._small(self._rows - self._events_so_far) & ~self._few_remain()
 
         # After the longest time, the estimate is not known unless it is 0.
         is_known = may_show & ((self._risk > 0) | (self._survival == 0))
-        chosen = spaced(self._ended, [cell for cell in self._chosen if is_known[cell]], self._min_count)
+        chosen = spaced(self._events_so_far, [cell for cell in self._chosen if is_known[cell]], self._min_count)
 
         # A step is a cell with events since the candidate before it.
         candidates = np.flatnonzero(may_show)
-        steps = candidates[np.diff(self._ended[candidates], prepend=0) > 0]
+        steps = candidates[np.diff(self._events_so_far[candidates], prepend=0) > 0]
         # A step to the level of a chosen time would only add when the last of its events happened.
-        steps = steps[self._is_shared[steps] | ~np.isin(self._ended[steps], self._ended[chosen])]
-        shown = spaced(self._ended, [*chosen, *steps.tolist()], self._min_count)
+        steps = steps[self._is_shared[steps] | ~np.isin(self._events_so_far[steps], self._events_so_far[chosen])]
+        shown = spaced(self._events_so_far, [*chosen, *steps.tolist()], self._min_count)
 
         # After the last event, one more point shows until when the curve stays level.
-        end_of_last_level = np.flatnonzero(may_show & (self._risk > 0) & (self._ended == self._ended[-1]))[-1:]
+        has_no_later_event = self._events_so_far == self._events_so_far[-1]
+        end_of_last_level = np.flatnonzero(may_show & (self._risk > 0) & has_no_later_event)[-1:]
         return sorted({*shown, *end_of_last_level.tolist()})
 
-    def _at(self, cell: int) -> dict[str, Any]:
+    def _point_fields(self, cell: int) -> dict[str, Any]:
+        """Return the fields of the curve's point in a cell. A survival of 0 or 1 has no error and no interval."""
         survival = float(self._survival[cell])
-        risk = int(self._remaining[cell]) if cell in self._with_risk else None
+        risk = int(self._remaining[cell]) if cell in self._cells_with_risk else None
         fields = {"time": self._edges[cell], "survival": survival, "at_risk": risk}
         if survival in (0, 1):
             return fields
@@ -160,15 +166,15 @@ class Estimate:
 
     def _at_chosen(self, cell: int) -> SurvivalAt:
         """Return the survival and the rows at risk at a chosen time, with bounds in place of what is withheld."""
-        fields = self._at(cell) if cell in self._shown else {"time": self._edges[cell]}
+        fields = self._point_fields(cell) if cell in self._shown else {"time": self._edges[cell]}
 
         # The two numbers at risk differ by the rows that end in the cell.
-        if self._min_count == 1 or (cell in self._with_risk and not self._counts[:, cell].any()):
+        if self._min_count == 1 or (cell in self._cells_with_risk and not self._counts[:, cell].any()):
             fields["at_risk_before"] = int(self._risk[cell])
 
-        if self._shows_events and cell not in self._with_risk:
-            gone_bounds = bounds_of(self._ended, self._shown, cell, self._min_count)
-            gone_bounds += bounds_of(self._lost, self._with_lost, cell, self._min_count)
+        if self._shows_events and cell not in self._cells_with_risk:
+            gone_bounds = bounds_of(self._events_so_far, self._shown, cell, self._min_count)
+            gone_bounds += bounds_of(self._censored_so_far, self._cells_with_censored, cell, self._min_count)
             fields["at_risk_most"], fields["at_risk_least"] = (self._rows - gone_bounds).tolist()
         elif not self._shows_events and cell in self._shown:
             # Only a few rows were censored, so the survival itself gives the number at risk but for these.
@@ -184,15 +190,16 @@ class Estimate:
 
         The result is empty if those points leave open whether the cell is after the longest follow-up time.
         """
-        before = [each for each in self._shown if each < cell]
-        after = [each for each in self._shown if each > cell]
-        most, ended = (self._survival[before[-1]], self._ended[before[-1]]) if before else (1.0, 0)
+        before = [shown for shown in self._shown if shown < cell]
+        after = [shown for shown in self._shown if shown > cell]
+        most = self._survival[before[-1]] if before else 1.0
+        events_before = self._events_so_far[before[-1]] if before else 0
         if after:
             return {"survival_least": self._survival[after[0]], "survival_most": most}
         if not at_risk_least:
             return {}
         # At worst, all further events have happened, and only these rows were at risk beside them.
-        least = most * at_risk_least / (at_risk_least + self._ended[-1] - ended)
+        least = most * at_risk_least / (at_risk_least + self._events_so_far[-1] - events_before)
         return {"survival_least": least, "survival_most": most}
 
     def _median(self, is_rounded: bool) -> dict[str, Any]:
@@ -230,7 +237,7 @@ class Estimate:
         }
 
 
-def _completed(exact: SurvivalAt, rounded: SurvivalAt) -> SurvivalAt:
+def _filled_from_rounded(exact: SurvivalAt, rounded: SurvivalAt) -> SurvivalAt:
     """Return `exact` with its withheld survival and rows at risk taken from `rounded`."""
     names: set[str] = set()
     if exact.survival is None:
@@ -241,4 +248,5 @@ def _completed(exact: SurvivalAt, rounded: SurvivalAt) -> SurvivalAt:
 
 
 def withheld_median() -> dict[str, Any]:
+    """Return the fields of a `Curve` whose median is withheld."""
     return {"median_status": "Withheld", "median_upper_status": "Withheld"}

@@ -15,7 +15,8 @@ from metisfl.api.analyses import LogRankTest
 
 def at_risk(counts: Counts | Floats) -> Floats:
     """Return the rows at risk in each cell, with the shape (…, cells). A row is at risk in the cell that it ends in."""
-    return np.asarray(counts.sum(axis=-2)[..., ::-1].cumsum(axis=-1)[..., ::-1], np.float64)
+    ending_rows = counts.sum(axis=-2)
+    return np.asarray(ending_rows[..., ::-1].cumsum(axis=-1)[..., ::-1], np.float64)  # Summed from the last cell.
 
 
 def product_limit(events: Counts, risk: Floats) -> tuple[Floats, Floats]:

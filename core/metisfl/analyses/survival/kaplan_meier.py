@@ -96,17 +96,17 @@ class KaplanMeier(BuiltIn):
 
         stride = self._stride(counts[has_curve])
         is_rounded = bool(totals["rounds"])
-        chosen = self._chosen_cells(counts[has_curve], stride)
+        chosen_cells = self._chosen_cells(counts[has_curve], stride)
         curves = []
         for group, name in enumerate(self.groups):
             if has_curve[group]:
-                curves.append(self.estimate(totals, group, stride, chosen).curve(name, is_rounded=is_rounded))
+                curves.append(self.estimate(totals, group, stride, chosen_cells).curve(name, is_rounded=is_rounded))
             elif withheld[group] or counts[group].any():
                 curves.append(Curve(name=name, **withheld_median()))
             else:
                 curves.append(Curve(name=name, rows=0, events=0))
 
-        problems = [*self._problems(sizes, events, curves), *self._coarseness(totals)]
+        problems = [*self._problems(sizes, events, curves), *self._coarse_time_problems(totals)]
         if names := self.group_names(withheld):
             what = f"no curve for {listed(names)}, and no test"
             problems.append(self.few_sites(question, what, "rows or events in such a group", names))
@@ -123,7 +123,7 @@ class KaplanMeier(BuiltIn):
             event=named(self.spec.event),
             by=self.spec.by,
             time_step=float(self.spec.step_of_time),
-            times=self.edges[chosen].tolist(),
+            times=self.edges[chosen_cells].tolist(),
             median_step=float(stride * self.spec.step_of_time) if stride > 1 or is_rounded else 0.0,
             curves=curves,
             pooled_survival=pooled_survival(counts.sum(axis=0), self.table.min_count) if may_test else [],
@@ -170,7 +170,7 @@ class KaplanMeier(BuiltIn):
             message = f"no curve for {listed(names)}: each of its points would leave fewer than {limit} events or rows"
             yield Problem(reason=ProblemReason.TOO_FEW_EVENTS, message=message, terms=names)
 
-    def _coarseness(self, totals: Arrays) -> Iterator[Problem]:
+    def _coarse_time_problems(self, totals: Arrays) -> Iterator[Problem]:
         """Yield a problem if rounding to `timeStep` makes many times equal.
 
         A few very long times do not affect this check.
@@ -207,8 +207,8 @@ class KaplanMeier(BuiltIn):
         if self.spec.times is not None:
             return sorted({int(Decimal(time) / self.spec.step_of_time) for time in self.spec.times})
         end = self._follow_up(counts, 0.9)
-        distance = stride * math.ceil(round_step(max(end / _DEFAULT_TIMES, 1)) / stride)
-        return list(range(distance, end, distance))
+        spacing = stride * math.ceil(round_step(max(end / _DEFAULT_TIMES, 1)) / stride)
+        return list(range(spacing, end, spacing))
 
     def _follow_up(self, counts: Counts, share: float) -> int:
         """Return the length of the follow-up in cells: the time by which `share` of the rows have ended.
@@ -229,5 +229,5 @@ def _spans_few_cells(counts: Counts) -> bool:
 
 def _cell_of_share(counts: Counts, share: float) -> int:
     """Return the first cell by whose end `share` of the rows have ended. `counts` has the shape (…, cells)."""
-    gone = counts.reshape(-1, counts.shape[-1]).sum(axis=0).cumsum()
-    return int(gone.searchsorted(share * gone[-1]))
+    ended_so_far = counts.reshape(-1, counts.shape[-1]).sum(axis=0).cumsum()
+    return int(ended_so_far.searchsorted(share * ended_so_far[-1]))

@@ -23,21 +23,21 @@ _FEWEST_STEPS = 10
 
 def interval_ends(cells: int) -> Counts:
     """Return the last cell of each interval of the pooled curve. These are even numbers that grow geometrically."""
-    pairs = np.unique(np.ceil(_GROWTH ** np.arange(math.log(max(cells / 2, 1), _GROWTH) + 1)))
-    return np.append(0, 2 * pairs).astype(np.int64)
+    exponents = np.arange(math.log(max(cells / 2, 1), _GROWTH) + 1)
+    half_ends = np.unique(np.ceil(_GROWTH**exponents))
+    return np.append(0, 2 * half_ends).astype(np.int64)
 
 
 def pooled_survival(counts: Counts, min_count: int) -> list[float]:
     """Return the survival of all groups at each of `interval_ends`, interpolated linearly between its steps.
 
-    Empty if there are too few steps.
-
-    `counts`: shape (2, cells).
+    `counts` has the shape (2, cells). The result is empty if the curve has too few steps.
     """
     ends = interval_ends(counts.shape[1])
-    coarse = np.diff(counts.cumsum(axis=1).take(ends, axis=1, mode="clip"), prepend=0)
-    survival, _ = estimate_of_rounded(coarse)
-    is_knot = (np.diff(survival, prepend=1) < 0) & (at_risk(coarse) >= min_count)
+    running_counts = counts.cumsum(axis=1).take(ends, axis=1, mode="clip")
+    interval_counts = np.diff(running_counts, prepend=0)
+    survival, _ = estimate_of_rounded(interval_counts)
+    is_knot = (np.diff(survival, prepend=1) < 0) & (at_risk(interval_counts) >= min_count)
     if is_knot.sum() < _FEWEST_STEPS:
         return []
     is_knot[0] = True

@@ -30,9 +30,10 @@ draw a fall that did not happen."""
 
 def estimate_of_rounded(counts: Counts | Floats) -> tuple[Floats, Floats]:
     """Return the `product_limit` estimate of `counts` after their running totals have been rounded."""
-    running = rounded_counts(counts.cumsum(axis=1))
-    steps = np.diff(running, axis=1, prepend=0)
-    risk = rounded_count(float(counts.sum())) - (running - steps).sum(axis=0)
+    running_totals = rounded_counts(counts.cumsum(axis=1))
+    steps = np.diff(running_totals, axis=1, prepend=0)
+    ended_before = (running_totals - steps).sum(axis=0)
+    risk = rounded_count(float(counts.sum())) - ended_before
     return product_limit(steps[1], np.maximum(risk, steps[1]).astype(np.float64))
 
 
@@ -75,8 +76,8 @@ class RoundedEstimate:
 
         After the last `chosen` time, the curve ends before its steps become large.
         """
-        before = np.append(1, self._survival[:-1])
-        is_covered = np.logical_and.accumulate(before * self._sizes[0] <= _LARGEST_STEP * self._sizes)
+        survival_before = np.append(1, self._survival[:-1])
+        is_covered = np.logical_and.accumulate(survival_before * self._sizes[0] <= _LARGEST_STEP * self._sizes)
         is_covered[: max(chosen, default=0) + 1] = True
         return np.flatnonzero(is_round & is_covered & self._is_known)
 
@@ -89,6 +90,7 @@ class RoundedEstimate:
         return [CurvePoint(time=self._edges[cell], **self._estimate(cell)) for cell in cells[is_point]]
 
     def at(self, cell: int) -> SurvivalAt:
+        """Return the rounded survival and the rounded rows at risk in a cell, each only if enough rows are at risk."""
         fields: dict[str, Any] = {}
         if self._is_known[cell]:
             fields = self._estimate(cell) | {"rounded": True}
@@ -102,9 +104,10 @@ class RoundedEstimate:
         return math.ceil(200 * (float(distance) + 1e-4)) / 200
 
     def _estimate(self, cell: int) -> dict[str, Any]:
+        """Return the fields of the survival in a cell. At 0 or 1, the interval allows for what rounding hides."""
         survival = float(self._survival[cell])
         if survival in (0, 1):
-            reach = _UNSEEN / self._sizes[cell]
-            return {"survival": survival, "lower": max(survival - reach, 0), "upper": min(survival + reach, 1)}
+            margin = _UNSEEN / self._sizes[cell]
+            return {"survival": survival, "lower": max(survival - margin, 0), "upper": min(survival + margin, 1)}
         error = significant(survival * self._error[cell])
         return {"survival": survival, "standard_error": error, "lower": self._lower[cell], "upper": self._upper[cell]}

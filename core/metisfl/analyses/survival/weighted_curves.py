@@ -24,6 +24,7 @@ from metisfl.api.analyses import SurvivalAt
 
 class WeightedKaplanMeier(KaplanMeier):
     def contribute(self, rows: Rows, question: Question) -> Mapping[str, ArrayLike]:
+        """Return a site's unweighted counts, its sums of weights in each cell, and its weighted log-rank sums."""
         unweighted = super().contribute(rows, question)
         weights = self.weights(rows)
         cells = self.edges.searchsorted(self.times(rows))
@@ -43,6 +44,7 @@ class WeightedKaplanMeier(KaplanMeier):
         return _log_rank_sums(totals["weights"])
 
     def judged_counts(self, totals: Arrays) -> tuple[Counts, Counts]:
+        """Return the effective numbers of rows and of events in each group, which are compared with minCount."""
         sums = totals["weights"].sum(axis=-1).swapaxes(0, 1)
         return effective_rows(sums.sum(axis=-1)), effective_rows(sums[..., 1])
 
@@ -61,10 +63,11 @@ class _WeightedEstimate(Estimate):
         super().__init__(counts, edges, stride, chosen, min_count)
 
     def _estimate(self, counts: Counts) -> tuple[Floats, Floats]:
+        """Return the weighted survival in each cell, and the robust standard error of its logarithm."""
         weights, (censored_squares, event_squares) = self._sums
         risk = at_risk(weights)
         events = weights[1]
-        survivors = _after(weights.sum(axis=0)) + weights[0]
+        survivors = _later_sums(weights.sum(axis=0)) + weights[0]
 
         # A row's influence on minus the log survival is its weight times `jump` if it has an event, less `drift` for
         # its time at risk. The variance is the sum of the squared influences.
@@ -72,7 +75,7 @@ class _WeightedEstimate(Estimate):
         drift = np.cumsum(_ratio(events, risk) * jump)
         variance = (
             np.cumsum(event_squares * (jump - drift) ** 2 + censored_squares * drift**2)
-            + _after(censored_squares + event_squares) * drift**2
+            + _later_sums(censored_squares + event_squares) * drift**2
         )
         survival = np.cumprod(np.where(events > 0, _ratio(survivors, risk), 1))
         return np.asarray(survival, np.float64), np.sqrt(variance)
@@ -87,25 +90,26 @@ class _WeightedEstimate(Estimate):
         """
         weights, squares = self._sums
         survival, _ = estimate_of_rounded(weights * weights.sum() / squares.sum())
-        _, first, step = np.unique(survival, return_index=True, return_inverse=True)
-        error = np.array([significant(each) for each in self._error[first]])[step]
+        _, first_cell_of_level, level_of_cell = np.unique(survival, return_index=True, return_inverse=True)
+        level_errors = np.array([significant(error) for error in self._error[first_cell_of_level]])
+        error = level_errors[level_of_cell]
         sizes = effective_rows(at_risk(self._sums)).astype(np.float64)
         return RoundedEstimate(self._counts, (survival, error), sizes, self._edges, self._min_count)
 
     def _few_remain(self) -> NDArray[np.bool_]:
-        return super()._few_remain() | self._small(effective_rows(_after(self._sums.sum(axis=1))))
+        return super()._few_remain() | self._small(effective_rows(_later_sums(self._sums.sum(axis=1))))
 
     def _shown_cells(self) -> list[int]:
         """Return the unweighted curve's cells, less those with few effective events between them and a neighbour."""
         events = self._sums[:, 1]
         shown = list[int]()
-        for cell in sorted(super()._shown_cells(), key=lambda each: each not in self._chosen):
-            at = bisect_left(shown, cell)
-            start = shown[at - 1] + 1 if at else 0
-            end = shown[at] + 1 if at < len(shown) else None
+        for cell in sorted(super()._shown_cells(), key=lambda cell: cell not in self._chosen):
+            position = bisect_left(shown, cell)
+            start = shown[position - 1] + 1 if position else 0
+            end = shown[position] + 1 if position < len(shown) else None
             sides = np.array([events[:, start : cell + 1].sum(axis=1), events[:, cell + 1 : end].sum(axis=1)])
             if not self._small(effective_rows(sides.T)).any():
-                shown.insert(at, cell)
+                shown.insert(position, cell)
         return shown
 
     def _at_chosen(self, cell: int) -> SurvivalAt:
@@ -136,7 +140,7 @@ def _log_rank_sums(sums: Floats) -> tuple[Floats, Floats]:
     return (events - risk * hazard).sum(axis=1), variance
 
 
-def _after(values: Floats) -> Floats:
+def _later_sums(values: Floats) -> Floats:
     """Return, for each cell, the sum of `values` in all later cells. It is exactly 0 after the last row."""
     later = np.zeros_like(values)
     later[..., :-1] = values[..., :0:-1].cumsum(axis=-1)[..., ::-1]
@@ -144,4 +148,5 @@ def _after(values: Floats) -> Floats:
 
 
 def _ratio(part: Floats, whole: Floats) -> Floats:
+    """Return `part / whole`, with 0 where `whole` is not positive."""
     return np.asarray(np.divide(part, whole, out=np.zeros_like(part), where=whole > 0))

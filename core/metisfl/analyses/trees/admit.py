@@ -51,15 +51,15 @@ class Admission(Rules):
         `counts` and `moments` have a line for the outcome, and then one for each feature. A line of `counts` has the
         number of values, and then the number that equal each of CODES.
         """
-        rows = int(totals["training"])
+        training_rows = int(totals["training"])
         outcome_codes = totals["counts"][0, 1:]
         min_count = self.min_count
-        if rows < 2 * min_count:
+        if training_rows < 2 * min_count:
             return self.analysis.too_few_rows(2 * min_count)
 
-        is_binary = outcome_codes[:2].sum() == rows
+        is_binary = outcome_codes[:2].sum() == training_rows
         is_logistic = self.spec.family is not Family.GAUSSIAN and is_binary
-        is_nearly_constant = self.analysis.small(rows - outcome_codes).any()
+        is_nearly_constant = self.analysis.small(training_rows - outcome_codes).any()
         lacks_a_class = is_logistic and not outcome_codes[:2].all()
         if is_nearly_constant or lacks_a_class:
             message = (
@@ -70,16 +70,16 @@ class Admission(Rules):
 
         outcome_grid, *feature_grids = map(self._first_grid, totals["counts"], totals["moments"])
         _, outcome_scale = outcome_grid
-        mean = float(totals["moments"][0, 0]) / rows
+        mean = float(totals["moments"][0, 0]) / training_rows
         if min_count > 1 and not is_logistic:
             # Round the mean, because the model contains it. Its exact digits could reveal an outcome that is not a
             # multiple of the same unit as the others.
-            step = 2.0 ** math.floor(math.log2(outcome_scale / math.sqrt(rows)))
+            step = 2.0 ** math.floor(math.log2(outcome_scale / math.sqrt(training_rows)))
             mean = round(mean / step) * step
 
-        # No value is more than √rows deviations from the mean. The total of a cell stays below 2⁵⁰.
-        bound = 1.0 if is_logistic else 2.0 ** math.ceil(math.log2(2 * math.sqrt(rows)))
-        unit = min(FINEST_UNIT, 2.0 ** math.floor(math.log2(2**48 / rows / bound)))
+        # No value is more than √training_rows deviations from the mean. The total of a cell stays below 2⁵⁰.
+        bound = 1.0 if is_logistic else 2.0 ** math.ceil(math.log2(2 * math.sqrt(training_rows)))
+        unit = min(FINEST_UNIT, 2.0 ** math.floor(math.log2(2**48 / training_rows / bound)))
         outcome = (mean, 1.0 if is_logistic else outcome_scale)
 
         # A feature with only CODES needs no search for a grid. It gets the unit scale if a few typos have inflated its
@@ -128,8 +128,8 @@ class Admission(Rules):
         mean, scale = question.checked("outcome", (2,), -1e25, 1e25).tolist()
         values = (self.booster.targets(rows)[~self.booster.held_out(rows)] - mean) / max(scale, 1e-30)
         cells = rules.histogram(values)
-        sites = variation(question, cells, varies(values))
-        return self.booster.counts(rows) | sites | {"outcomes": cells, "powers": power_sums(values)}
+        site_flags = variation(question, cells, varies(values))
+        return self.booster.counts(rows) | site_flags | {"outcomes": cells, "powers": power_sums(values)}
 
     def shows_outcomes(self, question: Question, totals: Arrays) -> Problem | None:
         """Return the problem if trees would reveal the outcomes of a few rows or sites, and otherwise None."""
@@ -156,13 +156,13 @@ class Admission(Rules):
         cuts = self.booster.cuts(question)
         training = ~self.booster.held_out(rows)
         sides = np.zeros((2, *cuts.shape), np.bool_)
-        filled = np.zeros((2, len(cuts)), np.int64)
+        missing_and_present = np.zeros((2, len(cuts)), np.int64)
         for index, cells in enumerate(self.booster.cells(rows, question)):
             present = cells[training & (cells <= bins.EDGES)]
-            filled[:, index] = training.sum() - len(present), len(present)
+            missing_and_present[:, index] = training.sum() - len(present), len(present)
             if len(present):
                 sides[:, index] = present.min() <= cuts[index], present.max() > cuts[index]
-        return {"missing": filled[0], **presence(question, sides=sides, filled=filled)}
+        return {"missing": missing_and_present[0], **presence(question, sides=sides, filled=missing_and_present)}
 
     def with_cuts_of_many_sites(self, question: Question, totals: Arrays) -> Question:
         """Return the question without the cuts that have too few sites on one side.
@@ -185,7 +185,7 @@ class Admission(Rules):
             loses_all_cuts = column_dropped.any() and (column_dropped | (column_cuts == bins.EDGES)).all()
             unused.append(loses_all_cuts)
 
-        kept = [
+        kept_cuts = [
             feature_cuts[~is_dropped & (feature_cuts < bins.EDGES)].tolist()
             for feature_cuts, is_dropped in zip(cuts, dropped, strict=True)
         ]
@@ -193,7 +193,7 @@ class Admission(Rules):
         # A split by missing values has no threshold. A few missing values follow the majority anyway.
         filled_at_few = self.analysis.of_few_sites(question, totals, "filled").any(axis=0)
         tied = filled_at_few & (totals["missing"] >= self.min_count)
-        return without(question, "sides").replace(cuts=bins.padded(kept), unused=unused, tied=tied)
+        return without(question, "sides").replace(cuts=bins.padded(kept_cuts), unused=unused, tied=tied)
 
 
 def are_dominated(min_count: int, cells: Counts, powers: Floats) -> bool:

@@ -44,11 +44,13 @@ _LARGEST = np.finfo(np.float32).max
 
 def grid(centre: float, scale: float) -> NDArray[np.float32]:
     """Return the edges of the grid with this centre and scale, in ascending order."""
-    around = [np.concatenate([-each, [0], each]) * scale for each in (_FROM_CENTRE, _FROM_ZERO)]
-    return np.sort(np.concatenate([centre + around[0], around[1]]).astype(np.float32))
+    around_centre = centre + np.concatenate([-_FROM_CENTRE, [0], _FROM_CENTRE]) * scale
+    around_zero = np.concatenate([-_FROM_ZERO, [0], _FROM_ZERO]) * scale
+    return np.sort(np.concatenate([around_centre, around_zero]).astype(np.float32))
 
 
 def cells_of(values: Floats, edges: NDArray[np.float32]) -> NDArray[np.uint16]:
+    """Return the cell of the grid into which each value falls. Missing values get the last cell, EDGES + 1."""
     cells = edges.searchsorted(values.astype(np.float32), "right").astype(np.uint16)
     cells[np.isnan(values)] = EDGES + 1
     return cells
@@ -83,11 +85,11 @@ def narrower(counts: Counts, centre: float, scale: float, min_count: int) -> tup
     """
     edges = grid(centre, scale).astype(np.float64)
     total = int(counts.sum())
-    below = counts[1:-1].cumsum() - counts[1:-1]
+    rows_below = counts[1:-1].cumsum() - counts[1:-1]
     for share in (1 - TAIL, 0.5):
         # For each closed cell, the end of the shortest run from there that has this share of the rows.
         wanted_rows = max(min(math.ceil(share * total), total - min_count), min_count)
-        ends = np.append(below, counts[1:-1].sum()).searchsorted(below + wanted_rows)
+        ends = np.append(rows_below, counts[1:-1].sum()).searchsorted(rows_below + wanted_rows)
         starts = np.flatnonzero(ends < EDGES)
         if not len(starts):
             continue
@@ -106,14 +108,15 @@ def narrower(counts: Counts, centre: float, scale: float, min_count: int) -> tup
 def padded(cuts: list[list[int]]) -> NDArray[np.int16]:
     """Return all cuts with the shape (features, bins - 2). The index EDGES is a cut above all values."""
     width = max(map(len, cuts))
-    return np.array([each + [EDGES] * (width - len(each)) for each in cuts], np.int16).reshape(len(cuts), width)
+    lines = [feature_cuts + [EDGES] * (width - len(feature_cuts)) for feature_cuts in cuts]
+    return np.array(lines, np.int16).reshape(len(cuts), width)
 
 
 def bins_of(cells: NDArray[np.uint16], cuts: NDArray[np.int16]) -> NDArray[np.uint8]:
     """Return the bin of each of one feature's cells. The last of its len(cuts) + 2 bins is for missing values."""
-    of_cell = np.sort(cuts).searchsorted(np.arange(EDGES + 2)).astype(np.uint8)
-    of_cell[-1] = len(cuts) + 1
-    return of_cell.take(cells)
+    bin_of_cell = np.sort(cuts).searchsorted(np.arange(EDGES + 2)).astype(np.uint8)
+    bin_of_cell[-1] = len(cuts) + 1
+    return bin_of_cell.take(cells)
 
 
 def thresholds(edges: NDArray[np.float32], cuts: NDArray[np.int16]) -> NDArray[np.float32]:

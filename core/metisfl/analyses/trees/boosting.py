@@ -56,13 +56,13 @@ class BoostedTrees(BuiltIn):
     def step(self, question: Question, totals: Arrays) -> Question | TreesResult:
         match stage_of(question, self.spec.depth):
             case Describing():
-                found = self._admission.begin(question, totals)
+                progress = self._admission.begin(question, totals)
             case Binning() as stage:
-                found = self._admission.choose_cuts(question, stage, totals)
+                progress = self._admission.choose_cuts(question, stage, totals)
             case CheckingCuts():
-                found = self._admission.with_cuts_of_many_sites(question, totals)
+                progress = self._admission.with_cuts_of_many_sites(question, totals)
             case Growing() as stage:
-                found = self._booster.grow(question, stage, totals, self._admission.split_rule(question))
+                progress = self._booster.grow(question, stage, totals, self._admission.split_rule(question))
             case Evaluating():
                 return self._results.finish(question, self._booster.forest(question), totals)
-        return self._results.result(totals, [found]) if isinstance(found, Problem) else found
+        return self._results.result(totals, [progress]) if isinstance(progress, Problem) else progress

@@ -59,14 +59,16 @@ def xgboost_model(
 
 def _tree(forest: Forest, tree: int, thresholds: NDArray[np.float32], scale: float) -> dict[str, Any]:
     """Return one tree of the forest in XGBoost's format, which numbers only the nodes that exist."""
-    splits = np.flatnonzero(forest.feature[tree] >= 0)
+    split_nodes = np.flatnonzero(forest.feature[tree] >= 0)
     cover = forest.cover[tree].astype(np.float64)
-    for node in splits[::-1]:
+    # The children of node k are 2k + 1 and 2k + 2. From the bottom up, each parent gets the sum of their covers.
+    for node in split_nodes[::-1]:
         cover[node] = cover[2 * node + 1] + cover[2 * node + 2]
-    nodes = np.sort(np.concatenate([[0], 2 * splits + 1, 2 * splits + 2]))
+
+    nodes = np.sort(np.concatenate([[0], 2 * split_nodes + 1, 2 * split_nodes + 2]))
     is_split = forest.feature[tree, nodes] >= 0
     feature = np.maximum(forest.feature[tree, nodes], 0)
-    left = nodes.searchsorted(2 * nodes + 1)
+    left_child = nodes.searchsorted(2 * nodes + 1)
     values = forest.value[tree, nodes].astype(np.float64) * scale
     return {
         "id": tree,
@@ -77,8 +79,8 @@ def _tree(forest: Forest, tree: int, thresholds: NDArray[np.float32], scale: flo
             "size_leaf_vector": "1",
         },
         "parents": [_NO_PARENT, *nodes.searchsorted((nodes[1:] - 1) // 2).tolist()],
-        "left_children": np.where(is_split, left, -1).tolist(),
-        "right_children": np.where(is_split, left + 1, -1).tolist(),
+        "left_children": np.where(is_split, left_child, -1).tolist(),
+        "right_children": np.where(is_split, left_child + 1, -1).tolist(),
         "split_indices": feature.tolist(),
         "split_conditions": np.where(is_split, thresholds[feature, forest.last_left[tree, nodes]], values).tolist(),
         "split_type": [0] * len(nodes),

@@ -33,7 +33,7 @@ _SETTING = ("grids", "cuts", "logistic", "outcome", "rounding")
 
 
 class Booster:
-    _above: Floats | None = None
+    _parent_histograms: Floats | None = None
     """The histograms of the level above the question's, which the controller keeps in memory.
 
     They contain small counts, so they must not be stored in a question.
@@ -66,11 +66,13 @@ class Booster:
         return tree_bins(len(self.features), self.spec.depth) - 2
 
     def fine_histograms(self, rows: Rows, question: Question) -> dict[str, ArrayLike]:
+        """Count a site's training rows in each cell of each feature's grid, without the missing values."""
         training = ~self.held_out(rows)
         counts = [np.bincount(cells[training], minlength=bins.EDGES + 2) for cells in self.cells(rows, question)]
         return {"cells": np.array(counts)[:, :-1]}
 
     def histograms(self, rows: Rows, question: Question, stage: Growing) -> Mapping[str, ArrayLike]:
+        """Return a site's histograms for the open nodes of a level, or only for the smaller of each two siblings."""
         forest = self.forest(question)
         loss = _loss(question)
         descent, targets = self._descent(rows, question, held_out=False)
@@ -78,6 +80,7 @@ class Booster:
         return loss.to_counts(descent.histograms(forest, stage.level, nodes, loss, targets))
 
     def evaluate(self, rows: Rows, question: Question, stage: Evaluating) -> dict[str, ArrayLike]:
+        """Return a site's sums for the metrics of the held-out rows."""
         forest = self.forest(question)
         loss = _loss(question)
         descent, targets = self._descent(rows, question, held_out=True)
@@ -98,12 +101,12 @@ class Booster:
         histograms = _loss(question).from_counts(totals["rows"], totals["high"], totals["low"])
         if stage.only_halves:
             question = without(question, HALVES)
-            if self._above is None:
+            if self._parent_histograms is None:
                 return question  # The controller was restarted.
-            histograms = _with_siblings(forest, level, histograms, self._above)
+            histograms = _with_siblings(forest, level, histograms, self._parent_histograms)
         forest.grow(level, histograms, float(self.spec.learning_rate or 0.3), rule)
         if level + 1 < self.spec.depth and len(forest.open_nodes(level + 1)):
-            self._above = histograms
+            self._parent_histograms = histograms
             # Sites of release 0.3.0 always answer for all open nodes.
             halves = {HALVES: True} if MIN_SITES in question else {}
             return question.replace(level=level + 1, **forest.arrays, **halves)
@@ -128,7 +131,7 @@ class Booster:
         training = ~self.held_out(rows)
         counts = []
         moments = []
-        for column in (self.targets(rows), *self._features(rows)):
+        for column in (self.targets(rows), *self._feature_values(rows)):
             values = column[training & ~np.isnan(column)]
             counts.append([len(values), *code_counts(values)])
             moments.append(power_sums(values))
@@ -148,11 +151,16 @@ class Booster:
         """Return, for each feature, the cell of its grid into which each used row falls."""
         grids = question.checked("grids", (len(self.features), 2), -1e25, 1e25).tolist()
         if rows.cache.get("grids") != grids:
-            pairs = zip(self._features(rows), grids, strict=True)
-            rows.cache.update(cells=[bins.cells_of(values, bins.grid(*each)) for values, each in pairs], grids=grids)
+            pairs = zip(self._feature_values(rows), grids, strict=True)
+            cells = [bins.cells_of(values, bins.grid(*grid)) for values, grid in pairs]
+            rows.cache.update(cells=cells, grids=grids)
         return list(rows.cache["cells"])
 
-    def _features(self, rows: Rows) -> Iterator[Floats]:
+    def _feature_values(self, rows: Rows) -> Iterator[Floats]:
+        """Yield each feature's values in the used rows.
+
+        A category has one indicator for each of its values, which is NaN where the category is missing.
+        """
         for column in self.reader.variables:
             values = self.reader.values(rows, column.name)
             if column.values is None:
@@ -171,7 +179,8 @@ class Booster:
             width = cuts.shape[1]
             chosen = np.flatnonzero(self.held_out(rows) == held_out)
             pairs = zip(self.cells(rows, question), cuts, strict=True)
-            binned = np.array([bins.bins_of(cells.take(chosen), each) for cells, each in pairs])
+            binned = np.array([bins.bins_of(cells.take(chosen), feature_cuts) for cells, feature_cuts in pairs])
+
             mean, scale = question.checked("outcome", (2,), -1e25, 1e25).tolist()
             is_logistic = _loss(question).is_logistic
             if scale < 1e-30 or (is_logistic and not 0 < mean < 1):
@@ -182,7 +191,10 @@ class Booster:
             else:
                 base = 0.0
                 targets = (self.targets(rows) - mean) / scale
-            rows.cache.update(descent=(Descent(binned, width + 2, self.spec.depth, base), targets[chosen]), setting=key)
+
+            bin_count = width + 2  # The cuts make width + 1 bins, and one more has the missing values.
+            descent = Descent(binned, bin_count, self.spec.depth, base)
+            rows.cache.update(descent=(descent, targets[chosen]), setting=key)
         descent, targets = rows.cache["descent"]
         return descent, targets
 
@@ -201,9 +213,9 @@ def _with_siblings(forest: Forest, level: int, halves: Floats, above: Floats) ->
     cannot notice itself.
     """
     nodes = forest.open_nodes(level)
-    asked = forest.smaller_siblings(level)
-    places = nodes.searchsorted(asked)
-    parents = forest.open_nodes(level - 1).searchsorted((asked - 1) // 2)
+    sent_nodes = forest.smaller_siblings(level)
+    places = nodes.searchsorted(sent_nodes)
+    parents = forest.open_nodes(level - 1).searchsorted((sent_nodes - 1) // 2)
 
     # Siblings are neighbours among the open nodes, so flipping the lowest bit of a place gives that of the sibling.
     histograms = np.empty((3, len(nodes), *halves.shape[2:]))
@@ -221,6 +233,7 @@ def _with_siblings(forest: Forest, level: int, halves: Floats, above: Floats) ->
 
 
 def _metric_sums(scores: Floats, targets: Floats, is_logistic: bool) -> dict[str, ArrayLike]:
+    """Return a site's sums for `metrics_of`, from the model's scores and the targets of the held-out rows."""
     if is_logistic:
         histograms = roc.histograms_of(targets.astype(np.int64), scores).astype(np.int64)
         return {"scores": histograms, "loss": (np.logaddexp(0, scores) - targets * scores).sum()}
@@ -236,7 +249,7 @@ def metrics_of(totals: Arrays, is_logistic: bool, scale: float) -> dict[str, flo
     (squared_errors, absolute_errors) = totals["errors"].tolist()
     (target_sum, target_squares) = totals["targets"].tolist()
     metrics = {"rmse": scale * math.sqrt(squared_errors / rows), "mae": scale * absolute_errors / rows}
-    spread = target_squares - target_sum**2 / rows
-    if spread > 1e-12 * target_squares:
-        metrics["r2"] = 1 - squared_errors / spread
+    centred_squares = target_squares - target_sum**2 / rows
+    if centred_squares > 1e-12 * target_squares:
+        metrics["r2"] = 1 - squared_errors / centred_squares
     return metrics

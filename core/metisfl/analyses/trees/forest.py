@@ -50,9 +50,16 @@ class Forest:
     @classmethod
     def empty(cls, depth: int) -> Self:
         """Return a forest with one tree that consists of a single leaf."""
-        shape = (1, (2 << depth) - 1)
-        splits = np.full(shape, -1, np.int16), np.zeros(shape, np.uint8), np.zeros(shape, np.bool_)
-        return cls(*splits, *np.zeros((3, *shape), np.float32))
+        shape = (1, _node_count(depth))
+        value, gain, cover = np.zeros((3, *shape), np.float32)
+        return cls(
+            feature=np.full(shape, -1, np.int16),
+            last_left=np.zeros(shape, np.uint8),
+            missing_left=np.zeros(shape, np.bool_),
+            value=value,
+            gain=gain,
+            cover=cover,
+        )
 
     @classmethod
     def of(cls, question: Question, most_trees: int, depth: int, features: int) -> Self:
@@ -60,8 +67,9 @@ class Forest:
 
         Raises AnalysisError if its arrays are invalid.
         """
-        trees = np.shape(question.get("feature", ()))[:1]
-        shape = (min(max((1, *trees)), most_trees), (2 << depth) - 1)
+        sent_shape = np.shape(question.get("feature", ()))
+        sent_trees = max((1, *sent_shape[:1]))
+        shape = (min(sent_trees, most_trees), _node_count(depth))
         bounds = {"feature": (-1, features - 1), "last_left": (0, 255), "missing_left": (0, 1)}
         return cls(
             **{
@@ -83,7 +91,10 @@ class Forest:
     def open_nodes(self, level: int) -> NDArray[np.intp]:
         """The nodes that the last tree has at this level. Siblings are neighbours."""
         nodes = np.arange((1 << level) - 1, (2 << level) - 1)
-        return nodes[self.feature[-1, (nodes - 1) // 2] >= 0] if level else nodes
+        if not level:
+            return nodes
+        parents = (nodes - 1) // 2
+        return nodes[self.feature[-1, parents] >= 0]
 
     def smaller_siblings(self, level: int) -> NDArray[np.intp]:
         """Return, for each pair of open siblings at a level below the root, the node with the smaller cover."""
@@ -101,27 +112,27 @@ class Forest:
         tied = rule.tied
         set_node = partial(self._set, rate=rate, min_count=min_count)
         for node, histogram in zip(self.open_nodes(level), histograms.swapaxes(0, 1), strict=True):
-            whole = histogram[:, 0].sum(axis=1)  # The bins of any one feature add up to the node's three sums.
+            node_sums = histogram[:, 0].sum(axis=1)  # The bins of any one feature add up to the node's three sums.
             missing = histogram[:, None, :, -1:]  # The last bin has the missing values.
             if not level:
-                set_node(node, whole)
+                set_node(node, node_sums)
 
             # The axes: the three sums, whether missing values go left, the feature, the last bin on the left.
             below = histogram[:, None, :, :-1].cumsum(axis=-1)
             goes_left = np.array([False, True])[:, None, None]
             # Without missing values, both directions have the same sums.
             left = below + missing * goes_left if missing[0].any() else below
-            right = whole[:, None, None, None] - left
+            right = node_sums[:, None, None, None] - left
 
             has_enough_rows = np.minimum(left[0], right[0]) >= min_count
             has_enough_hessian = np.minimum(left[2], right[2]) >= _MIN_HESSIAN
             # A few missing values follow the majority, so that their direction says nothing about their outcomes.
             may_go_either_way = (missing[0] >= min_count) & ~tied[:, None]
-            majority_is_left = 2 * below[0] > whole[0] - missing[0]
+            majority_is_left = 2 * below[0] > node_sums[0] - missing[0]
             follows_majority = majority_is_left == goes_left
             allowed = has_enough_rows & has_enough_hessian & (may_go_either_way | follows_majority)
 
-            gains = (_score(left) + _score(right) - _score(whole)) * allowed
+            gains = (_score(left) + _score(right) - _score(node_sums)) * allowed
             best = np.unravel_index(gains.argmax(), gains.shape)
             if gains[best] > _MIN_GAIN:
                 missing_left, feature, last_left = best
@@ -132,7 +143,7 @@ class Forest:
                 self.gain[-1, node] = float(f"{gains[best]:.{digits}g}")
                 on_left = below[:, 0, feature, last_left] + missing[:, 0, feature, 0] * missing_left
                 set_node(2 * node + 1, on_left)
-                set_node(2 * node + 2, whole - on_left)
+                set_node(2 * node + 2, node_sums - on_left)
 
     def _set(self, node: int, sums: Floats, rate: float, min_count: int) -> None:
         """Set the cover and the value of a node of the last tree, from its rows, gradient and Hessian."""
@@ -144,6 +155,11 @@ class Forest:
             gradient = step * round(gradient / step)
             hessian = cover
         self.value[-1, node] = -rate * gradient / (hessian + _PENALTY)
+
+
+def _node_count(depth: int) -> int:
+    """Return the number of nodes in a complete binary tree with `depth` levels below its root."""
+    return (2 << depth) - 1
 
 
 def _score(sums: Floats) -> Floats:

@@ -41,11 +41,17 @@ class Loss:
     """The factor by which gradients and Hessians are multiplied before they are rounded to integers."""
 
     def packed(self, scores: Floats, targets: Floats) -> NDArray[np.complex128]:
+        """Return each row's gradient, Hessian and count of 1 as one complex number; see _ROWS_BITS."""
         packed = np.empty(len(scores), np.complex128)
         if self.is_logistic:
             scores = 1 / (1 + np.exp(-scores.clip(-40, 40)))
-        packed.real = np.rint(((scores - targets).clip(-self.bound, self.bound) + self.bound) * self.unit)
-        packed.imag = np.rint(scores * (1 - scores) * self.unit) * (1 << _ROWS_BITS) + 1 if self.is_logistic else 1
+        gradients = (scores - targets).clip(-self.bound, self.bound)
+        packed.real = np.rint((gradients + self.bound) * self.unit)
+        if self.is_logistic:
+            hessians = scores * (1 - scores)
+            packed.imag = np.rint(hessians * self.unit) * (1 << _ROWS_BITS) + 1
+        else:
+            packed.imag = 1
         return packed
 
     def to_counts(self, histograms: Counts) -> dict[str, Counts]:
@@ -53,7 +59,7 @@ class Loss:
 
         With the squared error, every Hessian is 1 and is not sent.
         """
-        sums = histograms[1 : 2 + self.is_logistic]
+        sums = histograms[1:3] if self.is_logistic else histograms[1:2]
         return {"rows": histograms[0], "high": sums >> _LIMB_BITS, "low": sums & (1 << _LIMB_BITS) - 1}
 
     def from_counts(self, rows: Counts, high: Counts, low: Counts) -> Floats:
@@ -87,7 +93,10 @@ class Descent:
         return self._scores
 
     def histograms(self, forest: Forest, level: int, nodes: NDArray[np.intp], loss: Loss, targets: Floats) -> Counts:
-        """Rows, gradients and Hessians in these open nodes of the last tree: shape (3, nodes, features, bins)."""
+        """Return the sums of rows, gradients and Hessians in these open nodes of the last tree.
+
+        The result has the shape (3, nodes, features, bins).
+        """
         if not len(self._positions):  # In each step, the controller asks for the answer of a site without rows.
             return np.zeros((3, len(nodes), len(self._bins), self._width), np.int64)
         self._move(forest, len(forest) - 1, level)
@@ -96,9 +105,10 @@ class Descent:
         return self._count(nodes, self._packed)
 
     def _start(self) -> None:
+        """Put all rows at the root of the first tree, with the base score."""
         self._scores = np.full(len(self._positions), self._base)
         self._tree = 0
-        self._taken = b""
+        self._passed_splits = b""
         self._enter_tree()
 
     def _enter_tree(self) -> None:
@@ -107,7 +117,8 @@ class Descent:
         self._packed = None
 
     def _move(self, forest: Forest, tree: int, level: int) -> None:
-        if (tree, level) < (self._tree, self._level) or self._path(forest) != self._taken:
+        """Move the rows to a level of a tree. They start again if they are past it, or if the forest has changed."""
+        if (tree, level) < (self._tree, self._level) or self._splits_so_far(forest) != self._passed_splits:
             self._start()
         while (self._tree, self._level) < (tree, level):
             self._descend(forest)
@@ -116,29 +127,35 @@ class Descent:
                 self._scores += forest.value[self._tree].astype(np.float64).take(self._node)
                 self._tree += 1
                 self._enter_tree()
-        self._taken = self._path(forest)
+        self._passed_splits = self._splits_so_far(forest)
 
-    def _path(self, forest: Forest) -> bytes:
+    def _splits_so_far(self, forest: Forest) -> bytes:
         """Return the splits and leaf values that the rows have already passed, as bytes, to detect a changed forest."""
-        end = self._tree * forest.feature.shape[1] + (1 << self._level) - 1
-        splits = (each.ravel()[:end].tobytes() for each in (forest.feature, forest.last_left, forest.missing_left))
+        nodes_above_level = (1 << self._level) - 1
+        end = self._tree * forest.feature.shape[1] + nodes_above_level
+        splits = (array.ravel()[:end].tobytes() for array in (forest.feature, forest.last_left, forest.missing_left))
         return b"".join([*splits, forest.value[: self._tree].tobytes()])
 
     def _descend(self, forest: Forest) -> None:
+        """Move each row from its node to the child that its bin chooses. Rows in a leaf stay there."""
+        # Tabulate the next node for each node and bin. A split k leads to 2k + 1 or 2k + 2, and a leaf to itself.
         nodes = np.arange((2 << self._level) - 1)
         feature = forest.feature[self._tree, nodes].astype(np.intp)
         goes_left = np.arange(self._width) <= forest.last_left[self._tree, nodes, None]
         goes_left[:, -1] = forest.missing_left[self._tree, nodes]
         children = np.where(feature[:, None] < 0, nodes[:, None], 2 * nodes[:, None] + 2 - goes_left)
-        starts = np.maximum(feature, 0) * len(self._positions)
+
+        # `take` reads the flattened bins, in which each feature has a run of all rows.
+        feature_starts = np.maximum(feature, 0) * len(self._positions)
         for block in self._blocks():
             node = self._node[block]
-            bins = self._bins.take(starts.take(node) + self._positions[block])
+            bins = self._bins.take(feature_starts.take(node) + self._positions[block])
             self._node[block] = children.take(node * self._width + bins)
 
     def _count(self, nodes: NDArray[np.intp], packed: NDArray[np.complex128]) -> Counts:
         """Add up the packed values of the rows in these nodes, into an array of shape (3, nodes, features, bins)."""
         shape = (len(nodes), len(self._bins), self._width)
+        # The position at which each node's histograms begin in the flat array, or -1 for nodes that are not counted.
         offsets = np.full(2 << self._level, -1)
         offsets[nodes] = np.arange(len(nodes)) * len(self._bins) * self._width
         sums = np.zeros((3, math.prod(shape)), np.int64)
@@ -155,10 +172,11 @@ class Descent:
                 places = (bins.astype(np.intp) for bins in self._bins[:, block])
             for feature, place in enumerate(places):
                 np.add.at(cells[feature * self._width :], place, values)
-            both = cells.imag.astype(np.int64)
-            sums[0] += both & (1 << _ROWS_BITS) - 1
+
+            hessians_and_counts = cells.imag.astype(np.int64)
+            sums[0] += hessians_and_counts & (1 << _ROWS_BITS) - 1
             sums[1] += cells.real.astype(np.int64)
-            sums[2] += both >> _ROWS_BITS
+            sums[2] += hessians_and_counts >> _ROWS_BITS
         return sums.reshape(3, *shape)
 
     def _blocks(self) -> list[slice]:

@@ -34,16 +34,19 @@ class Results(Rules):
         is_logistic = bool(question["logistic"])
         (mean, scale) = question["outcome"].tolist()
         pairs = zip(question["grids"], question["cuts"], strict=True)
-        thresholds = np.array([bins.thresholds(bins.grid(*each), cuts) for each, cuts in pairs])
+        thresholds = np.array([bins.thresholds(bins.grid(*grid), cuts) for grid, cuts in pairs])
+
         is_split = forest.feature >= 0
         gains = np.bincount(forest.feature[is_split], forest.gain[is_split], len(self.booster.features))
-        withheld = self._why_no_metrics(question, totals, is_logistic=is_logistic)
-        metrics = {} if withheld else metrics_of(totals, is_logistic, scale)
-        problems = [withheld] if withheld else []
+
+        metrics_problem = self._why_no_metrics(question, totals, is_logistic=is_logistic)
+        metrics = {} if metrics_problem else metrics_of(totals, is_logistic, scale)
+        problems = [metrics_problem] if metrics_problem else []
         problems.extend(self._feature_problems(question))
         if not is_split.any():
             message = "no split improves the fit and leaves enough rows on both sides, so all predictions are equal"
             problems.append(Problem(reason=ProblemReason.TOO_FEW_ROWS, message=message))
+
         return self.result(
             totals,
             problems,
@@ -58,8 +61,9 @@ class Results(Rules):
         )
 
     def _why_no_metrics(self, question: Question, totals: Arrays, *, is_logistic: bool) -> Problem | None:
-        groups = totals["scores"].reshape(2, -1).sum(axis=1) if is_logistic else [totals["held_out"]]
-        if min(groups) < self.min_count:
+        """Return the problem if the metrics would rest on too few held-out rows or sites, and otherwise None."""
+        group_sizes = totals["scores"].reshape(2, -1).sum(axis=1) if is_logistic else [totals["held_out"]]
+        if min(group_sizes) < self.min_count:
             rows = "rows of an outcome" if is_logistic else "rows"
             message = f"no metrics: fewer than {self.min_count} {rows} are held out"
             return Problem(reason=ProblemReason.NO_HELD_OUT_ROWS, message=message)
@@ -74,6 +78,7 @@ class Results(Rules):
         return None
 
     def _feature_problems(self, question: Question) -> Iterator[Problem]:
+        """Yield the problems of unused features, of missing values that are not set apart, and of coarse bins."""
         unused = [self.analysis.variables[index].name for index in np.flatnonzero(question.get("unused", ()))]
         if unused:
             yield self.analysis.few_sites(question, f"the trees do not use {listed(unused)}", "some values", unused)
@@ -90,6 +95,7 @@ class Results(Rules):
             yield Problem(reason=ProblemReason.COARSE_BINS, message=message, terms=coarse)
 
     def result(self, totals: Arrays, problems: list[Problem], *, is_binary: bool = False, **fields: Any) -> TreesResult:
+        """Return the result with these problems and fields, and with the counts of rows that may be shown."""
         if (
             is_binary
             or self.spec.family is Family.BINOMIAL
