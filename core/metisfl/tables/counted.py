@@ -57,6 +57,9 @@ class Counted:
         return self._sorted[name]
 
     def _are_enough(self, rows: NDArray[np.intp]) -> bool:
+        """Return whether these rows belong to at least `minCount` persons. Without persons, each row counts as one."""
         if self.persons is None:
             return len(rows) >= self.table.min_count
-        return any(len(np.unique(self.persons[some])) >= self.table.min_count for some in (rows[:_SAMPLE_ROWS], rows))
+        # The first rows usually have enough persons, which saves sorting all of them.
+        subsets = (rows[:_SAMPLE_ROWS], rows)
+        return any(len(np.unique(self.persons[subset])) >= self.table.min_count for subset in subsets)

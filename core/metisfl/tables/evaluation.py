@@ -91,9 +91,10 @@ class Trace:
     """
 
     def include(self, other: Trace, rows: Mask) -> None:
-        for own, theirs in ((self.faults, other.faults), (self.conditions, other.conditions)):
-            for place, found in theirs.items():
-                _add(own, place, found & rows)
+        """Add the faults and conditions of another trace, limited to `rows`."""
+        for own_masks, other_masks in ((self.faults, other.faults), (self.conditions, other.conditions)):
+            for place, mask in other_masks.items():
+                _add_rows(own_masks, place, mask & rows)
 
 
 class Selection(NamedTuple):
@@ -116,14 +117,14 @@ class Evaluation:
     def __init__(self, recipe: Recipe, columns: Columns, size: int, *, clips: bool = False) -> None:
         self.recipe = recipe
         self.size = size
-        self._read = columns
+        self._read_columns = columns
         self._clips = clips
         self._derived: dict[str, tuple[Floats, Trace]] = {}
 
     def column(self, name: str) -> NDArray[Any]:
         """Return a column that was read or is derived, in the form of `Columns`."""
-        if name in self._read:
-            return self._read[name]
+        if name in self._read_columns:
+            return self._read_columns[name]
         values = self._floats(name)
         if self.recipe.columns[name].values is None:
             return values
@@ -181,8 +182,8 @@ class Evaluation:
 
     def _floats(self, name: str) -> Floats:
         """Return a column as floats, with NaN for missing values. A derived column is computed once, and cached."""
-        if name in self._read:
-            values = self._read[name]
+        if name in self._read_columns:
+            values = self._read_columns[name]
             return values if values.dtype.kind == "f" else np.where(values < 0, np.nan, values)
 
         if name not in self._derived:
@@ -210,7 +211,7 @@ class Evaluation:
             (values < low, f"is below its min of {low:g}"),
             (values > high, f"is above its max of {high:g}"),
         ):
-            within_bound = _without(values, rows, Place(formula, problem), rows, trace)
+            within_bound = _invalidate(values, rows, Place(formula, problem), rows, trace)
             if not self._clips:
                 values = within_bound
         if self._clips:
@@ -222,11 +223,11 @@ class Evaluation:
         with np.errstate(all="ignore"):
             values = self._operate(node, rows, trace)
         if node.type.kind is Kind.CONDITION and node.operation not in ("column", "same", "not", "truth"):
-            _divide(trace, node, rows, true=values == 1, false=values == 0)
+            _record_conditions(trace, node, rows, true=values == 1, false=values == 0)
         elif trace.persons is not None and _reshapes(node):
-            few = _extreme(values, rows, trace.persons, max(_FEW, self.recipe.table.min_count - 1))
-            if few.any():
-                _add(trace.conditions, Place(node, _EXTREME), few)
+            extreme_rows = _extreme_rows(values, rows, trace.persons, max(_FEW, self.recipe.table.min_count - 1))
+            if extreme_rows.any():
+                _add_rows(trace.conditions, Place(node, _EXTREME), extreme_rows)
         return values
 
     def _operate(self, node: Node, rows: Mask, trace: Trace) -> Floats:
@@ -247,10 +248,11 @@ class Evaluation:
                 return _unless_missing(np.where(test == 1, if_true, if_false), test)
             case "missing":
                 # A value that is not valid stays undecided. Otherwise, a criterion would exclude its row unnoticed.
-                inner = Trace(persons=trace.persons)
-                absent = np.isnan(self._compute(node.arguments[0], rows, inner))
-                trace.include(inner, rows)
-                return np.where(absent & np.any(list(inner.faults.values()), axis=0), np.nan, absent)
+                argument_trace = Trace(persons=trace.persons)
+                absent = np.isnan(self._compute(node.arguments[0], rows, argument_trace))
+                trace.include(argument_trace, rows)
+                has_fault = np.any(list(argument_trace.faults.values()), axis=0)
+                return np.where(absent & has_fault, np.nan, absent)
             case "and" | "or":
                 # One true argument decides `or`, and one false argument decides `and`. The opposite changes nothing.
                 decisive = float(node.operation == "or")
@@ -276,21 +278,21 @@ def _apply(node: Node, arguments: list[Floats], rows: Mask, trace: Trace) -> Flo
         case "recode":
             return _unless_missing(np.take(node.constants, np.nan_to_num(first).astype(np.intp)), first)
         case "truth":
-            _divide(trace, node, rows, true=first == 1, false=first == 0)
+            _record_conditions(trace, node, rows, true=first == 1, false=first == 0)
             not_binary = (first != 0) & (first != 1) & ~np.isnan(first)
             fault = Place(node, "is used as a condition, and is neither 0 nor 1")
-            return _without(first, not_binary, fault, rows, trace)
+            return _invalidate(first, not_binary, fault, rows, trace)
         case "cut":
             groups = _unless_missing(np.searchsorted(node.constants, _snapped_to_any(first, node.constants)), first)
             rows_by_group = {f"group {index + 1}": groups == index for index in range(len(node.constants) + 1)}
-            _divide(trace, node, rows, **rows_by_group)
+            _record_conditions(trace, node, rows, **rows_by_group)
             return groups
         case "min" | "max":
             chosen: Floats = reduce(np.minimum if node.operation == "min" else np.maximum, arguments)
             not_chosen = {
                 f"not argument {index + 1}": np.abs(argument - chosen) > 0 for index, argument in enumerate(arguments)
             }
-            _divide(trace, node, rows, **not_chosen)
+            _record_conditions(trace, node, rows, **not_chosen)
             return chosen
         case comparison if comparison in _COMPARISONS:
             return _unless_missing(_COMPARISONS[comparison](_snapped(*arguments), arguments[1]), *arguments)
@@ -302,26 +304,26 @@ def _apply(node: Node, arguments: list[Floats], rows: Mask, trace: Trace) -> Flo
 
     values = _unless_missing(_NUMERIC[node.operation](*arguments), *arguments)  # NaN ** 0 would be 1.
     if node.operation == "abs":
-        _divide(trace, node, rows, negative=first < 0, positive=first > 0)
+        _record_conditions(trace, node, rows, negative=first < 0, positive=first > 0)
     elif node.operation == "*" and any(part.type.kind is Kind.CONDITION for part in node.walk()):
-        _divide(trace, node, rows, true=np.abs(values) > 0)  # A product of conditions is their conjunction.
-    invalid = ~np.isfinite(values) & ~_missing(arguments)
-    return _without(values, invalid, Place(node, "is not a finite number"), rows, trace)
+        _record_conditions(trace, node, rows, true=np.abs(values) > 0)  # A product of conditions is their conjunction.
+    invalid = ~np.isfinite(values) & ~_any_missing(arguments)
+    return _invalidate(values, invalid, Place(node, "is not a finite number"), rows, trace)
 
 
 def _reshapes(node: Node) -> bool:
     """Return whether the operation does more to a number than shifting or scaling it by a constant."""
-    varying = [each for each in node.arguments if each.columns]
+    varying_arguments = [argument for argument in node.arguments if argument.columns]
     if node.operation in ("+", "-", "*", "negative", "same"):
-        return len(varying) > 1
+        return len(varying_arguments) > 1
     if node.type.kind is not Kind.NUMBER:
         return False
     if node.operation == "/":
         return bool(node.arguments[1].columns)
-    return bool(varying)
+    return bool(varying_arguments)
 
 
-def _extreme(values: Floats, rows: Mask, persons: NDArray[np.intp], most: int) -> Mask:
+def _extreme_rows(values: Floats, rows: Mask, persons: NDArray[np.intp], most: int) -> Mask:
     """Return a mask of the rows of the few persons who account for nearly all of the distance from the median.
 
     Only `rows` are considered, and at most `most` persons. The mask is empty if there are no such persons.
@@ -334,7 +336,8 @@ def _extreme(values: Floats, rows: Mask, persons: NDArray[np.intp], most: int) -
     rows_per_person = np.bincount(owners, minlength=len(persons))
 
     # Each person counts once, so that one with most of the rows cannot become the median.
-    means = np.bincount(owners, values, len(persons))[rows_per_person > 0] / rows_per_person[rows_per_person > 0]
+    has_rows = rows_per_person > 0
+    means = np.bincount(owners, values, len(persons))[has_rows] / rows_per_person[has_rows]
     distances = np.bincount(owners, np.abs(values - np.median(means)), len(persons))
 
     # Find the fewest of the most distant persons whose distances add up to nearly the total.
@@ -342,7 +345,8 @@ def _extreme(values: Floats, rows: Mask, persons: NDArray[np.intp], most: int) -
     largest = np.sort(np.partition(distances, -max_persons)[-max_persons:])[::-1]
     is_nearly_all = largest.cumsum() >= _NEARLY_ALL * distances.sum()
     if largest[0] and is_nearly_all.any():
-        return np.asarray(rows & (distances >= largest[is_nearly_all.argmax()])[persons])
+        is_extreme_person = distances >= largest[is_nearly_all.argmax()]
+        return np.asarray(rows & is_extreme_person[persons])
     return np.zeros_like(rows)
 
 
@@ -353,6 +357,7 @@ def _snapped(values: Floats, targets: Floats) -> Floats:
 
 
 def _snapped_to_any(values: Floats, constants: Sequence[float]) -> Floats:
+    """Replace each value that differs from one of the constants only by a rounding error with that constant."""
     if not constants:
         return values
     ordered = np.sort(constants)
@@ -361,26 +366,31 @@ def _snapped_to_any(values: Floats, constants: Sequence[float]) -> Floats:
     return _snapped(values, nearest)
 
 
-def _missing(arguments: Iterable[Floats]) -> Mask:
+def _any_missing(arguments: Iterable[Floats]) -> Mask:
+    """Return a mask of the rows in which at least one of the arguments is missing."""
     return np.asarray(reduce(np.logical_or, map(np.isnan, arguments)))
 
 
 def _unless_missing(values: NDArray[Any], *arguments: Floats) -> Floats:
-    missing = _missing(arguments)
+    """Return the values as floats, with NaN in the rows in which one of the `arguments` is missing."""
+    missing = _any_missing(arguments)
     return np.where(missing, np.nan, values) if missing.any() else values.astype(np.float64, copy=False)
 
 
-def _without(values: Floats, wrong: Mask, place: Place, rows: Mask, trace: Trace) -> Floats:
+def _invalidate(values: Floats, wrong: Mask, place: Place, rows: Mask, trace: Trace) -> Floats:
+    """Return the values with NaN where they are `wrong`, and record those among `rows` as a fault at `place`."""
     if not wrong.any():
         return values
-    _add(trace.faults, place, wrong & rows)
+    _add_rows(trace.faults, place, wrong & rows)
     return np.where(wrong, np.nan, values)
 
 
-def _divide(trace: Trace, node: Node, rows: Mask, **parts: Mask) -> None:
-    for part, found in parts.items():
-        _add(trace.conditions, Place(node, part), found & rows)
+def _record_conditions(trace: Trace, node: Node, rows: Mask, **parts: Mask) -> None:
+    """Record in the trace each named set of rows that the node treats differently, limited to `rows`."""
+    for part, mask in parts.items():
+        _add_rows(trace.conditions, Place(node, part), mask & rows)
 
 
-def _add(sets: dict[Place, Mask], place: Place, rows: Mask) -> None:
+def _add_rows(sets: dict[Place, Mask], place: Place, rows: Mask) -> None:
+    """Add `rows` to the mask that `sets` has for `place`."""
     sets[place] = sets[place] | rows if place in sets else rows

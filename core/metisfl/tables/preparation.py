@@ -64,10 +64,14 @@ class Preparation(BaseModel):
         Raises ValueError if the scaling needs statistics that a column does not have.
         """
         columns = statistics.columns if statistics else []
-        known = {column.name: column for column in columns}
-        numbers = (column for column in table.inputs if column.is_number)
-        prepared = {each.name: _of_number(each, table, known.get(each.name)) for each in numbers}
-        return cls(table=table, numbers=prepared, target=_of_target(table.target_column, known.get(table.target or "")))
+        statistics_by_name = {column.name: column for column in columns}
+        numeric_inputs = (column for column in table.inputs if column.is_number)
+        numbers = {
+            column.name: _input_preparation(column, table, statistics_by_name.get(column.name))
+            for column in numeric_inputs
+        }
+        target = _target_preparation(table.target_column, statistics_by_name.get(table.target or ""))
+        return cls(table=table, numbers=numbers, target=target)
 
     @classmethod
     def for_model(cls, table: TableSpec, stored: str) -> Self:
@@ -85,7 +89,8 @@ class Preparation(BaseModel):
 
         trained = cls.model_validate_json(stored)
         preparation = cls(table=table, numbers=trained.numbers, target=trained.target)
-        expected, declared = (NameList.of(each.features, as_text=True) for each in (trained, preparation))
+        expected = NameList.of(trained.features, as_text=True)
+        declared = NameList.of(preparation.features, as_text=True)
         if difference := expected.difference(declared):
             raise ValueError(f"spec.table has other inputs than the model: {difference}")
         if formula := trained.other_formula(table):
@@ -98,14 +103,14 @@ class Preparation(BaseModel):
         Such a column gives one name two meanings. A column that only one of them derives, and the other reads from its
         files, is no difference.
         """
-        ours = recipe_of(self.table).formulas
-        theirs = recipe_of(table)
-        inputs = theirs.behind(column.name for column in table.inputs)
-        used = inputs | theirs.behind(table.outcomes)
-        derived_by_both = used & ours.keys() & theirs.formulas.keys()
+        model_formulas = recipe_of(self.table).formulas
+        table_recipe = recipe_of(table)
+        inputs = table_recipe.behind(column.name for column in table.inputs)
+        used = inputs | table_recipe.behind(table.outcomes)
+        derived_by_both = used & model_formulas.keys() & table_recipe.formulas.keys()
         for name in sorted(derived_by_both):
-            if not ours[name].is_like(theirs.formulas[name]):
-                return f"the {'input' if name in inputs else 'outcome'} '{name}' as {ours[name].text}"
+            if not model_formulas[name].is_like(table_recipe.formulas[name]):
+                return f"the {'input' if name in inputs else 'outcome'} '{name}' as {model_formulas[name].text}"
         return None
 
     def to_json(self) -> str:
@@ -161,8 +166,8 @@ class Preparation(BaseModel):
                 inputs[first_feature] = (values - number.offset) / number.scale
             else:
                 # A category has one feature for each value. A row without a value has 0 in all of them.
-                known = np.flatnonzero(values >= 0)
-                inputs[first_feature + values[known], known] = 1
+                with_value = np.flatnonzero(values >= 0)
+                inputs[first_feature + values[with_value], with_value] = 1
             first_feature += len(column.values or ()) or 1
         return inputs
 
@@ -172,7 +177,9 @@ def change_of(trained: str, now: str) -> str | None:
 
     Both are JSON. Small changes of scaling are ignored. Raises ValueError.
     """
-    if formula := Preparation.model_validate_json(trained).other_formula(Preparation.model_validate_json(now).table):
+    trained_preparation = Preparation.model_validate_json(trained)
+    table_now = Preparation.model_validate_json(now).table
+    if formula := trained_preparation.other_formula(table_now):
         return f"was trained with {formula}, and has to adapt to another expression"
     if not is_similar(trained, now):
         return "was trained with another scaling of the table, and has to adapt to this one"
@@ -181,12 +188,13 @@ def change_of(trained: str, now: str) -> str | None:
 
 def is_similar(one: str, other: str) -> bool:
     """Whether two preparations in JSON scale each number alike, up to a tenth of its scale. Raises ValueError."""
-    first, second = (Preparation.model_validate_json(each).numbers for each in (one, other))
+    first = Preparation.model_validate_json(one).numbers
+    second = Preparation.model_validate_json(other).numbers
     pairs = [(first[name], second[name]) for name in first.keys() & second.keys()]
     return all(max(abs(a.offset - b.offset), abs(a.scale - b.scale)) <= 0.1 * a.scale for a, b in pairs)
 
 
-def _of_target(column: ColumnSpec | None, statistics: ColumnStatistics | None) -> NumberPreparation | None:
+def _target_preparation(column: ColumnSpec | None, statistics: ColumnStatistics | None) -> NumberPreparation | None:
     """Return the scaling of a numeric target, from its statistics or else its bounds.
 
     Returns None if it has neither, or if the table has no numeric target.
@@ -202,7 +210,7 @@ def _of_target(column: ColumnSpec | None, statistics: ColumnStatistics | None) -
     return NumberPreparation(offset=(low + high) / 2, scale=(high - low) / 2)
 
 
-def _of_number(column: ColumnSpec, table: TableSpec, statistics: ColumnStatistics | None) -> NumberPreparation:
+def _input_preparation(column: ColumnSpec, table: TableSpec, statistics: ColumnStatistics | None) -> NumberPreparation:
     """Return the offset, scale and fill value of a numeric input.
 
     Raises ValueError if standard scaling lacks statistics.

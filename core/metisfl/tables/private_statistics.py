@@ -93,10 +93,12 @@ class PrivateQuestion(BaseModel):
         """Return the largest L2 norm of what one unit can add to the values, before they are multiplied by SCALE."""
 
     @abstractmethod
-    def _size(self, table: TableSpec) -> int: ...
+    def _size(self, table: TableSpec) -> int:
+        """Return the number of values that get noise."""
 
     @abstractmethod
-    def _values(self, units: Units, shares: NDArray[np.int64]) -> Iterator[Any]: ...
+    def _values(self, units: Units, shares: NDArray[np.int64]) -> Iterator[Any]:
+        """Yield the values that get noise, in multiples of 1 / SCALE. `shares` is that of `Units.shares`."""
 
 
 class PrivateSize(PrivateQuestion):
@@ -121,13 +123,13 @@ class PrivateMeans(PrivateQuestion):
     kind: Literal["PrivateMeans"] = "PrivateMeans"
 
     def sensitivity(self, table: TableSpec) -> float:
-        return math.sqrt(len(_described(table)))
+        return math.sqrt(len(_described_columns(table)))
 
     def _size(self, table: TableSpec) -> int:
-        return sum(map(_sums_of_means, _described(table)))
+        return sum(map(_sums_of_means, _described_columns(table)))
 
     def _values(self, units: Units, shares: NDArray[np.int64]) -> Iterator[Any]:
-        for column in _described(units.table):
+        for column in _described_columns(units.table):
             values = units.columns[column.name].take(units.rows)
             missing = is_missing(values)
             yield shares[missing].sum()
@@ -151,7 +153,7 @@ class PrivateDeviations(PrivateQuestion):
 
     def _values(self, units: Units, shares: NDArray[np.int64]) -> Iterator[Any]:
         """Yield the sum of each column's distances from its centre. Each distance is capped at 1 and reduced by 0.5."""
-        numbers = {column.name: column for column in _described(units.table) if column.is_number}
+        numbers = {column.name: column for column in _described_columns(units.table) if column.is_number}
         for name, centre in self.centres.items():
             if name not in numbers:
                 raise SumError(f"spec.table has no numeric column '{name}' with min and max")
@@ -176,13 +178,13 @@ class NoisyMeans:
         """Read the total. `noise` is each learner's noise multiplier."""
         learners = int(total.counts[0])
         wide = (number / SCALE for number in total.wide[1:])
-        values = {column.name: list(islice(wide, _sums_of_means(column))) for column in _described(table)}
+        values = {column.name: list(islice(wide, _sums_of_means(column))) for column in _described_columns(table)}
         error = noise * PrivateMeans().sensitivity(table) * learners**0.5
         return cls(table=table, learners=learners, units=total.wide[0], error=error, values=values)
 
     def deviations(self, plan: TrainingPlan) -> PrivateDeviations:
         """Return the second question, which asks for each numeric column's distances from its estimated mean."""
-        numbers = (column.name for column in _described(self.table) if column.is_number)
+        numbers = (column.name for column in _described_columns(self.table) if column.is_number)
         return PrivateDeviations(plan=plan, centres={name: self._centre(name) for name in numbers})
 
     def document(self, deviations: Summands, unit: str) -> StatisticsDocument:
@@ -193,8 +195,8 @@ class NoisyMeans:
         units = deviations.wide[0]
         sums = iter(deviations.wide[1:])
         columns = []
-        for column in _described(self.table):
-            missing = self._missing(column.name)
+        for column in _described_columns(self.table):
+            missing = self._missing_count(column.name)
             fields: dict[str, Any] = {"count": self.units - missing, "missing": missing}
             if column.values is None:
                 # Learners have subtracted 0.5 from each distance.
@@ -202,7 +204,9 @@ class NoisyMeans:
                 fields |= self._moments(column, mean_distance)
             else:
                 counts = zip(column.values, self.values[column.name][1:], strict=True)
-                fields["categories"] = [CategoryCount(values=[name], count=self._count(n)) for name, n in counts]
+                fields["categories"] = [
+                    CategoryCount(values=[name], count=self._clamped_count(n)) for name, n in counts
+                ]
             columns.append(ColumnStatistics(name=column.name, learners=self.learners, **fields))
         return StatisticsDocument(
             learners=self.learners, rows=self.units, min_count=0, columns=columns, count_error=self.error, unit=unit
@@ -210,36 +214,38 @@ class NoisyMeans:
 
     def _moments(self, column: ColumnSpec, distance: float) -> dict[str, Any]:
         """Return the fields of a number. `distance` is the mean over all units, also those without a value."""
-        (middle, reach) = _bounds(column)
-        present = self._present(column.name)
+        (middle, half_range) = _middle_and_half_range(column)
+        present = self._present_count(column.name)
         centre = self._centre(column.name)
         deviation = _NORMAL * distance * self.units / present
         # With missing values, the divisor has noise, too.
         error = min(self.error * math.hypot(1, centre * (present < self.units)) / present, 1.0)
         return {
-            "mean": middle + reach * centre,
-            "mean_error": reach * error,
-            "deviation": reach * min(max(deviation, _LEAST_SCALE * error), 1.0),
+            "mean": middle + half_range * centre,
+            "mean_error": half_range * error,
+            "deviation": half_range * min(max(deviation, _LEAST_SCALE * error), 1.0),
             "too_few_rows": deviation < _LEAST_SCALE * error,
         }
 
-    def _count(self, noisy: float) -> int:
+    def _clamped_count(self, noisy: float) -> int:
+        """Round a noisy count, and limit it to the range from 0 to the number of units."""
         return min(max(round(noisy), 0), self.units)
 
-    def _missing(self, name: str) -> int:
+    def _missing_count(self, name: str) -> int:
         """Return the count of missing values, or 0 if it may be only noise.
 
         That noise would make the column's mean noisier.
         """
         noisy = self.values[name][0]
-        return self._count(noisy) if noisy > _SIGNIFICANT * self.error else 0
+        return self._clamped_count(noisy) if noisy > _SIGNIFICANT * self.error else 0
 
-    def _present(self, name: str) -> int:
-        return max(self.units - self._missing(name), 1)
+    def _present_count(self, name: str) -> int:
+        """Return the estimated number of units with a value. It is at least 1, so that it can be a divisor."""
+        return max(self.units - self._missing_count(name), 1)
 
     def _centre(self, name: str) -> float:
         """Return the mean of z. If that is mostly noise, the middle between the bounds is the better guess."""
-        present = self._present(name)
+        present = self._present_count(name)
         if present > _LEAST_SCALE * self.error:
             return min(max(self.values[name][1] / present, -1.0), 1.0)
         return 0.0
@@ -250,12 +256,12 @@ def _sums_of_means(column: ColumnSpec) -> int:
     return 1 + (len(column.values) if column.values else 1)
 
 
-def _described(table: TableSpec) -> list[ColumnSpec]:
+def _described_columns(table: TableSpec) -> list[ColumnSpec]:
     """Return the columns that have statistics. A number without bounds, which only the target may be, has none."""
     return [column for column in table.columns if column.values or None not in (column.min, column.max)]
 
 
-def _bounds(column: ColumnSpec) -> tuple[float, float]:
+def _middle_and_half_range(column: ColumnSpec) -> tuple[float, float]:
     """The value at which z is 0, and its distance from the bounds."""
     low = float(column.min or 0)
     high = float(column.max or 0)
@@ -263,10 +269,12 @@ def _bounds(column: ColumnSpec) -> tuple[float, float]:
 
 
 def _normalised(values: NDArray[np.float64], column: ColumnSpec) -> NDArray[np.float64]:
-    middle, reach = _bounds(column)
+    """Map a column's values to z in [-1, 1] by its declared bounds. Values beyond them are clipped."""
+    middle, half_range = _middle_and_half_range(column)
     with np.errstate(all="ignore"):  # Bounds may be equal as floats.
-        return np.clip((values - middle) / reach, -1, 1)
+        return np.clip((values - middle) / half_range, -1, 1)
 
 
 def _fixed_sum(values: NDArray[np.float64], shares: NDArray[np.int64]) -> int:
+    """Return the sum of the values times their rows' shares, in multiples of 1 / SCALE. Each product is truncated."""
     return int((values * shares).astype(np.int64).sum())

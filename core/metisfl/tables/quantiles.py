@@ -45,10 +45,11 @@ class Place:
     @classmethod
     def of(cls, rank: int, edges: NDArray[np.float64], counts: NDArray[np.int64]) -> Place:
         """Return the cell that has the value of this rank. `edges` has one more entry than `counts`."""
-        up_to = np.cumsum(counts)
-        cell = int(np.searchsorted(up_to, rank))
+        running_counts = np.cumsum(counts)
+        cell = int(np.searchsorted(running_counts, rank))
         count = int(counts[cell])
-        return cls(float(edges[cell]), float(edges[cell + 1]), count, rank - int(up_to[cell]) + count)
+        count_below = int(running_counts[cell]) - count
+        return cls(lower=float(edges[cell]), upper=float(edges[cell + 1]), count=count, rank=rank - count_below)
 
     @property
     def is_open(self) -> bool:
@@ -61,12 +62,16 @@ class Place:
         width = self.upper - self.lower
         if width < 1 and self.count > 1 and self.lower <= round(middle) < self.upper:
             return float(round(middle))  # as in a column of ages or counts
-        return round(middle, -math.floor(math.log10(width / 2))) + 0.0
+        decimals = -math.floor(math.log10(width / 2))
+        return round(middle, decimals) + 0.0  # The addition removes a negative zero.
 
 
 def places_of(edges: NDArray[np.float64], counts: NDArray[np.int64]) -> dict[int, Place]:
-    """The cell of each of PERCENTS, unless it is an open one. `edges`: between the cells. A quantile is the smallest
-    value with that share of the values at or below it."""
+    """Return the cell in which each of PERCENTS lies, leaving out those in the two open cells.
+
+    `edges` are the edges between the cells. A quantile is the smallest value with that share of the values at or below
+    it.
+    """
     total = int(counts.sum())
     if not total:
         return {}
@@ -96,6 +101,7 @@ class QuantileSearch:
 
     @classmethod
     def after(cls, histograms: Histograms, cells: Mapping[str, NDArray[np.int64]], min_count: int) -> QuantileSearch:
+        """Start a search from the totals `cells` of the fine histograms."""
         search = cls(min_count)
         for name, counts in cells.items():
             for percent, place in places_of(histograms.grids[name].edges, counts).items():
@@ -110,7 +116,7 @@ class QuantileSearch:
             ranges.setdefault(name, set()).add((place.lower, place.upper))
         if not ranges or self._steps == MAX_STEPS:
             return None
-        return Ranges(ranges={name: sorted(each) for name, each in ranges.items()})
+        return Ranges(ranges={name: sorted(bounds) for name, bounds in ranges.items()})
 
     def add(self, question: Ranges, total: Summands) -> None:
         """Take the total of the answers to `question`. Record each shared value found, and narrow the other places."""
@@ -146,6 +152,7 @@ class QuantileSearch:
         return Histograms(grids=grids)
 
     def _follow(self, name: str, percent: int, place: Place) -> None:
+        """Record the range of a quantile, and keep searching in it if it has at least `min_count` rows."""
         self._middles.setdefault(name, {})[percent] = (place.lower + place.upper) / 2
         if place.count >= self.min_count:
             self._places[name, percent] = place

@@ -78,6 +78,7 @@ class _Question(BaseModel):
     """With masks: how many sites have values in each column, from `Presence`. Learners add nothing to other columns."""
 
     def asks(self, column: str) -> bool:
+        """Return whether learners should add their values of this column to the answer."""
         return self.contributors is None or column in self.contributors
 
     def among(self, contributors: Mapping[str, int]) -> Self:
@@ -126,14 +127,14 @@ class ValuePresence(_Question):
 
     def shape(self, table: TableSpec) -> Shape:
         # The first value is always zero. It shows if a mask is left over.
-        return Shape(1, 2 * sum(map(_width, table.columns)))
+        return Shape(1, 2 * sum(map(_flag_count, table.columns)))
 
     def answer(self, counted: Counted) -> Summands:
         return self.of(Moments().totals(counted.table, Moments().answer(counted)))
 
     def of(self, own: Totals) -> Summands:
         """The answer of a site with these totals."""
-        parts = {name: each.categories or [bool(each.deviation)] for name, each in own.columns.items()}
+        parts = {name: column.categories or [bool(column.deviation)] for name, column in own.columns.items()}
         counts = [count * self.asks(name) for name, part in parts.items() for count in part]
         return Summands((0,), sites.presence(counts).ravel())
 
@@ -146,9 +147,9 @@ class ValuePresence(_Question):
         A numeric column has a single flag, which is set if it varies at too few sites. Columns without a set flag are
         left out.
         """
-        few = iter(sites.are_few(total.counts.reshape(2, -1), minimum).tolist())
-        found = {column.name: list(islice(few, _width(column))) for column in table.columns}
-        return {name: each for name, each in found.items() if any(each)}
+        all_flags = iter(sites.are_few(total.counts.reshape(2, -1), minimum).tolist())
+        flags_by_column = {column.name: list(islice(all_flags, _flag_count(column))) for column in table.columns}
+        return {name: flags for name, flags in flags_by_column.items() if any(flags)}
 
 
 class RowsOfPersons(_Question):
@@ -162,8 +163,8 @@ class RowsOfPersons(_Question):
         return Shape(1, len(persons.BOUNDS))
 
     def answer(self, counted: Counted) -> Summands:
-        names = counted.persons if counted.persons is not None and counted.size else np.zeros(0)
-        return Summands((counted.size,), persons.histogram(names))
+        person_ids = counted.persons if counted.persons is not None and counted.size else np.zeros(0)
+        return Summands((counted.size,), persons.histogram(person_ids))
 
 
 class Excluded(_Question):
@@ -197,12 +198,17 @@ class Moments(_Question):
         # Unlike a count, a wide number of rows cannot wrap around.
         wide = [counted.size]
         counts = [1]
-        for sums, own in in_threads(partial(self._of_column, counted), counted.table.columns, len(counted.rows)):
+        by_column = in_threads(partial(self._column_sums, counted), counted.table.columns, len(counted.rows))
+        for sums, column_counts in by_column:
             wide += sums
-            counts += own
+            counts += column_counts
         return Summands(tuple(wide), np.array(counts, np.int64))
 
-    def _of_column(self, counted: Counted, column: ColumnSpec) -> tuple[list[int], list[int]]:
+    def _column_sums(self, counted: Counted, column: ColumnSpec) -> tuple[list[int], list[int]]:
+        """Return a column's wide numbers and its counts.
+
+        The wide numbers are Σx and Σx² of a numeric column. The counts are those that `_counts_of_column` lists.
+        """
         values = self._values(counted, column.name)
         counts = [1, len(values), len(counted.rows) - len(values)] if len(values) else [0, 0, 0]
         if column.values is None:
@@ -267,9 +273,12 @@ class Histograms(_Question):
 
     @classmethod
     def after(cls, totals: Totals) -> Histograms:
+        """Return the question with a grid around the mean of each column that has a deviation."""
         columns = totals.columns.items()
         return cls(
-            grids={name: Grid.around(each.mean or 0, each.deviation) for name, each in columns if each.deviation}
+            grids={
+                name: Grid.around(column.mean or 0, column.deviation) for name, column in columns if column.deviation
+            }
         )
 
     def shape(self, table: TableSpec) -> Shape:
@@ -280,11 +289,11 @@ class Histograms(_Question):
 
     def answer(self, counted: Counted) -> Summands:
         counts = np.zeros(self.shape(counted.table).counts, np.int64)
-        found = in_threads(
+        histograms = in_threads(
             lambda name: self.grids[name].count(self._sorted_values(counted, name)), self.grids, len(counted.rows)
         )
-        for cells, own in zip(counts.reshape(-1, CELLS), found, strict=True):
-            cells[:] = own
+        for cells, histogram in zip(counts.reshape(-1, CELLS), histograms, strict=True):
+            cells[:] = histogram
         return Summands((0,), counts)
 
     def totals(self, total: Summands) -> dict[str, NDArray[np.int64]]:
@@ -327,14 +336,16 @@ class Ranges(_Question):
     def totals(self, total: Summands) -> dict[tuple[str, float, float], RangeTotals]:
         """Return the totals of the ranges, by column and bounds."""
         wide = islice(total.wide, 1, None)
-        found = {}
+        totals_by_range = {}
         for counts, (name, edges) in zip(total.counts.reshape(-1, _PARTS), self._edges(), strict=True):
             mean, deviation = _mean_and_deviation(int(counts.sum()), wide)
-            found[name, float(edges[0]), float(edges[-1])] = RangeTotals(edges, counts, None if deviation else mean)
-        return found
+            only_value = None if deviation else mean
+            totals_by_range[name, float(edges[0]), float(edges[-1])] = RangeTotals(edges, counts, only_value)
+        return totals_by_range
 
     def _edges(self) -> list[tuple[str, NDArray[np.float64]]]:
-        return [(name, np.linspace(*each, _PARTS + 1)) for name, ranges in self.ranges.items() for each in ranges]
+        """Return, for each range, the name of its column and the edges of its _PARTS equal parts."""
+        return [(name, np.linspace(*bounds, _PARTS + 1)) for name, ranges in self.ranges.items() for bounds in ranges]
 
 
 Question: TypeAlias = Annotated[
@@ -359,11 +370,13 @@ def read_question(text: str | bytes) -> Question:
     return _QUESTION.validate_json(text)
 
 
-def _width(column: ColumnSpec) -> int:
+def _flag_count(column: ColumnSpec) -> int:
+    """Return how many flags `ValuePresence` has for a column: one for each value of a category, or else one."""
     return 1 if column.values is None else len(column.values)
 
 
 def _check_numbers(table: TableSpec, names: Iterable[str]) -> None:
+    """Raise SumError unless all names are those of numeric columns."""
     unknown = set(names) - {column.name for column in table.columns if column.is_number}
     if unknown:
         raise SumError(f"spec.table has no numeric column '{min(unknown)}'")

@@ -37,9 +37,9 @@ def hiding_missing(
         # The bins show the sum, except for the missing values in one of them.
         mean_step = max(mean_step, min_count * max(unit, totals.deviation) / rows)
 
-    deviation_step = _usual(mean_step * max(1, unit / totals.deviation))
-    mean = _rounded(totals.mean, _usual(mean_step))
-    deviation = _rounded(totals.deviation, deviation_step) or _magnitude(totals.deviation)
+    deviation_step = _round_step(mean_step * max(1, unit / totals.deviation))
+    mean = _rounded(totals.mean, _round_step(mean_step))
+    deviation = _rounded(totals.deviation, deviation_step) or _nearest_power_of_ten(totals.deviation)
     return mean, deviation
 
 
@@ -55,7 +55,7 @@ def hiding_exceptions(totals: ColumnTotals, usual: float, exceptions: int, min_c
     assert totals.mean is not None
     assert totals.deviation
     around_usual = math.hypot(totals.deviation, totals.mean - usual)
-    return usual, _magnitude(around_usual * math.sqrt(min_count / exceptions))
+    return usual, _nearest_power_of_ten(around_usual * math.sqrt(min_count / exceptions))
 
 
 def hiding_rare_value(totals: ColumnTotals) -> tuple[float, float]:
@@ -64,7 +64,7 @@ def hiding_rare_value(totals: ColumnTotals) -> tuple[float, float]:
     """
     assert totals.mean is not None
     assert totals.deviation
-    step = _usual(totals.deviation / 4)
+    step = _round_step(totals.deviation / 4)
     return _rounded(totals.mean, step), _rounded(totals.deviation, step)
 
 
@@ -75,10 +75,10 @@ def hiding_sites(totals: ColumnTotals) -> tuple[float, float]:
     """
     assert totals.mean is not None
     assert totals.deviation
-    return _rounded(totals.mean, _usual(2 * totals.deviation)), _magnitude(totals.deviation)
+    return _rounded(totals.mean, _round_step(2 * totals.deviation)), _nearest_power_of_ten(totals.deviation)
 
 
-def _usual(step: float) -> Decimal:
+def _round_step(step: float) -> Decimal:
     """Round a step up to 1, 2 or 5 times a power of ten."""
     power = Decimal(10) ** math.floor(math.log10(step))
     return next(factor * power for factor in (1, 2, 5, 10, 20) if factor * power >= Decimal(step))
@@ -88,5 +88,5 @@ def _rounded(value: float, step: Decimal) -> float:
     return float(round(Decimal(value) / step) * step)
 
 
-def _magnitude(value: float) -> float:
+def _nearest_power_of_ten(value: float) -> float:
     return float(Decimal(10) ** round(math.log10(value)))

@@ -36,6 +36,7 @@ class Cells(NamedTuple):
 
 
 def cells_of(histograms: Histograms, total: Summands) -> dict[str, Cells]:
+    """Return the edges and the counts of each column's fine histogram, from the total of `histograms`."""
     return {name: Cells(histograms.grids[name].edges, counts) for name, counts in histograms.totals(total).items()}
 
 
@@ -58,16 +59,16 @@ def statistics_of(
         name = column.name
         column_totals = totals.columns[name]
         has_few_sites = (of_few_sites or {}).get(name)
-        fields = _counts(column, column_totals, table.min_count, has_few_sites)
+        fields = _count_fields(column, column_totals, table.min_count, has_few_sites)
         if has_few_sites and column_totals.deviation:
             mean, deviation = hiding_sites(column_totals)
-            fields |= {"mean": _bounded(mean, column), "deviation": deviation, "rounded": True}
+            fields |= {"mean": _within_bounds(mean, column), "deviation": deviation, "rounded": True}
         elif name in cells and cells[name].any():
             wide = Cells(histograms.grids[name].edges, cells[name])
             narrow = (narrower or {}).get(name, wide)
             if narrow.counts.sum() != wide.counts.sum():  # A learner was lost in between.
                 narrow = wide
-            fields |= _distribution(column, column_totals, wide, narrow, shared.get(name, {}), table)
+            fields |= _distribution_fields(column, column_totals, wide, narrow, shared.get(name, {}), table)
         elif column_totals.deviation == 0:
             fields["quantiles"] = dict.fromkeys(map(str, PERCENTS), column_totals.mean)
         columns.append(ColumnStatistics(**fields))
@@ -77,10 +78,10 @@ def statistics_of(
 def statistics_of_rows(counted: Counted) -> StatisticsDocument:
     """Return the statistics of a federation with one learner, without histograms."""
     totals = Moments().totals(counted.table, Moments().answer(counted))
-    return statistics_of(counted.table, totals, Histograms(grids={}), {}, {})
+    return statistics_of(counted.table, totals, Histograms(grids={}), cells={}, shared={})
 
 
-def _distribution(
+def _distribution_fields(
     column: ColumnSpec,
     totals: ColumnTotals,
     wide: Cells,
@@ -105,15 +106,16 @@ def _distribution(
         if percent in shared:
             quantiles[str(percent)] = shared[percent].value
         elif fewest_rows * min(percent, 100 - percent) >= 100 * min_count:
-            quantiles[str(percent)] = _bounded(place.estimate, column)
+            quantiles[str(percent)] = _within_bounds(place.estimate, column)
     bins = _bins(*narrow, hidden_missing, min_count)
     fields = {"quantiles": quantiles, "histogram": bins}
 
     # Round the moments if they would reveal a few exceptions, a rare value or the hidden count.
     median = places.get(50)
     exception_count = exceptions(counts, totals.count * (totals.deviation or 0) ** 2, min_count, edges)
-    if 50 in shared and 0 < totals.count - shared[50].count < min_count:
-        mean, deviation = hiding_exceptions(totals, shared[50].value, totals.count - shared[50].count, min_count)
+    rows_besides_median = totals.count - shared[50].count if 50 in shared else 0
+    if 0 < rows_besides_median < min_count:
+        mean, deviation = hiding_exceptions(totals, shared[50].value, rows_besides_median, min_count)
     elif exception_count and median is not None:
         mean, deviation = hiding_exceptions(totals, quantiles.get("50", median.estimate), exception_count, min_count)
     elif has_rare_value(counts, min_count) or has_rare_value(narrow.counts, min_count):
@@ -122,14 +124,17 @@ def _distribution(
         mean, deviation = hiding_missing(totals, edges, counts, len(bins), min_count)
     else:
         return fields
-    return fields | {"mean": _bounded(mean, column), "deviation": deviation, "rounded": True}
+    return fields | {"mean": _within_bounds(mean, column), "deviation": deviation, "rounded": True}
 
 
-def _bounded(value: float, column: ColumnSpec) -> float:
+def _within_bounds(value: float, column: ColumnSpec) -> float:
+    """Clip a value to the column's declared `min` and `max`."""
     return min(max(value, float(column.min or "-inf")), float(column.max or "inf"))
 
 
-def _counts(column: ColumnSpec, totals: ColumnTotals, min_count: int, few: Sequence[bool] | None) -> dict[str, Any]:
+def _count_fields(
+    column: ColumnSpec, totals: ColumnTotals, min_count: int, few: Sequence[bool] | None
+) -> dict[str, Any]:
     """Return a column's counts, with its moments or its categories. A small count of missing values is hidden."""
     fields: dict[str, Any] = {"name": column.name, "learners": totals.learners}
     if not totals.count:

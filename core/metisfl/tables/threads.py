@@ -29,6 +29,8 @@ def limit_threads(limit: int | None) -> None:
 
 
 def _threads() -> int:
+    """Return the number of threads: the limit that was set, or else OMP_NUM_THREADS, but no more than are useful."""
+    # The variable can list a number for each level of nesting.
     outermost = os.environ.get("OMP_NUM_THREADS", "").partition(",")[0].strip()
     limit = _limit or (int(outermost) if outermost.isdecimal() else 0) or _MOST_THREADS
     return min(limit, usable_processors(), _MOST_THREADS)
