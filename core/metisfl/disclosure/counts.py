@@ -69,8 +69,8 @@ def bounds_of(running: NDArray[np.int64], shown: Collection[int], place: int, mi
     The bounds are the nearest `shown` values. If those are at least 2 · `min_count` apart and the total is less than
     `min_count` from one of them, the range is narrowed to that end, which still leaves every small count possible.
     """
-    low = max((running[each] for each in shown if each <= place), default=0)
-    high = min((running[each] for each in shown if each >= place), default=running[-1])
+    low = max((running[position] for position in shown if position <= place), default=0)
+    high = min((running[position] for position in shown if position >= place), default=running[-1])
     if high - low >= 2 * min_count:
         if running[place] - low < min_count:
             high = low + min_count - 1
@@ -87,8 +87,8 @@ def hidden_cells(counts: NDArray[np.int64], min_count: int) -> NDArray[np.bool_]
     hidden = is_small(counts, min_count)
     while True:
         hidden_before = hidden.sum()
-        for lines, marks in ((counts, hidden), (counts.T, hidden.T)):
-            for line, is_hidden in zip(lines, marks, strict=True):
+        for lines, hidden_of_lines in ((counts, hidden), (counts.T, hidden.T)):
+            for line, is_hidden in zip(lines, hidden_of_lines, strict=True):
                 total_reveals_hidden = is_hidden.sum() == 1 or 0 < line[is_hidden].sum() < min_count
                 if total_reveals_hidden:
                     # An empty cell is the last choice, because readers may guess that it is empty.
@@ -125,11 +125,11 @@ def _close_a_cycle(counts: NDArray[np.int64], hidden: NDArray[np.bool_]) -> bool
 
 
 def _linked(hidden: NDArray[np.bool_], row: int) -> tuple[NDArray[np.bool_], NDArray[np.bool_]]:
-    """The rows and the columns that hidden cells link to this row."""
+    """Return masks of the rows and of the columns that a chain of hidden cells links to this row."""
     rows = np.arange(len(hidden)) == row
     while True:
         columns = np.asarray(hidden[rows].any(axis=0))
-        more = hidden[:, columns].any(axis=1) & ~rows
-        if not more.any():
+        new_rows = hidden[:, columns].any(axis=1) & ~rows
+        if not new_rows.any():
             return rows, columns
-        rows = rows | more
+        rows = rows | new_rows

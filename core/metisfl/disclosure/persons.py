@@ -16,7 +16,7 @@ BOUNDS = np.unique(np.ceil(2 ** (np.arange(121) / 4))).astype(np.int64)
 
 
 def histogram(persons: NDArray[Any]) -> NDArray[np.int64]:
-    """Counts persons by their number of rows, in the shape of BOUNDS. `persons`: identifies the person of each row."""
+    """Count the persons by their number of rows, in the cells of BOUNDS. `persons` identifies each row's person."""
     _, rows_per_person = np.unique(persons, return_counts=True)
     return np.bincount(BOUNDS.searchsorted(rows_per_person), minlength=len(BOUNDS))
 
@@ -29,6 +29,8 @@ def least_rows(counts: NDArray[np.int64], min_count: int) -> int:
     The number is shown. Unless it is `min_count`, it is a power of two, whose digits do not give one person's rows.
     """
     # How many of the `min_count` - 1 persons with the most rows are in each cell, from the highest cell down.
-    largest = np.diff(np.minimum(counts[::-1].cumsum(), min_count - 1), prepend=0)
-    rows = int(largest @ BOUNDS[::-1])
-    return min_count if rows < min_count else 1 << rows.bit_length()
+    largest_persons = np.diff(np.minimum(counts[::-1].cumsum(), min_count - 1), prepend=0)
+    rows = int(largest_persons @ BOUNDS[::-1])
+    if rows < min_count:
+        return min_count
+    return 1 << rows.bit_length()  # The smallest power of two above `rows`.

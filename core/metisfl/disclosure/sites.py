@@ -45,7 +45,9 @@ def are_few(total: NDArray[np.int64], minimum: int) -> NDArray[np.bool_]:
 
     These are the sums with fewer than `minimum` sites, of which at least one has not consented.
     """
-    return np.asarray((total[0] < minimum) & (total[1] > 0))
+    all_sites = total[0]
+    objecting_sites = total[1]
+    return np.asarray((all_sites < minimum) & (objecting_sites > 0))
 
 
 def directions(rows: _Floats) -> _Floats:
@@ -53,17 +55,19 @@ def directions(rows: _Floats) -> _Floats:
 
     `rows`: shape (columns, rows), in a basis in which the columns of all sites' rows are about orthonormal.
     """
-    return np.array([_projector(rows @ rows.T / max(rows.shape[1], 1))] * 2)
+    mean_products = rows @ rows.T / max(rows.shape[1], 1)
+    return np.array([_projector(mean_products)] * 2)  # The flags appear twice, as the module describes.
 
 
 def direction_of_few(total: _Floats, minimum: int, exempt: _Floats) -> _Floats | None:
-    """A combination of columns that fewer than `minimum` sites have, from the total of `directions`; None if there is
-    none. For a unit vector v, each site adds at most 1 to vᵀ·total·v, and nothing if the combination is 0 there.
+    """Return a combination of columns that fewer than `minimum` sites have, or None if there is none.
 
-    `exempt`: shape (columns, any), the combinations for which the result has no coefficient.
+    `total` is the total of `directions`. For a unit vector v, each site adds at most 1 to vᵀ·total·v, and nothing if
+    the combination is 0 there. `exempt` has the shape (columns, any), and holds the combinations for which the result
+    has no coefficient.
     """
-    everybody = _whole(total[0])
-    objecting = _whole(total[1])
+    everybody = _symmetric(total[0])
+    objecting = _symmetric(total[1])
     of_few_sites = _directions_of_few(everybody, objecting, minimum)
     exempt_basis = np.linalg.qr(exempt)[0]
     exempt_of_few_sites = _directions_of_few(
@@ -80,19 +84,19 @@ def direction_of_few(total: _Floats, minimum: int, exempt: _Floats) -> _Floats |
 
 def _directions_of_few(everybody: _Floats, objecting: _Floats, minimum: int) -> _Floats:
     """The combinations that fewer than `minimum` sites have, as orthonormal rows. The first has the fewest sites."""
-    sizes, vectors = np.linalg.eigh(objecting)
-    of_objecting = vectors[:, sizes > _NOTHING]
-    only_of_consenting = vectors[:, sizes <= _NOTHING]
+    eigenvalues, vectors = np.linalg.eigh(objecting)
+    objecting_directions = vectors[:, eigenvalues > _NOTHING]
+    consenting_directions = vectors[:, eigenvalues <= _NOTHING]
 
     # A reader can subtract any combination that only consenting sites have. So these sites count only with what remains
     # after that subtraction.
     consenting_part = everybody - objecting
-    with_subtractable = only_of_consenting.T @ consenting_part
-    subtractable_gram = with_subtractable @ only_of_consenting + 1e-9 * np.eye(only_of_consenting.shape[1])
-    consenting_part -= consenting_part @ only_of_consenting @ np.linalg.solve(subtractable_gram, with_subtractable)
+    with_subtractable = consenting_directions.T @ consenting_part
+    subtractable_gram = with_subtractable @ consenting_directions + 1e-9 * np.eye(consenting_directions.shape[1])
+    consenting_part -= consenting_part @ consenting_directions @ np.linalg.solve(subtractable_gram, with_subtractable)
 
-    sites, vectors = np.linalg.eigh(of_objecting.T @ (objecting + consenting_part) @ of_objecting)
-    return np.asarray((of_objecting @ vectors).T[sites < minimum - 1 + _NOTHING])
+    site_counts, vectors = np.linalg.eigh(objecting_directions.T @ (objecting + consenting_part) @ objecting_directions)
+    return np.asarray((objecting_directions @ vectors).T[site_counts < minimum - 1 + _NOTHING])
 
 
 def as_one_site(total: NDArray[Any]) -> NDArray[Any]:
@@ -101,7 +105,7 @@ def as_one_site(total: NDArray[Any]) -> NDArray[Any]:
     """
     if total.dtype.kind != "f":
         return np.asarray(np.minimum(total, 1))
-    return np.array([_projector(_whole(half)) for half in total])
+    return np.array([_projector(_symmetric(half)) for half in total])
 
 
 def consenting(part: NDArray[Any]) -> NDArray[Any]:
@@ -111,12 +115,12 @@ def consenting(part: NDArray[Any]) -> NDArray[Any]:
 
 def _projector(gram: _Floats) -> _Floats:
     """The upper triangle of the projector onto the directions in which a Gram matrix is not zero."""
-    sizes, vectors = np.linalg.eigh(gram)
-    spanned = vectors[:, sizes > _NOTHING]
+    eigenvalues, vectors = np.linalg.eigh(gram)
+    spanned = vectors[:, eigenvalues > _NOTHING]
     return np.asarray((spanned @ spanned.T)[np.triu_indices(len(gram))])
 
 
-def _whole(half: _Floats) -> _Floats:
+def _symmetric(half: _Floats) -> _Floats:
     """The symmetric matrix with this upper triangle."""
     size = math.isqrt(2 * len(half))
     matrix = np.zeros((size, size))

@@ -42,14 +42,15 @@ def basis_of(gram: _Floats, rows: int) -> _Floats:
     """
     gram = gram / rows
     basis = np.zeros((0, len(gram)))
-    step = _power_of_two(0.25 / math.sqrt(len(gram)))
+    step = _floor_to_power_of_two(0.25 / math.sqrt(len(gram)))
     for index, column in enumerate(np.eye(len(gram))):
-        shares = np.linalg.solve(basis @ gram @ basis.T, basis @ gram[index])
-        rest = column - shares @ basis
-        square = rest @ gram @ rest
-        if square > _COLLINEAR * gram[index, index]:
-            scale = 2.0 ** (round(4 * math.log2(square)) / 8)
-            basis = np.vstack([basis, column / scale - _rounded(shares / scale, step) @ basis])
+        coefficients = np.linalg.solve(basis @ gram @ basis.T, basis @ gram[index])
+        residual = column - coefficients @ basis
+        mean_square = residual @ gram @ residual
+        if mean_square > _COLLINEAR * gram[index, index]:
+            # This is the root of the mean square, rounded to a power of 2^(1/8).
+            scale = 2.0 ** (round(4 * math.log2(mean_square)) / 8)
+            basis = np.vstack([basis, column / scale - _rounded(coefficients / scale, step) @ basis])
     return basis
 
 
@@ -65,14 +66,14 @@ def within_site(columns: _Floats) -> _Floats:
     centred = shifted - shifted.mean(axis=1, keepdims=True)
     inverse = np.linalg.pinv(centred @ centred.T, _COLLINEAR, hermitian=True)
     leverages = (centred * (inverse @ centred)).sum(axis=0)
-    usual = np.argsort(leverages, kind="stable")[: (len(leverages) + 1) // 2]
-    shifted = columns - columns[:, usual[:1]]
-    return np.asarray(shifted - shifted[:, usual].mean(axis=1, keepdims=True))
+    usual_rows = np.argsort(leverages, kind="stable")[: (len(leverages) + 1) // 2]
+    shifted = columns - columns[:, usual_rows[:1]]
+    return np.asarray(shifted - shifted[:, usual_rows].mean(axis=1, keepdims=True))
 
 
 def leverage_gram(z: _Floats, persons: NDArray[np.intp] | None = None) -> _Floats:
     """Return a site's contribution to Σ hᵢ·zᵢ·zᵢᵀ, where h is the leverage, multiplied by the number of all rows."""
-    return np.asarray((z * _of_person(np.square(z).sum(axis=0), persons)) @ z.T)
+    return np.asarray((z * _person_totals(np.square(z).sum(axis=0), persons)) @ z.T)
 
 
 def apart_from(exempt: _Floats, gram: _Floats) -> _Floats:
@@ -86,8 +87,8 @@ def suspects(gram: _Floats, leverages: _Floats, rows: int, min_count: int) -> _F
     `gram` is z·zᵀ, and `leverages` is the total of `leverage_gram`.
     """
     whitening = np.linalg.inv(np.linalg.cholesky(gram))
-    sizes, vectors = np.linalg.eigh(whitening @ leverages @ whitening.T / rows)
-    ascending = (vectors.T @ whitening)[sizes > 0.6 / min_count]
+    eigenvalues, vectors = np.linalg.eigh(whitening @ leverages @ whitening.T / rows)
+    ascending = (vectors.T @ whitening)[eigenvalues > 0.6 / min_count]
     largest_first = ascending[::-1][:MAX_SUSPECTS]
     # Two cells of equal size can give their sum and their difference, from which the iteration would not move.
     return _normalised(largest_first + 0.2 * np.roll(largest_first, 1, axis=0), gram, rows, min_count)
@@ -112,7 +113,7 @@ def probe(
             sizes[::2] *= -1
         cells[index] = values.histogram(sizes)
         powers[index] = (sizes.sum(), sizes @ sizes)
-        dominance = np.minimum(_of_person(combination * combination, persons) * min_count / rows, 1)
+        dominance = np.minimum(_person_totals(combination * combination, persons) * min_count / rows, 1)
         pulls[index] = z @ (combination * dominance)
     return {"cells": cells, "powers": powers, "pulls": pulls}
 
@@ -131,30 +132,31 @@ def moved(suspects: _Floats, pulls: _Floats, gram: _Floats, rows: int, min_count
 
     Those that no longer move, or that repeat another one, are left out.
     """
-    following = _normalised(np.asarray(np.linalg.solve(gram, pulls.T).T, np.float64), gram, rows, min_count)
-    kept = list(suspects)
-    for candidate in following:
-        others = np.array(kept)
+    candidates = _normalised(np.asarray(np.linalg.solve(gram, pulls.T).T, np.float64), gram, rows, min_count)
+    old_and_new = list(suspects)
+    for candidate in candidates:
+        others = np.array(old_and_new)
         squared_cosines = (
             (others @ gram @ candidate) ** 2 / ((others @ gram) * others).sum(axis=1) / (candidate @ gram @ candidate)
         )
         if squared_cosines.max() < 1 - 0.02 / min_count:
-            kept.append(candidate)
-    return np.array(kept[len(suspects) :]).reshape(-1, len(gram))
+            old_and_new.append(candidate)
+    return np.array(old_and_new[len(suspects) :]).reshape(-1, len(gram))
 
 
-def _of_person(numbers: _Floats, persons: NDArray[np.intp] | None) -> _Floats:
+def _person_totals(numbers: _Floats, persons: NDArray[np.intp] | None) -> _Floats:
     """For each row, the sum of its person's numbers."""
     return numbers if persons is None else np.asarray(np.bincount(persons, numbers)[persons], np.float64)
 
 
 def _normalised(vectors: _Floats, gram: _Floats, rows: int, min_count: int) -> _Floats:
     """Scale combinations to a mean square of 1, and keep only as many digits as `values.exceptions` needs."""
-    sizes = np.sqrt(((vectors @ gram) * vectors).sum(axis=1, keepdims=True) / rows)
-    return _rounded(vectors / sizes, _power_of_two(1 / (3 * math.sqrt(min_count * len(gram)))))
+    root_mean_squares = np.sqrt(((vectors @ gram) * vectors).sum(axis=1, keepdims=True) / rows)
+    step = _floor_to_power_of_two(1 / (3 * math.sqrt(min_count * len(gram))))
+    return _rounded(vectors / root_mean_squares, step)
 
 
-def _power_of_two(most: float) -> float:
+def _floor_to_power_of_two(most: float) -> float:
     return float(2.0 ** math.floor(math.log2(most)))
 
 

@@ -50,20 +50,22 @@ def exceptions(counts: _Counts, squares: float, min_count: int, edges: _Floats =
 
     lower = np.append(-np.inf, edges)
     upper = np.append(edges, np.inf)
-    median = int(counts.cumsum().searchsorted(rows / 2))
+    median_cell = int(counts.cumsum().searchsorted(rows / 2))
     exception_counts = np.arange(1, most_exceptions + 1)
     # Of any bell-shaped values, the share f that is nearest to the centre has about f³ / 2 of the variance.
     allowed_squares = squares * _COVER / (exception_counts + 1) * (1 - exception_counts / rows) ** 3
 
     # Measure from both edges of the median's cell, and try each number of the farthest rows as the exceptions.
-    for centre in edges[max(median - 1, 0) : median + 1]:
+    for centre in edges[max(median_cell - 1, 0) : median_cell + 1]:
         # The least distance that a cell permits, so that a coarse cell errs towards withholding.
-        distances = np.maximum(np.maximum(lower - centre, centre - upper), 0) ** 2
-        farthest_first = np.argsort(-distances, kind="stable")
-        farthest = distances[farthest_first][counts[farthest_first].cumsum().searchsorted(exception_counts)]
-        squares_of_others = counts @ distances - farthest.cumsum()
-        do_dominate = (squares_of_others <= allowed_squares) & (farthest > 0) & (exception_counts >= in_open_cells)
-        dominating = exception_counts[do_dominate]
+        squared_distances = np.maximum(np.maximum(lower - centre, centre - upper), 0) ** 2
+        farthest_first = np.argsort(-squared_distances, kind="stable")
+        cell_of_exception = counts[farthest_first].cumsum().searchsorted(exception_counts)
+        exception_squares = squared_distances[farthest_first][cell_of_exception]
+        squares_of_others = counts @ squared_distances - exception_squares.cumsum()
+        others_vary_little = squares_of_others <= allowed_squares
+        includes_open_cells = exception_counts >= in_open_cells
+        dominating = exception_counts[others_vary_little & (exception_squares > 0) & includes_open_cells]
         if len(dominating):
             return int(dominating[0])
     return 0
@@ -75,6 +77,7 @@ def is_solvable(counts: _Counts) -> bool:
 
 
 def has_rare_value(counts: _Counts, min_count: int) -> bool:
+    """Return whether a histogram has a small count that could be solved from the column's moments."""
     return is_solvable(counts) and bool(is_small(counts, min_count).any())
 
 
