@@ -43,28 +43,31 @@ def publication_of(
 
     Raises TypeError for a number whose field declares no kind.
     """
-    team = analyses.root if analyses else {}
-    kept = {name: each for name, each in team.items() if not isinstance(each, CustomResult)}
-    public = AnalysesDocument({name: _published(result) for name, result in kept.items()})
-    min_count = max((each.min_count for each in (*kept.values(), statistics) if each), default=0)
+    team_results = analyses.root if analyses else {}
+    built_in_results = {name: result for name, result in team_results.items() if not isinstance(result, CustomResult)}
+    public = AnalysesDocument({name: _published(result) for name, result in built_in_results.items()})
+    min_count = max((part.min_count for part in (*built_in_results.values(), statistics) if part), default=0)
     if statistics and statistics.min_count > 1:
         statistics = with_rounded_numbers(statistics)
 
-    notes = _on_rounding(min_count)
-    names = [name for name, each in kept.items() if each.for_publication]
+    notes = _rounding_notes(min_count)
+    names = [name for name, result in built_in_results.items() if result.for_publication]
     if names:
         notes = [f"Copied from another publication: {', '.join(names)}. Publish the run itself for corrected numbers."]
-    names = [name for name in team if name not in kept]
+    names = [name for name in team_results if name not in built_in_results]
     if names:
         notes.append(f"Left out, because custom results cannot be rounded: {', '.join(names)}.")
-    names = [*public.without_estimates(), *(name for name in expected if name not in team)]
+    names = [*public.without_estimates(), *(name for name in expected if name not in team_results)]
     if names:
         notes.append(f"These analyses have no estimates: {', '.join(names)}.")
-    names = [name for name, result in kept.items() if _withholds_numbers(result)]
+    names = [name for name, result in built_in_results.items() if _withholds_numbers(result)]
     if names:
         notes.append(f"Some numbers are withheld, and the result's warnings say which: {', '.join(names)}.")
-    rows = {name: each.rows for name, each in kept.items() if each.rows and not each.for_publication}
-    similar_rows = list(_on_similar_rows(rows, min_count))
+
+    rows = {
+        name: result.rows for name, result in built_in_results.items() if result.rows and not result.for_publication
+    }
+    similar_rows = list(_similar_rows_notes(rows, min_count))
     return Publication(analyses=public, statistics=statistics, similar_rows=similar_rows, notes=notes)
 
 
@@ -73,6 +76,7 @@ def _withholds_numbers(result: AnalysisResult) -> bool:
 
 
 def _published(result: AnalysisResult) -> AnalysisResult:
+    """Return a result as it is published: corrected, without a model of trees, and rounded unless `minCount` is 1."""
     if isinstance(result, CustomResult) or result.for_publication:
         return result
     if isinstance(result, TreesResult):
@@ -82,7 +86,7 @@ def _published(result: AnalysisResult) -> AnalysisResult:
     return with_rounded_numbers(corrected(result)).model_copy(update={"for_publication": True})
 
 
-def _on_rounding(min_count: int) -> list[str]:
+def _rounding_notes(min_count: int) -> list[str]:
     if not min_count:
         return []
     if min_count == 1:
@@ -95,14 +99,17 @@ def _on_rounding(min_count: int) -> list[str]:
     ]
 
 
-def _on_similar_rows(rows: Mapping[str, int], min_count: int) -> Iterator[str]:
-    names: dict[int, list[str]] = {}
+def _similar_rows_notes(rows: Mapping[str, int], min_count: int) -> Iterator[str]:
+    """Yield a warning for each two numbers of rows that differ by less than `min_count`. `rows` is by analysis."""
+    names_by_count: dict[int, list[str]] = {}
     for name, count in rows.items():
-        names.setdefault(count, []).append(name)
-    for one, other in combinations(names, 2):
+        names_by_count.setdefault(count, []).append(name)
+    for one, other in combinations(names_by_count, 2):
         if abs(one - other) < min_count:
+            one_side = ", ".join(names_by_count[one])
+            other_side = ", ".join(names_by_count[other])
             yield (
-                f"Nearly the same number of rows: {', '.join(names[one])} on one side, and {', '.join(names[other])} "
+                f"Nearly the same number of rows: {one_side} on one side, and {other_side} "
                 "on the other. If they differ by one known patient, they can reveal that patient's outcome. To avoid "
                 "this, set table.analysedRows to Complete, or publish only one side."
             )

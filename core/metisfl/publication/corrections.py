@@ -28,6 +28,6 @@ def corrected(result: AnalysisResult) -> AnalysisResult:
         case SurvivalResult():
             return result.model_copy(update={"curves": list(map(with_survival_ranges, result.curves))})
         case RegressionResult() if result.event_value is not None:
-            problems = [each for each in result.problems if each.reason is not ProblemReason.OVERDISPERSION]
+            problems = [problem for problem in result.problems if problem.reason is not ProblemReason.OVERDISPERSION]
             return result.model_copy(update={"problems": problems})
     return result

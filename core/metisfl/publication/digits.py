@@ -40,6 +40,7 @@ def probability(value: float) -> float:
 
 
 def decimals(value: float, places: int) -> float:
+    """Round to `places` decimals, with a half rounded away from 0."""
     return float(Decimal(value).scaleb(places).to_integral_value(ROUND_HALF_UP).scaleb(-places))
 
 

@@ -27,8 +27,11 @@ _ROUNDINGS: Mapping[Kind, Callable[[float], float]] = {
 
 def with_rounded_numbers(exact: _Part) -> _Part:
     """Return a copy for publication. Raises TypeError for a number whose field declares no kind."""
-    part = type(exact)
-    fields = {name: _value(value, kind_of(part, name), f"{part.__name__}.{name}") for name, value in exact}
+    model_class = type(exact)
+    fields = {
+        name: _rounded_value(value, kind_of(model_class, name), f"{model_class.__name__}.{name}")
+        for name, value in exact
+    }
     public = exact.model_copy(update=fields)
     return public.model_copy(update=special_fields(exact, public))
 
@@ -45,7 +48,8 @@ def kind_of(part: type[BaseModel], name: str) -> Kind | None:
     return None
 
 
-def _value(value: Any, kind: Kind | None, field: str) -> Any:
+def _rounded_value(value: Any, kind: Kind | None, field: str) -> Any:
+    """Return a field's value with all its numbers rounded as `kind` requires. `field` names it in the error."""
     if value is None or isinstance(value, str | bool) or kind in (Kind.SETTING, Kind.COARSE):
         return value
     if kind is Kind.TEAM_ONLY:
@@ -53,9 +57,9 @@ def _value(value: Any, kind: Kind | None, field: str) -> Any:
     if isinstance(value, BaseModel):
         return with_rounded_numbers(value)
     if isinstance(value, list):
-        return [_value(each, kind, field) for each in value]
+        return [_rounded_value(item, kind, field) for item in value]
     if isinstance(value, dict):
-        return {key: _value(each, kind, field) for key, each in value.items()}
+        return {key: _rounded_value(item, kind, field) for key, item in value.items()}
     if kind is None:
         raise TypeError(f"{field} declares no kind of number, so it cannot be published; see metisfl.api.kinds")
     return _ROUNDINGS[kind](value)

@@ -22,24 +22,24 @@ def special_fields(exact: BaseModel, public: Any) -> dict[str, Any]:
     """Return the fields to replace in `public`, which is `exact` with each number rounded by its kind."""
     match exact:
         case RegressionResult():
-            return {"terms": _terms(exact, public)}
+            return {"terms": _rounded_terms(exact, public)}
         case Term():
             has_counts = bool(exact.rows or exact.reference_rows)
-            return _intervals(exact) | {"counts_rounded": has_counts or None}
+            return _interval_fields(exact) | {"counts_rounded": has_counts or None}
         case Heterogeneity():
-            return _intervals(exact)
+            return _interval_fields(exact)
         case Cell() | ColumnStatistics():
-            return _moments(exact) | {"rounded": True}
+            return _moment_fields(exact) | {"rounded": True}
         case Curve():
-            return _curve(exact, public)
+            return _curve_fields(exact, public)
         case SurvivalAt():
             return _survival_range(exact) | {"at_risk_rounded": exact.at_risk_before is not None}
         case Problem():
-            return {"message": _message(exact.message)}
+            return {"message": _rounded_message(exact.message)}
     return {}
 
 
-def _terms(exact: RegressionResult, public: RegressionResult) -> list[Term]:
+def _rounded_terms(exact: RegressionResult, public: RegressionResult) -> list[Term]:
     """Return the terms with each coefficient rounded to as many digits as predictions need.
 
     The rounding error of a coefficient is multiplied by the values of its column, which the result does not have. But
@@ -59,7 +59,7 @@ def _terms(exact: RegressionResult, public: RegressionResult) -> list[Term]:
     return terms
 
 
-def _intervals(exact: Term | Heterogeneity) -> dict[str, Any]:
+def _interval_fields(exact: Term | Heterogeneity) -> dict[str, Any]:
     """Round an estimate and its interval. A narrow one keeps more digits, as it would be 1.00 (1.00 to 1.00)."""
     fields: dict[str, Any] = {}
     for names in (("estimate", "lower", "upper"), ("ratio", "ratio_lower", "ratio_upper")):
@@ -69,7 +69,8 @@ def _intervals(exact: Term | Heterogeneity) -> dict[str, Any]:
     return fields
 
 
-def _moments(exact: Cell | ColumnStatistics) -> dict[str, Any]:
+def _moment_fields(exact: Cell | ColumnStatistics) -> dict[str, Any]:
+    """Round the mean finely enough for its deviation, or remove both if the team's result has already rounded them."""
     if exact.rounded:
         # The team's values are already rounded so coarsely that their digits are not true. A cell has their ranges
         # instead.
@@ -79,12 +80,13 @@ def _moments(exact: Cell | ColumnStatistics) -> dict[str, Any]:
     return {"mean": digits.estimate(exact.mean, exact.deviation / 10)}
 
 
-def _curve(exact: Curve, public: Curve) -> dict[str, Any]:
+def _curve_fields(exact: Curve, public: Curve) -> dict[str, Any]:
+    """Return a curve's number of events, from rounded counts if the exact one is withheld, and its rounded points."""
     events = exact.rounded_events if public.events is None else public.events
-    return {"events": events, "rounded_points": list(map(_drawn, exact.rounded_points))}
+    return {"events": events, "rounded_points": list(map(_rounded_point, exact.rounded_points))}
 
 
-def _drawn(point: CurvePoint) -> CurvePoint:
+def _rounded_point(point: CurvePoint) -> CurvePoint:
     """Round a point of a survival curve to four decimals.
 
     Rounding to two would add to the error that the caption states.
@@ -94,15 +96,17 @@ def _drawn(point: CurvePoint) -> CurvePoint:
 
 
 def _survival_range(exact: SurvivalAt) -> dict[str, Any]:
+    """Return the range of a withheld survival, rounded outwards to two decimals."""
     if exact.survival_least is None or exact.survival_most is None:
         return {}
     least, most = outwards(exact.survival_least, exact.survival_most, 2)
     return {"survival_least": least, "survival_most": most}
 
 
-def _message(message: str) -> str:
+def _rounded_message(message: str) -> str:
     """Round the count of rows in the one message that has one. The others count only sites and terms."""
-    found = re.fullmatch(r"left out ([\d,]+)( .*)", message, re.DOTALL)
-    if found is None:
+    match = re.fullmatch(r"left out ([\d,]+)( .*)", message, re.DOTALL)
+    if match is None:
         return message
-    return f"left out about {rounded_count(int(found[1].replace(',', ''))):,}{found[2]}"
+    count = int(match[1].replace(",", ""))
+    return f"left out about {rounded_count(count):,}{match[2]}"
