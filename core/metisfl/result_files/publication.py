@@ -16,13 +16,14 @@ def publication_files(publication: Publication) -> dict[str, str]:
     if publication.statistics is not None:
         texts["statistics.json"] = publication.statistics.model_dump_json(by_alias=True, indent=2)
         is_rounded = publication.statistics.min_count > 1
-        for name, rows in _tables(publication.statistics).items():
+        for name, rows in _statistics_tables(publication.statistics).items():
             if rows:
                 texts[name] = csv_text(marked_as_rounded(rows) if is_rounded else rows)
     return texts | files_of(publication.analyses.root)
 
 
-def _tables(statistics: StatisticsDocument) -> dict[str, Rows]:
+def _statistics_tables(statistics: StatisticsDocument) -> dict[str, Rows]:
+    """Return the tables of the columns, their categories and their histograms, by file name."""
     columns: Rows = []
     categories: Rows = []
     bins: Rows = []
@@ -30,6 +31,6 @@ def _tables(statistics: StatisticsDocument) -> dict[str, Rows]:
     for column in statistics.columns:
         fields = column.model_dump(by_alias=True, exclude={"quantiles", "categories", "histogram"})
         columns.append(fields | {f"quantile{percent}": column.quantiles.get(percent) for percent in percents})
-        categories += [{"column": column.name, **each.model_dump(by_alias=True)} for each in column.categories]
-        bins += [{"column": column.name, **each.model_dump(by_alias=True)} for each in column.histogram]
+        categories += [{"column": column.name, **count.model_dump(by_alias=True)} for count in column.categories]
+        bins += [{"column": column.name, **bin_.model_dump(by_alias=True)} for bin_ in column.histogram]
     return {"statistics.csv": columns, "statistics_categories.csv": categories, "statistics_histograms.csv": bins}

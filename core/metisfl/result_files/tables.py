@@ -42,7 +42,7 @@ def tables_of(results: Mapping[str, AnalysisResult]) -> dict[str, Rows]:
         is_rounded = getattr(result, "for_publication", False)
         for part, rows in (
             *_parts(result),
-            *_weights(result),
+            *_weighting_tables(result),
             ("summary", _summary(result)),
             ("excluded", _excluded(result)),
             ("problems", _problems(result)),
@@ -61,7 +61,7 @@ def _parts(result: AnalysisResult) -> Iterator[tuple[str, Rows]]:
     """Yield the tables of one result, each with the suffix of its name. The main table has an empty suffix."""
     match result:
         case RegressionResult():
-            yield "", [{**_fields(term), **_label(result, term.column)} for term in result.terms]
+            yield "", [{**_fields(term), **_label_fields(result, term.column)} for term in result.terms]
             yield "heterogeneity", list(map(_fields, result.heterogeneity))
             yield "tests", [{"test": "proportionalHazards", **_fields(test)} for test in result.proportional_hazards]
         case TableResult():
@@ -69,13 +69,10 @@ def _parts(result: AnalysisResult) -> Iterator[tuple[str, Rows]]:
             yield "total", list(_totals(result))
             yield "weighted", list(_weighted_cells(result))
         case SurvivalResult():
-            yield "", [{"group": curve.name, **_fields(point)} for curve in result.curves for point in curve.points]
-            yield (
-                "rounded",
-                [{"group": curve.name, **_fields(at)} for curve in result.curves for at in curve.rounded_points],
-            )
+            yield "", [row for curve in result.curves for row in _point_rows(curve.name, curve.points)]
+            yield "rounded", [row for curve in result.curves for row in _point_rows(curve.name, curve.rounded_points)]
             yield "groups", list(_groups(result))
-            yield "times", [{"group": curve.name, **_fields(at)} for curve in result.curves for at in curve.at_times]
+            yield "times", [row for curve in result.curves for row in _point_rows(curve.name, curve.at_times)]
             tests = {"logRank": result.log_rank, "stratifiedLogRank": result.stratified_log_rank}
             yield "tests", [{"test": name, **_fields(test)} for name, test in tests.items() if test]
         case TreesResult():
@@ -85,68 +82,78 @@ def _parts(result: AnalysisResult) -> Iterator[tuple[str, Rows]]:
             yield "", [{"name": name, "value": value} for name, value in result.values.items()]
 
 
+def _point_rows(group: str, points: Iterable[BaseModel]) -> Rows:
+    return [{"group": group, **_fields(point)} for point in points]
+
+
 def _cells(result: TableResult) -> Iterable[dict[str, Any]]:
+    """Yield a row for each line and group of a baseline table."""
     for line in result.characteristics:
         for group, cell in zip(result.groups, line.cells, strict=True):
-            of_group = {"group": group.name, "rows": group.rows, **_fields(cell)}
-            yield {**_what(line), **of_group, **_label(result, line.column)}
+            group_fields = {"group": group.name, "rows": group.rows, **_fields(cell)}
+            yield {**_line_identity(line), **group_fields, **_label_fields(result, line.column)}
 
 
 def _weighted_cells(result: TableResult) -> Iterable[dict[str, Any]]:
+    """Yield a row for each line and group of a baseline table that has weights."""
     for line in result.characteristics:
         for group, cell in zip(result.groups, line.weighted_cells, strict=False):
             moments = cell.model_dump(include={"percent", "mean", "deviation"})
-            own = {"group": group.name, **_fields(group, "name"), **moments}
+            group_fields = {"group": group.name, **_fields(group, "name"), **moments}
             yield {
-                **_what(line),
-                **own,
+                **_line_identity(line),
+                **group_fields,
                 "standardisedDifference": line.weighted_difference,
-                **_label(result, line.column),
+                **_label_fields(result, line.column),
             }
 
 
-def _weights(result: AnalysisResult) -> Iterator[tuple[str, Rows]]:
+def _weighting_tables(result: AnalysisResult) -> Iterator[tuple[str, Rows]]:
     if isinstance(result, RegressionResult | TableResult | SurvivalResult) and result.weighting is not None:
         yield "weights", [_fields(result.weighting, "balance")]
         yield "balance", list(map(_fields, result.weighting.balance))
 
 
 def _totals(result: TableResult) -> Iterable[dict[str, Any]]:
+    """Yield a row for each line of a baseline table that has a total over all groups."""
     for line in result.characteristics:
         if line.total is not None:
             total = {"rows": result.rows, **_fields(line.total), "standardisedDifference": line.standardised_difference}
             bounds = line.model_dump(by_alias=True, include={"difference_least", "difference_most"})
-            yield {**_what(line), **total, **_label(result, line.column), **bounds}
+            yield {**_line_identity(line), **total, **_label_fields(result, line.column), **bounds}
 
 
-def _what(line: Characteristic) -> dict[str, Any]:
+def _line_identity(line: Characteristic) -> dict[str, Any]:
     return {"column": line.column, "kind": line.kind, "value": line.value}
 
 
 def _groups(result: SurvivalResult) -> Iterable[dict[str, Any]]:
+    """Yield a row for each survival curve, with its counts and its median but without its points."""
     for curve in result.curves:
-        of_time = {"medianStep": result.median_step, **_label(result, result.time)}
+        time_fields = {"medianStep": result.median_step, **_label_fields(result, result.time)}
         yield {
             "group": curve.name,
             **_fields(curve, "name", "points", "at_times", "rounded_points", "rounded_at_times"),
-            **of_time,
+            **time_fields,
         }
 
 
-def _label(result: RegressionResult | TableResult | SurvivalResult, column: str | None) -> dict[str, Any]:
+def _label_fields(result: RegressionResult | TableResult | SurvivalResult, column: str | None) -> dict[str, Any]:
+    """Return the label and the unit of a column, which are None if it declares none."""
     return _fields(result.labels.get(column or "", ColumnLabel()), "value_labels")
 
 
 def _summary(result: AnalysisResult) -> Rows:
-    """What the heading of a printed result says, such as the value that is the event, and the rows and sites."""
+    """Return one row with a result's single values, such as its rows and sites. A custom result has no such row."""
     if not isinstance(result, RegressionResult | TableResult | SurvivalResult | TreesResult):
         return []
-    parts = {"log_rank", "stratified_log_rank", "model", "weighting"}
-    return [{name: value for name, value in _fields(result, *parts).items() if not isinstance(value, list | dict)}]
+    nested_fields = {"log_rank", "stratified_log_rank", "model", "weighting"}
+    fields = _fields(result, *nested_fields)
+    return [{name: value for name, value in fields.items() if not isinstance(value, list | dict)}]
 
 
 def _excluded(result: AnalysisResult) -> Rows:
-    return [{"reason": each.reason, "rows": each.rows} for each in result.excluded]
+    return [{"reason": exclusion.reason, "rows": exclusion.rows} for exclusion in result.excluded]
 
 
 def _problems(result: AnalysisResult) -> Rows:
@@ -154,6 +161,7 @@ def _problems(result: AnalysisResult) -> Rows:
 
 
 def _fields(document: BaseModel, *without: str) -> dict[str, Any]:
+    """Return a document's fields under their names in JSON, except those named in `without`."""
     return document.model_dump(by_alias=True, exclude=set(without))
 
 
@@ -169,9 +177,9 @@ def files_of(results: Mapping[str, AnalysisResult]) -> dict[str, str]:
     Raises ValueError for a name that no spec allows, because results may come from anywhere, and their names become
     file names.
     """
-    wrong = [name for name in results if not _FILE_NAME.fullmatch(name)]
-    if wrong:
-        raise ValueError(f"{wrong[0]!r:.80} is not the name of an analysis")
+    invalid_names = [name for name in results if not _FILE_NAME.fullmatch(name)]
+    if invalid_names:
+        raise ValueError(f"{invalid_names[0]!r:.80} is not the name of an analysis")
     files = {f"{name}.csv": csv_text(rows) for name, rows in tables_of(results).items()}
     for name, result in results.items():
         if isinstance(result, TreesResult) and result.model is not None:
@@ -196,18 +204,18 @@ def csv_text(rows: Rows) -> str:
     text = io.StringIO()
     writer = csv.writer(text, quoting=csv.QUOTE_NONNUMERIC, lineterminator="\n")
     writer.writerow(list(rows[0]))
-    writer.writerows(map(_cell, row.values()) for row in rows)
+    writer.writerows(map(_csv_value, row.values()) for row in rows)
     content = text.getvalue()
     # Without a byte order mark, Excel does not read UTF-8.
     return content if content.isascii() else f"\ufeff{content}"
 
 
-def _cell(value: Any) -> Any:
+def _csv_value(value: Any) -> Any:
     """Return a value for a CSV file. Text that a spreadsheet would run as a formula gets an apostrophe."""
     if isinstance(value, list | dict):
         value = json.dumps(value, ensure_ascii=False)
     if not isinstance(value, str) or _NEGATIVE_NUMBER.fullmatch(value):
         return value
-    visible = "".join(each for each in unicodedata.normalize("NFKC", value) if each.isprintable()).lstrip()
+    visible = "".join(char for char in unicodedata.normalize("NFKC", value) if char.isprintable()).lstrip()
     is_formula = visible.startswith(("=", "+", "-", "@")) or value.startswith(("\t", "\r", "\n"))
     return f"'{value}" if is_formula else value
