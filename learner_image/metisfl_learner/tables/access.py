@@ -121,27 +121,30 @@ class TableAccess:
         spec = read_table(self.declaration)
         if spec.is_private and self.by_person and spec.person is None:
             raise ValueError("with unit Person, table.statistics Private requires table.person")
-        key = (self.declaration, self.clips, fspath(source), options) if isinstance(source, str | PathLike) else None
+        cache_key = (
+            (self.declaration, self.clips, fspath(source), options) if isinstance(source, str | PathLike) else None
+        )
         recipe = recipe_of(spec)
-        rows = self.kept.pop(key, None) or self._read_rows(source, spec, recipe, options, log)
+        rows = self.kept.pop(cache_key, None) or self._read_rows(source, spec, recipe, options, log)
         for reason, message, private in rows.warnings:
             warn(reason, message, private=private)
 
         if self.evaluator:
             share = self.splitting.of_evaluator(share, source, evaluate_on, warn)
         by_position = self.splitting.by_position and spec.person is None
-        own, excluded = self._own_rows(self._partition(rows, part, log), spec, log)
-        split = Split.of(own, spec, share, self.split_key, by_position=by_position)
+        own_rows, excluded = self._own_rows(self._partition(rows, part, log), spec, log)
+        split = Split.of(own_rows, spec, share, self.split_key, by_position=by_position)
         site = SiteRows(spec, split, log, self.by_person, excluded)
         if self.group is not None:
             self.group.add(split)
 
-        if spec.has_statistics and not (self.statistics or self.preparation or self.alone):
-            self._wait_for_statistics(site, rows, key)
+        can_prepare_now = self.statistics or self.preparation or self.alone
+        if spec.has_statistics and not can_prepare_now:
+            self._wait_for_statistics(site, rows, cache_key)
         # An expression could make the warning depend on one row, and it has no noise.
         report_missing(split, spec, log.info, warn, recipe.formulas if self.clips else ())
         if share.divides:
-            self._check(split, log, warn)
+            self._check_split(split, log, warn)
         return self._prepare(spec, site, warn)
 
     def _check_can_read(self) -> None:
@@ -155,6 +158,7 @@ class TableAccess:
     def _read_rows(
         self, source: Any, spec: TableSpec, recipe: Recipe, options: FileOptions, log: ContextLogger
     ) -> Rows:
+        """Read the declared columns and the digests of the rows. With `clips`, invalid values are not refused."""
         from metisfl_learner.tables.clipping import read_clipped
         from metisfl_learner.tables.digests import row_and_person_digests, row_digests
         from metisfl_learner.tables.reading import read_rows
@@ -193,9 +197,12 @@ class TableAccess:
     def _partition(self, rows: Rows, part: tuple[int, int] | None, log: ContextLogger) -> Rows:
         """Return this learner's partition of the rows. With `join --divide-rows`, the site's group divides them
         instead."""
-        if part is None or part[1] == 1 or (self.group is not None and self.group.parts > 1):
+        if part is None:
             return rows
         index, count = part
+        group_divides_rows = self.group is not None and self.group.parts > 1
+        if count == 1 or group_divides_rows:
+            return rows
         log.info("%s: other learners were given this table too; using partition %d of %d", rows.name, index + 1, count)
         return rows.partition(index, count)
 
@@ -216,26 +223,26 @@ class TableAccess:
         assert rows.digests is not None
         row_digests = rows.digests[0]
         rows = replace(rows, digests=rows.digests[-1])
-        of_file = Derivation(rows, recipe, clips=self.clips)
+        file_derivation = Derivation(rows, recipe, clips=self.clips)
         names = [column.name for column in spec.columns]
-        of_file.require_rows()
-        kept = of_file.selection.kept
+        file_derivation.require_rows()
+        kept = file_derivation.selection.kept
         if recipe.has_expressions:
             person_digests = None if spec.person is None else rows.digests
-            conditions = {TABLE: of_file.conditions(names, kept)}
+            conditions = {TABLE: file_derivation.conditions(names, kept)}
             sets = {TABLE: [kept]}
             columns = {TABLE: names}
             self.used_rows.append(UsedRows(row_digests, person_digests, sets, columns, {}, recipe.sources, conditions))
         if self.clips:
-            for problem in of_file.replaced(names):
+            for problem in file_derivation.replaced(names):
                 log.warning("%s: %s; such values are clipped or filled", rows.name, problem)
         if recipe.where:
             log.info("%s: %d of %d rows meet spec.where", rows.name, kept.sum(), len(kept))
 
         part = self._part_in_group(rows)
-        of_part = of_file if part is rows else Derivation(part, recipe, clips=self.clips)
+        part_derivation = file_derivation if part is rows else Derivation(part, recipe, clips=self.clips)
         part_persons = None if spec.person is None else part.digests
-        return of_part.table(names), flow.counts(of_part.selection.excluded, part_persons)
+        return part_derivation.table(names), flow.counts(part_derivation.selection.excluded, part_persons)
 
     def _part_in_group(self, rows: Rows) -> Rows:
         return rows if self.group is None else self.group.part_of(rows)
@@ -254,12 +261,12 @@ class TableAccess:
         from metisfl_learner.tables.split import Split
 
         spec = read_table(self.declaration)
-        key = (self.declaration, file, options)
+        cache_key = (self.declaration, file, options)
         identify = partial(row_and_person_digests, person=spec.person)
-        if key not in self.kept:
+        if cache_key not in self.kept:
             columns = recipe_of(spec).table.columns
-            self.kept[key] = read_rows(file, columns, options, log.info, identify=identify, others=[spec.person])
-        rows = self.kept[key]
+            self.kept[cache_key] = read_rows(file, columns, options, log.info, identify=identify, others=[spec.person])
+        rows = self.kept[cache_key]
         for reason, message, private in rows.warnings:
             warn(reason, message, private=private)
 
@@ -269,7 +276,7 @@ class TableAccess:
         rows = replace(rows, digests=rows.digests[-1])
         # Each analysis names its own outcome.
         without_outcome = spec.model_copy(update={"target": None, "event": None})
-        split = whole = Split.of(rows, without_outcome, Share.of(None, None), self.split_key)
+        split = whole_split = Split.of(rows, without_outcome, Share.of(None, None), self.split_key)
         if self.group is not None:
             if (own_rows := self.group.part_of(rows)) is not rows:
                 split = Split.of(own_rows, without_outcome, Share.of(None, None), self.split_key)
@@ -280,7 +287,7 @@ class TableAccess:
             self.analyses,
             spec,
             split,
-            WholeFile(whole, row_digests),
+            WholeFile(whole_split, row_digests),
             masked=self.masked,
             warn=warn,
             digest_file=record_file,
@@ -288,14 +295,16 @@ class TableAccess:
         raise StatisticsNeeded(analysed, analysed.used_rows)
 
     def _count_held_out(self, split: Split, min_count: int, hidden_below: int) -> None:
-        """Add a table's held-out persons to those so far. `hidden_below` is the `min_count` of the statistics, which do
-        not include evaluators and late learners."""
+        """Add a table's held-out persons to those so far, and update `persons_not_counted`.
+
+        `hidden_below` is the `min_count` of the statistics, which do not include evaluators and late learners.
+        """
         counts = persons.histogram(split.names[split.test])
         self.held_out_persons = counts if self.held_out_persons is None else counts + self.held_out_persons
-        needed = persons.least_rows(self.held_out_persons, min_count)
-        self.persons_not_counted = not self.alone and needed > max(min_count, hidden_below)
+        needed_rows = persons.least_rows(self.held_out_persons, min_count)
+        self.persons_not_counted = not self.alone and needed_rows > max(min_count, hidden_below)
 
-    def _check(self, split: Split, log: ContextLogger, warn: Warn) -> None:
+    def _check_split(self, split: Split, log: ContextLogger, warn: Warn) -> None:
         """Warn if one side of the split is empty, or if rows have changed sides. Counts the table as divided."""
         from metisfl_learner.tables.moved_rows import watch_split
 

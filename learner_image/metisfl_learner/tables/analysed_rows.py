@@ -54,21 +54,25 @@ class _Selection:
         self._derivation = derivation = Derivation(split.rows, recipe_of(table), entries)
         evaluation = derivation.evaluation
         study_selection = derivation.selection
-        self._within = derivation.within(table)
+        self._selection_by_where = derivation.within(table)
         persons = None if table.person is None else split.names
         self.excluded: list[int] = []
-        for selection in (study_selection, *self._within.values()):
+        for selection in (study_selection, *self._selection_by_where.values()):
             self.excluded += flow.counts(selection.excluded, persons)
 
         # `self.kept` is a mask over all rows of the split. The arrays after it have only the kept rows.
         self.kept = study_selection.kept.copy()
         if table.has_complete_rows:
-            for name in {name for each in entries for name in each.reads(table)}:
+            for name in {name for entry in entries for name in entry.reads(table)}:
                 self.kept &= ~is_missing(evaluation.column(name))
 
         kept = slice(None) if self.kept.all() else self.kept  # A slice copies nothing.
-        self.columns = {each.name: _read_only_floats(evaluation.column(each.name)[kept]) for each in table.columns}
-        self.selected = {where: each.kept[kept] for where, each in self._within.items() if where is not None}
+        self.columns = {
+            column.name: _read_only_floats(evaluation.column(column.name)[kept]) for column in table.columns
+        }
+        self.selected = {
+            where: selection.kept[kept] for where, selection in self._selection_by_where.items() if where is not None
+        }
         held_out = np.ones(len(self.kept), np.bool_)
         held_out[split.counted] = False
         self.held_out = held_out[kept]
@@ -87,12 +91,12 @@ class _Selection:
         where = analysis.spec.where
         selected = slice(None) if where is None else self.selected[where]
         columns = {name: _read_only_floats(self.columns[name][selected]) for name in analysis.columns}
-        within = self._within[where].kept
-        incomplete = within & ~self.kept
+        meets_where = self._selection_by_where[where].kept
+        incomplete = meets_where & ~self.kept
         persons = None
         incomplete_persons = 0
         if self._persons is not None:
-            persons = self._persons[within & self.kept]
+            persons = self._persons[meets_where & self.kept]
             incomplete_persons = len(np.unique(self._persons[incomplete]))
         return Rows(
             columns,
@@ -108,7 +112,7 @@ class _Selection:
         `used` are the sets of rows that the analysis sums over, of which the last is the smallest. If `used` is empty,
         only the conditions of its criteria are returned.
         """
-        trace = self._within[analysis.spec.where].trace
+        trace = self._selection_by_where[analysis.spec.where].trace
         if not used:
             return self._derivation.conditions((), self.kept, trace)
         return self._derivation.conditions(analysis.columns, used[-1], trace)
@@ -130,12 +134,12 @@ class _Selection:
         rows = self.rows(analysis)
         used = analysis.used(rows)
         present = {name: used & rows.complete(name) for name in analysis.columns}
-        return {name: self._in_split(analysis, [each])[0] for name, each in present.items() if (each != used).any()}
+        return {name: self._in_split(analysis, [mask])[0] for name, mask in present.items() if (mask != used).any()}
 
     def _in_split(self, analysis: Analysis, row_sets: Sequence[RowSet]) -> list[RowSet]:
         """Convert masks over the rows that the analysis gets into masks over all rows of the split."""
         sets = np.zeros((len(row_sets), len(self.kept)), np.bool_)
-        sets[:, self.kept & self._within[analysis.spec.where].kept] = row_sets
+        sets[:, self.kept & self._selection_by_where[analysis.spec.where].kept] = row_sets
         return list(sets)
 
 
@@ -159,8 +163,8 @@ class AnalysedRows:
     ) -> None:
         entries = read_analyses(analyses)
         self._analyses = {
-            each.name: build_analysis(each, table, masked=masked, component="learner", study=entries)
-            for each in entries
+            entry.name: build_analysis(entry, table, masked=masked, component="learner", study=entries)
+            for entry in entries
         }
         self._census = CensusOf(entries, table)
         self._masked = masked
@@ -176,7 +180,7 @@ class AnalysedRows:
         self._has_answered_census = False
         self._sources = recipe_of(table).sources
         self._used_rows: UsedRows | None = None
-        self._unknown_rows: dict[str, Exception] = {}
+        self._errors_by_analysis: dict[str, Exception] = {}
         self._current: tuple[str, Rows, Sizes] | None = None
         """The analysis that was asked for last. Only its cache is kept."""
 
@@ -194,28 +198,33 @@ class AnalysedRows:
         with _confidential():
             if self._used_rows is None:
                 self._used_rows = self._find_used_rows()
-            if isinstance(asked, Step) and asked.analysis in self._unknown_rows:
-                raise self._unknown_rows[asked.analysis]
+            if isinstance(asked, Step) and asked.analysis in self._errors_by_analysis:
+                raise self._errors_by_analysis[asked.analysis]
             return self._answer_census() if isinstance(asked, Census) else self._answer_step(asked)
 
     def federation_ended(self, reason: str, statistics: str) -> None:
         """Do nothing: the results stay with the controller."""
 
     def _find_used_rows(self) -> UsedRows:
+        """Return the sets of the whole file's rows that each analysis uses, for the site's gate to check."""
         analyses = self._analyses
         whole = self._whole
-        sets = {name: self._sets_of(name) for name in analyses}
-        columns = {name: each.columns for name, each in analyses.items()}
-        of_columns = {name: whole.of_columns(each) for name, each in analyses.items() if name not in self._unknown_rows}
+        sets = {name: self._used_row_sets(name) for name in analyses}
+        columns = {name: analysis.columns for name, analysis in analyses.items()}
+        of_columns = {
+            name: whole.of_columns(analysis)
+            for name, analysis in analyses.items()
+            if name not in self._errors_by_analysis
+        }
         conditions = {name: whole.conditions(analyses[name], used) for name, used in sets.items()}
-        criteria = {name: set(whole.conditions(each, ())) for name, each in analyses.items()}
+        criteria = {name: set(whole.conditions(analysis, ())) for name, analysis in analyses.items()}
         return UsedRows(
             self._row_digests, self._person_digests, sets, columns, of_columns, self._sources, conditions, criteria
         )
 
     def _answer_census(self) -> Summands:
         self._has_answered_census = True
-        has_rows = [bool(each.used(self._rows(name)).any()) for name, each in self._analyses.items()]
+        has_rows = [bool(analysis.used(self._rows(name)).any()) for name, analysis in self._analyses.items()]
         return self._census.answer(
             self._columns, has_rows, masked=self._masked, selected=self._own.selected, excluded=self._own.excluded
         )
@@ -241,13 +250,13 @@ class AnalysedRows:
         _, rows, sizes = self._current
         return step.answer(analysis.contribute(rows, step.question), sizes)
 
-    def _sets_of(self, analysis: str) -> list[RowSet]:
+    def _used_row_sets(self, analysis: str) -> list[RowSet]:
         """Return the sets of rows that an analysis uses, or none if its code fails. That analysis is then never
         answered, and the others are not affected."""
         try:
             return self._whole.used(self._analyses[analysis])
         except Exception as error:  # noqa: BLE001 - users' code may raise anything
-            self._unknown_rows[analysis] = error
+            self._errors_by_analysis[analysis] = error
             return []
 
     def _rows(self, analysis: str) -> Rows:
@@ -283,6 +292,7 @@ def digest_file(splitting: Splitting, declaration: str) -> Path | None:
 
 
 def _read_only_floats(values: NDArray[Any]) -> NDArray[np.float64]:
+    """Return a column as a read-only float64 array, with NaN for missing values. Floats are not copied."""
     floats = values.view() if values.dtype == np.float64 else np.where(is_missing(values), np.nan, values)
     floats.flags.writeable = False
     return floats

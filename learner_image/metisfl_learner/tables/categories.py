@@ -30,9 +30,10 @@ def to_indices(cells: Cells, values: Sequence[str], notation: Notation, *, stric
     texts, positions = distinct_codes(cells)
     indices: NDArray[np.int32] = np.array([index_of(text) for text in texts], np.int32)[positions]
     if strict and (unknown := indices == UNKNOWN).any():
-        at = int(unknown.argmax())
-        found = [text.strip() for text in texts if index_of(text) != ABSENT]
-        raise CellError(at, _why_unknown(texts[positions[at]].strip(), values, found, notation.own), int(unknown.sum()))
+        first_unknown = int(unknown.argmax())
+        found_values = [text.strip() for text in texts if index_of(text) != ABSENT]
+        problem = _why_unknown(texts[positions[first_unknown]].strip(), values, found_values, notation.own)
+        raise CellError(first_unknown, problem, int(unknown.sum()))
     return indices
 
 
@@ -40,8 +41,8 @@ def declares_labels(cells: Cells, values: Sequence[str], notation: Notation) -> 
     """Return whether `values` stand for the column's labels instead of its codes. That is one choice for the whole
     column, because a label can look like another value's code."""
     index_of = _matcher(values, notation)
-    own = notation.own
-    labels = labels_of(cells, own)
+    options = notation.own
+    labels = labels_of(cells, options)
 
     # The labels win if a label and its code match different declared values.
     for code, label in labels.items():
@@ -51,11 +52,11 @@ def declares_labels(cells: Cells, values: Sequence[str], notation: Notation) -> 
             return True
 
     # The site has said what the codes that it maps mean.
-    if contradict_codes({code: label for code, label in labels.items() if code not in own.values}):
+    if contradict_codes({code: label for code, label in labels.items() if code not in options.values}):
         return True
 
     # Otherwise, the reading that leaves fewer values unknown wins. In a tie, the labels do.
-    codes = [code for code in distinct_codes(cells)[0] if code in labels and code not in own.missing]
+    codes = [code for code in distinct_codes(cells)[0] if code in labels and code not in options.missing]
     unknown_labels = sum(index_of(labels[code]) == UNKNOWN for code in codes)
     return unknown_labels <= sum(index_of(code) == UNKNOWN for code in codes)
 
@@ -99,44 +100,49 @@ def without_midnight(text: str) -> str:
 def _matcher(values: Sequence[str], notation: Notation) -> Callable[[str], int]:
     """Return a function that gives a cell's index in `values`, ABSENT or UNKNOWN. The column's own options win over
     declared values, and these win over other markers, so NA can be a country."""
-    own = notation.own
+    options = notation.own
     find_declared = finder(values)
 
     # The spellings that the column's options declare as missing, or map to a value.
-    index_by_option = dict.fromkeys(own.missing, ABSENT)
-    for spelling, value in own.values.items():
+    index_by_option = dict.fromkeys(options.missing, ABSENT)
+    for spelling, value in options.values.items():
         index = find_declared(value)
         if index is None:
-            problem = f"{PREFIX}values.{own.name} maps to {shown(value)}, which is none of the values {_listed(values)}"
-            raise TableError(problem, own.name)
+            problem = (
+                f"{PREFIX}values.{options.name} maps to {shown(value)}, which is none of the values {_listed(values)}"
+            )
+            raise TableError(problem, options.name)
         index_by_option[spelling] = index
 
     # Declared values are searched with the site's, so that a mapping of 'aa' leaves a declared 'AA' as it is.
-    known = {value.strip(): index for index, value in enumerate(values)} | index_by_option
-    find_known = finder(list(known))
-    known_indices = list(known.values())
+    index_by_spelling = {value.strip(): index for index, value in enumerate(values)} | index_by_option
+    find_known = finder(list(index_by_spelling))
+    known_indices = list(index_by_spelling.values())
     find_in_options = finder(list(index_by_option))
     markers = {*MISSING, *map(comparable, notation.shared)}
     option_indices = list(index_by_option.values())
 
     def index_of(text: str) -> int:
-        if (at := find_known(text)) is not None:
-            return known_indices[at]
-        if (at := find_in_options(text)) is not None and option_indices[at] == find_declared(text):
-            return option_indices[at]
+        if (position := find_known(text)) is not None:
+            return known_indices[position]
+        if (position := find_in_options(text)) is not None and option_indices[position] == find_declared(text):
+            return option_indices[position]
         return ABSENT if comparable(text) in markers else UNKNOWN
 
     return index_of
 
 
 def _unique_keys(values: Sequence[str], key: Callable[[str], Hashable]) -> dict[Hashable, int]:
+    """Map the key of each value to the value's index, leaving out None and keys that several values share."""
     keys = list(map(key, values))
     counts = Counter(keys)
-    return {each: index for index, each in enumerate(keys) if each is not None and counts[each] == 1}
+    return {
+        value_key: index for index, value_key in enumerate(keys) if value_key is not None and counts[value_key] == 1
+    }
 
 
 def _whole_number(text: str) -> int | None:
     """Return the whole number that a text spells, if any. Spreadsheet programs turn the code 01 into 1, and pandas
     turns 1 into 1.0."""
-    found = _WHOLE_NUMBER.fullmatch(text.strip())
-    return int(found[1]) if found else None
+    match = _WHOLE_NUMBER.fullmatch(text.strip())
+    return int(match[1]) if match else None

@@ -89,6 +89,7 @@ class Cells:
         return str(self.texts[index].as_py()).strip()
 
     def are_empty(self) -> NDArray[np.bool_]:
+        """Return a mask of the cells that have neither a stored number nor any text besides spaces."""
         empty = np.asarray(pc.equal(pc.utf8_trim_whitespace(self.texts), ""))
         return empty if self.numbers is None else empty & np.isnan(self.numbers)
 
@@ -145,7 +146,8 @@ def plain_numbers(texts: Any, missing: Sequence[str]) -> NDArray[np.float64]:
         valid = pa.py_buffer(~np.packbits(absent, bitorder="little"))
         chunk = pa.Array.from_buffers(chunk.type, len(chunk), [valid, *chunk.buffers()[1:]])
         block = numbers[start : start + len(chunk)]
-        block[:] = np.frombuffer(pc.cast(chunk, pa.float64()).buffers()[1], np.float64, len(chunk))
+        value_buffer = pc.cast(chunk, pa.float64()).buffers()[1]
+        block[:] = np.frombuffer(value_buffer, np.float64, len(chunk))
         block[absent] = np.nan
         start += len(chunk)
     return numbers
@@ -154,7 +156,7 @@ def plain_numbers(texts: Any, missing: Sequence[str]) -> NDArray[np.float64]:
 def _are_among(texts: Any, markers: Sequence[str]) -> NDArray[np.bool_]:
     """Return which texts are null or one of the markers. This is faster than is_in, because most markers have a
     character that no number has."""
-    content = bytes(texts.buffers()[2] or b"")
+    content = bytes(texts.buffers()[2] or b"")  # This buffer has the bytes of all texts.
     is_marker = np.asarray(texts.is_null()) if texts.null_count else np.zeros(len(texts), np.bool_)
     for marker in markers:
         if not marker:
@@ -166,12 +168,12 @@ def _are_among(texts: Any, markers: Sequence[str]) -> NDArray[np.bool_]:
 
 def decoded(text: bytes, encoding: str = "utf-8") -> str:
     """Decode one cell's text with `encoding`, or else as Windows-1252, or else as Latin-1, which never fails."""
-    for each in (encoding, "cp1252"):
+    for candidate in (encoding, "cp1252"):
         with suppress(UnicodeError, LookupError):
-            return text.decode(each)
+            return text.decode(candidate)
     return text.decode("latin-1")
 
 
 def as_text(number: Any) -> str:
     """Return a stored number as the value of a category, with the fewest digits that identify it in its type."""
-    return str(number + 0).removesuffix(".0")
+    return str(number + 0).removesuffix(".0")  # The addition removes a negative zero.

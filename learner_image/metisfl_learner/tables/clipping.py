@@ -44,12 +44,14 @@ def read_clipped(
         "values beyond min or max are clipped, and values that a category does not declare are taken as missing; "
         "check units, spellings and codes for missing values"
     )
-    warning = (WarningReason.VALUES_BEYOND_BOUNDS.value, message, f"{rows.name}: {beyond}")
-    log(f"{message} ({warning[2]})")
+    private_text = f"{rows.name}: {beyond}"
+    warning = (WarningReason.VALUES_BEYOND_BOUNDS.value, message, private_text)
+    log(f"{message} ({private_text})")
     return replace(rows, columns=values, warnings=[*rows.warnings, warning])
 
 
 def _clipped(values: NDArray[Any], column: ColumnSpec) -> NDArray[Any]:
+    """Return a column with its numbers clipped to their bounds, or with its unknown categories as missing."""
     if column.values is None:
         return values.clip(*_bounds(column))
     return values.clip(ABSENT, None)  # UNKNOWN is below ABSENT.
@@ -60,6 +62,7 @@ def _bounds(column: ColumnSpec) -> tuple[float, float]:
 
 
 def _counts_beyond(rows: Rows, columns: Sequence[ColumnSpec]) -> Iterator[str]:
+    """Yield, for a message, how many values of each column are beyond its bounds or are not declared."""
     for column in columns:
         values = rows.columns[column.name]
         low, high = _bounds(column)

@@ -34,50 +34,52 @@ _UTC_HOUR = re.compile(r"[ t](\d\d):(00|30)(?::00(?:\.0+)?)? ?(?:z|\+00(?::?00)?
 
 def to_days(cells: Cells, notation: Notation) -> NDArray[np.float64]:
     """Return the days since 1970, and NaN for missing values. The time of day is ignored. Raises CellError."""
-    own = notation.own
-    markers = {*MISSING_NUMBERS, "nat", *(each.lower() for each in notation.missing)}
-    patterns = [date_pattern(each) for each in (_ISO, notation.dates) if each]
+    options = notation.own
+    markers = {*MISSING_NUMBERS, "nat", *(marker.lower() for marker in notation.missing)}
+    patterns = [date_pattern(form) for form in (_ISO, notation.dates) if form]
     texts, positions = distinct_codes(cells)
     distinct_days = np.full(len(texts), np.nan)
-    for index, text in enumerate(each.strip().lower() for each in texts):
+    plain_texts = [text.strip().lower() for text in texts]
+    for index, text in enumerate(plain_texts):
         if markers.isdisjoint((text, text.removesuffix(" 00:00:00"))):
-            distinct_days[index] = _day(text, patterns)
+            distinct_days[index] = _parse_day(text, patterns)
     row_days = distinct_days[positions]
 
     wrong = np.isinf(row_days)
     if wrong.any():
-        at = int(wrong.argmax())
-        text = texts[positions[at]].strip()
+        first_row = int(wrong.argmax())
+        text = texts[positions[first_row]].strip()
         problem = (
             f"{shown(text)} is not a date from {_YEARS[0]} to {_YEARS[-1]} in the format {notation.dates or _ISO}. "
-            f"Correct it, or name the column's format, as in {own.parameter('dates', 'DD.MM.YYYY')}"
+            f"Correct it, or name the column's format, as in {options.parameter('dates', 'DD.MM.YYYY')}"
         )
-        raise CellError(at, problem + own.missing_advice(text), int(wrong.sum()))
+        raise CellError(first_row, problem + options.missing_advice(text), int(wrong.sum()))
 
     empty = _perhaps_empty(row_days)
     if empty.any():
-        at = int(empty.argmax())
-        text = texts[positions[at]].strip()
+        first_row = int(empty.argmax())
+        text = texts[positions[first_row]].strip()
         problem = f"{shown(text)} is far from all other dates, and is what some programs write for an empty one"
-        raise CellError(at, problem + own.missing_advice(text), int(empty.sum()))
+        raise CellError(first_row, problem + options.missing_advice(text), int(empty.sum()))
 
-    is_iso = np.array([bool(patterns[0].fullmatch(each.strip().lower())) for each in texts], np.bool_)
+    is_iso = np.array([bool(patterns[0].fullmatch(text)) for text in plain_texts], np.bool_)
     doubtful = _perhaps_swapped(row_days, is_iso[positions])
     if doubtful.any():
-        at = int(doubtful.argmax())
+        first_row = int(doubtful.argmax())
         problem = (
-            f"{shown(texts[positions[at]])} stands among dates in the format "
+            f"{shown(texts[positions[first_row]])} stands among dates in the format "
             f"{notation.dates}, so a spreadsheet may have swapped its day and month; export the column in one format"
         )
-        raise CellError(at, problem, int(doubtful.sum()))
+        raise CellError(first_row, problem, int(doubtful.sum()))
 
-    known = np.flatnonzero(~np.isnan(row_days))
-    if _are_eastern_midnights(texts[each] for each in np.unique(positions[known])):
+    rows_with_date = np.flatnonzero(~np.isnan(row_days))
+    if _are_eastern_midnights(texts[position] for position in np.unique(positions[rows_with_date])):
+        first_row = int(rows_with_date[0])
         problem = (
-            f"{shown(texts[positions[known[0]]])} and the other dates look like local midnights that were converted to "
-            "UTC, which makes them one day too early; export the column as dates, or in local time"
+            f"{shown(texts[positions[first_row]])} and the other dates look like local midnights that were converted "
+            "to UTC, which makes them one day too early; export the column as dates, or in local time"
         )
-        raise CellError(int(known[0]), problem, len(known))
+        raise CellError(first_row, problem, len(rows_with_date))
     return np.asarray(row_days)
 
 
@@ -114,15 +116,17 @@ def _perhaps_swapped(days: NDArray[np.float64], is_iso: NDArray[np.bool_]) -> ND
     known = ~np.isnan(days)
     converted = known & is_iso
     dates = days[converted].astype("datetime64[D]")
-    could_be_months = (dates - dates.astype("datetime64[M]")).astype(np.int64) < len(_MONTHS)
-    return converted & bool((known & ~is_iso).any() and could_be_months.all())
+    day_in_month = (dates - dates.astype("datetime64[M]")).astype(np.int64)  # The first day is 0.
+    all_could_be_months = (day_in_month < len(_MONTHS)).all()
+    has_other_format = (known & ~is_iso).any()
+    return converted & bool(has_other_format and all_could_be_months)
 
 
-def _day(text: str, patterns: list[re.Pattern[str]]) -> float:
+def _parse_day(text: str, patterns: list[re.Pattern[str]]) -> float:
     """Return the days since 1970, or infinity if the text is no date."""
-    for found in filter(None, (each.fullmatch(text) for each in patterns)):
+    for match in filter(None, (pattern.fullmatch(text) for pattern in patterns)):
         with suppress(ValueError):
-            month = int(found["M"]) if found["M"].isdigit() else _MONTHS.index(found["M"]) + 1
-            if int(found["Y"]) in _YEARS:
-                return day_of(datetime.date(int(found["Y"]), month, int(found["D"])))
+            month = int(match["M"]) if match["M"].isdigit() else _MONTHS.index(match["M"]) + 1
+            if int(match["Y"]) in _YEARS:
+                return day_of(datetime.date(int(match["Y"]), month, int(match["D"])))
     return np.inf

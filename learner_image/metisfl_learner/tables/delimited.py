@@ -55,19 +55,22 @@ def read_delimited(content: bytes, request: Request) -> Sheet:
     """Read the content of a CSV or similar file. Raises TableError."""
     content, encoding = _as_utf8(content, request.options.encoding, request.log)
     content = content.removesuffix(b"\x1a")  # DOS ends files with it.
-    heads = {each: _head(content, each) for each in request.options.separator or _SEPARATORS}
-    separator = _separator({each: head for each, (head, _) in heads.items()}, request)
-    head, lines = heads[separator]
+
+    heads = {candidate: _head(content, candidate) for candidate in request.options.separator or _SEPARATORS}
+    separator = _choose_separator({candidate: head for candidate, (head, _) in heads.items()}, request)
+    head, lines_before_row = heads[separator]
     skipped, headings = find_headings(head, request.headings, request.options.names)
     request.check(headings)
-    columns = _regular_columns(content, separator, lines[skipped], len(headings))
+
+    columns = _regular_columns(content, separator, lines_before_row[skipped], len(headings))
     if columns is None:
         columns = _irregular_columns(content, separator, skipped, headings, request.warn)
     rows = np.arange(len(columns[0].texts)) + skipped + 1
-    return Sheet(headings, columns, rows, "." if separator == "," else None, separator=separator, encoding=encoding)
+    usual_decimal = "." if separator == "," else None
+    return Sheet(headings, columns, rows, usual_decimal=usual_decimal, separator=separator, encoding=encoding)
 
 
-def _separator(heads: dict[str, list[list[str]]], request: Request) -> str:
+def _choose_separator(heads: dict[str, list[list[str]]], request: Request) -> str:
     """Choose the separator with which a row has the most expected headings, and among those the one that gives most
     rows the same length."""
 
@@ -96,6 +99,7 @@ def _as_utf8(content: bytes, encoding: str | None, note: Callable[[str], None]) 
     """Return the text in UTF-8, and the encoding in which it was read."""
     if encoding is None:
         encoding = next((name for mark, name in _MARKS if content.startswith(mark)), None)
+    # In UTF-16 without a byte order mark, an ASCII character at the beginning has a zero byte.
     if encoding is None and 0 in content[:2]:
         encoding = "utf-16-be" if content[0] == 0 else "utf-16-le"
     if encoding is None:
@@ -115,6 +119,7 @@ def _as_utf8(content: bytes, encoding: str | None, note: Callable[[str], None]) 
 
 
 def _records(content: bytes, separator: str, *, strict: bool) -> Any:
+    """Return a `csv.reader` over the UTF-8 content."""
     lines = io.TextIOWrapper(io.BytesIO(content), "utf-8", errors="replace", newline="")
     return csv.reader(lines, delimiter=separator, skipinitialspace=True, strict=strict)
 
@@ -146,7 +151,8 @@ def _regular_columns(content: bytes, separator: str, skipped: int, width: int) -
     block_bytes = min(max(width, _NARROW) * _BLOCK_BYTES_OF_COLUMN, _LARGEST_BLOCK_BYTES)
     half_block = block_bytes // 2
     has_long_line = any(
-        content.find(b"\n", at, at + half_block) < 0 for at in range(0, len(content) - half_block, half_block)
+        content.find(b"\n", offset, offset + half_block) < 0
+        for offset in range(0, len(content) - half_block, half_block)
     )
     if has_long_line:
         block_bytes = _LARGEST_BLOCK_BYTES
@@ -208,7 +214,7 @@ def _irregular_columns(
     rows: list[list[str]] = []
     records = _records(content, separator, strict=True)
     previous_line = 0
-    first_joined = None
+    first_joined_row = None
     try:
         for row in records:
             if len(rows) < skipped or not any(map(str.strip, row)):
@@ -219,20 +225,20 @@ def _irregular_columns(
                     f"{shown(separator.join(row))}. If it is a note, remove it. Otherwise, give it one cell for each "
                     f"heading, and put cells that contain {separator!r} in quotation marks"
                 )
-            elif first_joined is None and records.line_num > previous_line + 1 and _joins_rows(row, separator):
-                first_joined = f"row {len(rows) + 1}, lines {previous_line + 1} to {records.line_num}"
+            elif first_joined_row is None and records.line_num > previous_line + 1 and _joins_rows(row, separator):
+                first_joined_row = f"row {len(rows) + 1}, lines {previous_line + 1} to {records.line_num}"
             previous_line = records.line_num
             padded = row + [""] * len(headings)
             rows.append(padded[: len(headings)])
     except csv.Error as error:
         raise TableError(f"row {len(rows) + 1} has a quotation mark that is not closed properly ({error})") from None
 
-    if first_joined:
+    if first_joined_row:
         warn(
             "RowsDropped",
             "lines that look like rows are between two quotation marks, and are read as the text of one cell; if they "
             "are rows, remove the marks",
-            private=f"first in {first_joined}",
+            private=f"first in {first_joined_row}",
         )
 
     body = rows[skipped:]
@@ -250,5 +256,7 @@ def _joins_rows(row: Sequence[str], separator: str) -> bool:
     if len(row) < 2 or len(lines) < 2 or any(len(line) != len(row) for line in lines):
         return False
     # An address can have as many commas by chance, but then it has words where the row has numbers.
-    numbers = (line[at] for at, cell in enumerate(row) if is_number(cell) for line in lines)
-    return all(is_number(each) or each.strip().lower() in MISSING_NUMBERS for each in numbers)
+    cells_in_numeric_columns = (
+        line[position] for position, cell in enumerate(row) if is_number(cell) for line in lines
+    )
+    return all(is_number(text) or text.strip().lower() in MISSING_NUMBERS for text in cells_in_numeric_columns)

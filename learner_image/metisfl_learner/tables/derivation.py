@@ -32,7 +32,7 @@ class Derivation:
         self._analyses = analyses
         self._clips = clips
         # 0.1 as a float32 is above 0.1, so a comparison would depend on the format of the file.
-        compares = not recipe.is_plain or any(each.where for each in analyses)
+        compares = not recipe.is_plain or any(analysis.where for analysis in analyses)
         decimals = {name: _as_written(rows.columns[name]) for name in rows.float32 if compares}
         self.evaluation = Evaluation(recipe, {**rows.columns, **decimals}, len(rows.numbers), clips=clips)
         self.selection = self.evaluation.select(recipe.criteria)
@@ -67,13 +67,14 @@ class Derivation:
     def within(self, table: TableSpec) -> dict[str | None, Selection]:
         """Return the selected rows that also meet each `where` of the analyses."""
         evaluation = self.evaluation
-        wheres = dict.fromkeys(each.where for each in self._analyses)
+        wheres = dict.fromkeys(analysis.where for analysis in self._analyses)
         selections = {
-            each: evaluation.select(evaluation.recipe.criteria_of(each), self.selection.kept) for each in wheres
+            where: evaluation.select(evaluation.recipe.criteria_of(where), self.selection.kept) for where in wheres
         }
-        for each in self._analyses:
-            self.check(selections[each.where].trace)
-            self.check(evaluation.trace(each.reads(table), selections[each.where].kept))
+        for analysis in self._analyses:
+            selection = selections[analysis.where]
+            self.check(selection.trace)
+            self.check(evaluation.trace(analysis.reads(table), selection.kept))
         return selections
 
     def table(self, names: Sequence[str]) -> Rows:

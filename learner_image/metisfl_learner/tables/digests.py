@@ -59,7 +59,7 @@ def row_digests(sheet: Sheet, converted: Columns, position: Callable[[str], int]
     numbers = {position(name): values for name, values in converted.items() if values.dtype.kind == "f"}
     headings = list(map(comparable, sheet.headings))
 
-    def of_column(index: int) -> Digests:
+    def hash_column(index: int) -> Digests:
         cells = sheet.columns[index]
         # As float32, because formats differ in the digits that they keep.
         is_parsed = index in numbers and not cells.labels  # Labels may have been read in place of the codes.
@@ -71,7 +71,7 @@ def row_digests(sheet: Sheet, converted: Columns, position: Callable[[str], int]
     # R and pandas write the numbers of rows without a heading. They change when rows are removed.
     hashed_columns = [index for index, heading in enumerate(headings) if not _ROW_NUMBERS.fullmatch(heading)]
     digests = np.zeros(len(sheet.rows), np.uint64)
-    for column in in_threads(of_column, hashed_columns, len(sheet.rows)):
+    for column in in_threads(hash_column, hashed_columns, len(sheet.rows)):
         digests += column
     return digests
 
@@ -81,7 +81,7 @@ def row_and_person_digests(
 ) -> Digests:
     """Return the digests of all cells, with shape (1, rows). With `person`, those of the persons follow, and the shape
     is (2, rows)."""
-    return np.stack([row_digests(sheet, converted, position, each) for each in dict.fromkeys([None, person])])
+    return np.stack([row_digests(sheet, converted, position, column) for column in dict.fromkeys([None, person])])
 
 
 def cell_digests(cells: Cells) -> Digests:
@@ -139,11 +139,11 @@ def _of_texts(cells: Cells, precision: Any) -> Digests:
 
     # Replace the digests of the words that are numbers in some notation.
     candidates = np.flatnonzero(pc.match_substring_regex(words, rf"^([-+−.,e\d]|{_SPACE})+$"))
-    spelt = words.take(candidates)
+    plain_spellings = words.take(candidates)
     for pattern, replacement in _SPELLINGS:
-        spelt = pc.replace_substring_regex(spelt, pattern, replacement)
-    is_number = np.asarray(pc.match_substring_regex(spelt, _NUMBER))
-    digests[candidates[is_number]] = _of_numbers(_plain_numbers(spelt.filter(pa.array(is_number))), precision)
+        plain_spellings = pc.replace_substring_regex(plain_spellings, pattern, replacement)
+    is_number = np.asarray(pc.match_substring_regex(plain_spellings, _NUMBER))
+    digests[candidates[is_number]] = _of_numbers(_plain_numbers(plain_spellings.filter(pa.array(is_number))), precision)
     return digests.take(positions)
 
 
@@ -160,9 +160,9 @@ def _of_numbers(numbers: NDArray[np.float64], precision: Any) -> Digests:
             block = numbers[start : start + _BLOCK_NUMBERS].astype(precision) + precision(0)  # -0.0 becomes 0.0
         bits = digests[start : start + _BLOCK_NUMBERS]
         bits[:] = block.view(f"u{block.itemsize}")
-        bits += np.uint64(1)
+        bits += np.uint64(1)  # The number 0 must not get the digest of a missing value.
         bits[np.isnan(block)] = 0
-        _mixed(bits)
+        _mix_in_place(bits)
     return digests
 
 
@@ -176,16 +176,16 @@ def _of_words(words: Any) -> Digests:
         borders = offsets[start : start + _BLOCK_ROWS + 1]
         # The position of each byte in its word, counted from 1.
         positions = np.arange(borders[0], borders[-1]) - np.repeat(borders[:-1] - 1, np.diff(borders))
-        byte_digests = _mixed((positions << 8 | content[borders[0] : borders[-1]]).view(np.uint64))
+        byte_digests = _mix_in_place((positions << 8 | content[borders[0] : borders[-1]]).view(np.uint64))
 
         # The sum over a word is the difference between the running sums at its two borders.
         running_sums = np.zeros(len(positions) + 1, np.uint64)
         np.cumsum(byte_digests, out=running_sums[1:])
-        digests[start : start + _BLOCK_ROWS] = _mixed(np.diff(running_sums[borders - borders[0]]))
+        digests[start : start + _BLOCK_ROWS] = _mix_in_place(np.diff(running_sums[borders - borders[0]]))
     return digests
 
 
-def _mixed(bits: Digests) -> Digests:
+def _mix_in_place(bits: Digests) -> Digests:
     """Apply the finaliser of SplitMix64 in place. Only 0 becomes 0."""
     for shift, factor in ((30, 0xBF58476D1CE4E5B9), (27, 0x94D049BB133111EB)):
         bits ^= bits >> np.uint64(shift)

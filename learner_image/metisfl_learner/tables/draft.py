@@ -57,35 +57,40 @@ def draft(
     types: Mapping[str, ColumnType] | None = None,
 ) -> dict[str, Any]:
     """Return a declaration of the file's columns, as JSON. It has no bounds, because each would be one person's value.
-    `note` receives what to check. With `with_person`, an identifier that repeats becomes `person`. `types` are those
-    that are already decided, by the `comparable` names of their columns. Raises TableError."""
+
+    `note` receives what the user should check. With `with_person`, an identifier that repeats becomes `person`. `types`
+    are those that are already decided, by the `comparable` names of their columns. Raises TableError.
+    """
     types = types or {}
     with naming(str(file)):
-        sheet = examples_of(file, Request([], options, _check_width, note, logged(note)), [])
-        column_options = _named(sheet.headings, options)
+        request = Request(headings=[], options=options, check=_check_width, log=note, warn=logged(note))
+        sheet = examples_of(file, request, values=[])
+        column_options = _column_options(sheet.headings, options)
         positions = positions_of(column_options, sheet.headings)
-        check_options(options, [each.name for each in column_options])
+        names = [column.name for column in column_options]
+        check_options(options, names)
         if target is not None:
-            (position,) = positions_of([ColumnOptions(target)], [each.name for each in column_options])
+            (position,) = positions_of([ColumnOptions(target)], names)
             target = column_options[position].name
 
-        cells = [sheet.columns[at] for at in positions]
+        cells = [sheet.columns[index] for index in positions]
         notations = notations_of(sheet, column_options, cells, options)
         columns = [
-            _Column(each, notation, sheet.rows, notation.own.name == target, note)
-            for each, notation in zip(cells, notations, strict=True)
+            _Column(column_cells, notation, sheet.rows, is_target=notation.own.name == target, note=note)
+            for column_cells, notation in zip(cells, notations, strict=True)
         ]
 
         _refuse_other_rows(sheet, dict(zip(positions, columns, strict=True)), options)
-        for at, each in enumerate(sheet.columns):
-            if at and not sheet.headings[at].strip() and not each.are_empty().all():
-                note(f"column {at + 1} is left out, because it has no heading")
+        # The first column is exempt, because R and pandas write the names of rows without a heading.
+        for index, column_cells in enumerate(sheet.columns):
+            if index and not sheet.headings[index].strip() and not column_cells.are_empty().all():
+                note(f"column {index + 1} is left out, because it has no heading")
         declarations = [column.declaration(types.get(comparable(column.name))) for column in columns]
 
-    drafted: dict[str, Any] = {"columns": [each for each in declarations if each]}
+    drafted: dict[str, Any] = {"columns": [entry for entry in declarations if entry]}
     if target is not None:
         drafted["target"] = target
-    person = _person(columns, note) if with_person else None
+    person = _person_column(columns, note) if with_person else None
     if person is not None:
         drafted["person"] = person
     return drafted
@@ -93,7 +98,7 @@ def draft(
 
 def _refuse_other_rows(sheet: Sheet, columns: Mapping[int, _Column], options: FileOptions) -> None:
     """Raise TableError for rows that are no examples, such as units and totals. `columns` are by their positions."""
-    numeric = {at: column for at, column in columns.items() if column.is_numeric}
+    numeric = {position: column for position, column in columns.items() if column.is_numeric}
     rows_with_errors = {column.error.index for column in numeric.values() if column.error}
     for index in sorted({0, *rows_with_errors}):
         refuse_words(sheet, index, list(numeric), options)
@@ -101,14 +106,20 @@ def _refuse_other_rows(sheet: Sheet, columns: Mapping[int, _Column], options: Fi
     refuse_summaries(sheet, dict.fromkeys(range(len(sheet.columns)), ()), measured, options)
 
 
-def _person(columns: Sequence[_Column], note: Callable[[str], None]) -> str | None:
+def _person_column(columns: Sequence[_Column], note: Callable[[str], None]) -> str | None:
     """Return the name of the column that identifies persons, if one clearly does. A model that is tested on other rows
     of the persons that it was trained on seems better than it is."""
-    repeating = [each for each in columns if each.is_identifier and 1 < len(each.counts) < each.counts.total()]
+    identifiers = (column for column in columns if column.is_identifier)
+    repeating = [column for column in identifiers if 1 < len(column.counts) < column.counts.total()]
     if not repeating:
         return None
-    # Columns such as ward_id repeat too, but have few values.
-    column = max(repeating, key=lambda each: (len(each.counts) >= _MIN_PERSONS, each.names_person, len(each.counts)))
+
+    def rank(candidate: _Column) -> tuple[bool, bool, int]:
+        # Columns such as ward_id repeat too, but have few values.
+        value_count = len(candidate.counts)
+        return value_count >= _MIN_PERSONS, candidate.names_person, value_count
+
+    column = max(repeating, key=rank)
     observation = f"column '{column.name}' has {len(column.counts)} different values in {len(column.rows)} rows"
     is_complete = column.counts.total() == len(column.rows)
     if len(column.counts) >= _MIN_PERSONS and is_complete:
@@ -122,22 +133,24 @@ def _person(columns: Sequence[_Column], note: Callable[[str], None]) -> str | No
 
 
 def _check_width(headings: Sequence[str]) -> None:
+    """Raise TableError if there are too many columns, not counting identifiers and those without a heading."""
     if len(headings) > MAX_COLUMNS:
-        count = sum(bool(each.strip()) and not names_identifier(each) for each in headings)
+        count = sum(bool(heading.strip()) and not names_identifier(heading) for heading in headings)
         if count > MAX_COLUMNS:
             raise TableError(f"it has {count} columns, and at most {MAX_COLUMNS} can be declared; draft from fewer")
 
 
-def _named(headings: Sequence[str], options: FileOptions) -> list[ColumnOptions]:
+def _column_options(headings: Sequence[str], options: FileOptions) -> list[ColumnOptions]:
     """Return the options of each column with a heading, then those whose declared heading the file lacks."""
-    renamed = {comparable(each.heading): each for each in options.columns.values() if each.heading}
-    named = [renamed.pop(comparable(each), None) or options.of(" ".join(each.split())) for each in headings]
-    return [each for each in (*named, *renamed.values()) if comparable(each.name)]
+    renamed = {comparable(column.heading): column for column in options.columns.values() if column.heading}
+    in_file = [renamed.pop(comparable(heading), None) or options.of(" ".join(heading.split())) for heading in headings]
+    return [column for column in (*in_file, *renamed.values()) if comparable(column.name)]
 
 
 def names_identifier(name: str) -> bool:
     """Return whether a heading is a usual name of an identifier, such as patient_id or patientID."""
-    return _IDENTIFIER.fullmatch(comparable(re.sub("(?<=[a-z])(?=I[Dd]$)", " ", name))) is not None
+    with_separate_id = re.sub("(?<=[a-z])(?=I[Dd]$)", " ", name)
+    return _IDENTIFIER.fullmatch(comparable(with_separate_id)) is not None
 
 
 @dataclass
@@ -151,6 +164,7 @@ class _Column:
     note: Callable[[str], None]
 
     def __post_init__(self) -> None:
+        """Choose between the value labels and the codes, and convert the cells to numbers as far as possible."""
         self.name = self.notation.own.name
         if self.notation.own.labels == "ignore":
             self.cells = replace(self.cells, labels={})
@@ -221,8 +235,8 @@ class _Column:
         meant_values = list(meanings.values())
         counts: Counter[str] = Counter()
         for text, count in text_counts:
-            at = find(text) if meant_values else None
-            value = without_midnight(text) if at is None else meant_values[at]
+            position = find(text) if meant_values else None
+            value = without_midnight(text) if position is None else meant_values[position]
             if comparable(value) not in MISSING:
                 counts[value] += count
         return counts
@@ -235,7 +249,7 @@ class _Column:
         if decided is not None:
             return self._number() if decided is ColumnType.NUMBER else self._as_category()
         if not self.is_numeric or (self.error and self.has_many_words):
-            return self._words()
+            return self._category_of_texts()
 
         max_codes = _MAX_CLASSES if self.is_target else _MAX_CODES
         has_codes = self.are_whole and 0 < len(self.distinct) <= max_codes
@@ -243,11 +257,11 @@ class _Column:
             is_category = has_codes and len(self.counts) <= min(2 * _MAX_CODES, len(self.rows) // 2)
             outcome = "is categorical, and not numeric" if is_category else "has a cell that learners will refuse"
             self._note(f"{outcome}: in row {self.rows[self.error.index]}, {self.error}")
-            return self._words() if is_category else self._number()
+            return self._category_of_texts() if is_category else self._number()
 
         # Numbers that all have a value label are the codes of a category.
         if self.cells.labels and len(self.distinct) and set(self.distinct.tolist()) <= self.cells.labels.keys():
-            return self._words()
+            return self._category_of_texts()
         return self._number_or_codes(has_codes=has_codes)
 
     def _number_or_codes(self, *, has_codes: bool) -> dict[str, Any]:
@@ -273,12 +287,12 @@ class _Column:
         if not self.counts:
             return {"name": self.name, "type": "Category", "values": []}
         if self.error or self.cells.labels or not self.are_whole or len(self.distinct) > MAX_VALUES:
-            return self._words()
+            return self._category_of_texts()
         return self._category(list(map(as_text, self.distinct)), min(self.counts.values()))
 
-    def _words(self) -> dict[str, Any] | None:
+    def _category_of_texts(self) -> dict[str, Any] | None:
         """Declare the column as a category of its texts. Returns None, with a note, if they do not fit a category."""
-        counts = self.counts if len(self.counts) > 10 * MAX_VALUES else self._without_other_cases()
+        counts = self.counts if len(self.counts) > 10 * MAX_VALUES else self._counts_ignoring_case()
         max_values = MAX_VALUES if self.is_target else min(MAX_VALUES, max(2, len(self.rows) // 2))
         date_count = 0 if self.is_target else sum(DATE.fullmatch(text) is not None for text in counts)
 
@@ -302,7 +316,7 @@ class _Column:
         self._note(f"is left out: {problem}")
         return None
 
-    def _without_other_cases(self) -> Counter[str]:
+    def _counts_ignoring_case(self) -> Counter[str]:
         """Return the counts, with spellings that differ only in case merged. Yes and YES are one word, which gets its
         first spelling. AA, Aa and aa are codes, whose case matters."""
         spellings: dict[str, list[str]] = {}
@@ -327,6 +341,7 @@ class _Column:
         return {"name": self.name, "type": "Number"}
 
     def _category(self, values: list[str], rarest: int) -> dict[str, Any]:
+        """Return the entry of a category, with a note if `rarest`, the count of its rarest value, is small."""
         if rarest < _RARE:
             self._note(f"has values in fewer than {_RARE} rows: check them before you share the declaration")
         return {"name": self.name, "type": "Category", "values": values}

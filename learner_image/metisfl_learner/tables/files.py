@@ -40,19 +40,20 @@ def open_sheet(source: Any, request: Request) -> Sheet:
         content = path.read_bytes()
     except OSError as error:
         raise TableError(f"it cannot be opened: {error.strerror}") from None
-    return _read(content, request, 0).without_empty_rows()
+    return _read_content(content, request, packings=0).without_empty_rows()
 
 
-def _read(content: bytes, request: Request, packings: int) -> Sheet:
+def _read_content(content: bytes, request: Request, packings: int) -> Sheet:
+    """Read a table with the reader for its format. `packings` is the number of archives that were already unpacked."""
     if packings > _MAX_PACKINGS:
         raise TableError("it is an archive within archives; unpack it")
     if content.startswith(_OLD_EXCEL):
         raise TableError("it is a workbook with a password or in the old format .xls; save it as .xlsx or CSV")
     if content.startswith(_GZIP):
-        return _read(_gunzipped(content, request.options), request, packings + 1)
+        return _read_content(_gunzipped(content, request.options), request, packings + 1)
     if content.startswith(_ZIP):
         member = _unzipped(content, request.options)
-        return read_workbook(content, request) if member is None else _read(member, request, packings + 1)
+        return read_workbook(content, request) if member is None else _read_content(member, request, packings + 1)
     if frames.is_parquet(content):
         return frames.read_parquet(content, request)
     if (package := stata_spss_sas.package_of(content)) is not None:
@@ -68,7 +69,8 @@ def _gunzipped(content: bytes, options: FileOptions) -> bytes:
     with decoding("a gzip file"), gzip.GzipFile(fileobj=packed) as file:
         while piece := file.read(_STEP_BYTES):
             pieces.append(piece)
-            options.check_size(sum(map(len, pieces)) * len(content) / packed.tell())
+            unpacked_bytes = sum(map(len, pieces))
+            options.check_size(unpacked_bytes * len(content) / packed.tell())
     return b"".join(pieces)
 
 
@@ -81,16 +83,18 @@ def _unzipped(content: bytes, options: FileOptions) -> bytes | None:
         if "[Content_Types].xml" in names:
             if "xl/workbook.xml" in names and _is_strict(archive):
                 raise TableError("it is a Strict Open XML Spreadsheet; save it as an Excel Workbook (.xlsx) or CSV")
-            parts = (each for each in archive.infolist() if not each.filename.startswith("xl/media/"))
-            options.check_size(_WORKBOOK_FACTOR * sum(each.file_size for each in parts))
+            parts = (member for member in archive.infolist() if not member.filename.startswith("xl/media/"))
+            options.check_size(_WORKBOOK_FACTOR * sum(member.file_size for member in parts))
             return None
+
         # macOS adds a hidden file for each file.
-        files = [each for each in archive.infolist() if not each.is_dir()]
-        files = [each for each in files if not PurePosixPath(each.filename).name.startswith(".")]
+        files = [member for member in archive.infolist() if not member.is_dir()]
+        files = [member for member in files if not PurePosixPath(member.filename).name.startswith(".")]
         if len(files) != 1:
-            found = listed((shown(each.filename) for each in files), 3) or "none"
-            raise TableError(f"it is a zip file with {len(files)} files ({found}); unpack it, and name the table")
-        if files[0].flag_bits & 1:
+            file_names = listed((shown(member.filename) for member in files), 3) or "none"
+            raise TableError(f"it is a zip file with {len(files)} files ({file_names}); unpack it, and name the table")
+        is_encrypted = files[0].flag_bits & 1
+        if is_encrypted:
             raise TableError("it is a zip file with a password; unpack it")
         options.check_size(files[0].file_size)
         with archive.open(files[0]) as file:

@@ -26,6 +26,7 @@ _PLAIN_NUMBER = re.compile(r"-?(0|[1-9]\d{0,14})(\.\d+)?")
 
 def read_frame(frame: Any, request: Request) -> Sheet:
     """Return the cells of a pandas DataFrame. Raises TableError."""
+    # A named index becomes a column.
     if any(name is not None and name not in frame.columns for name in frame.index.names):
         frame = frame.reset_index()
     headings = list(map(str, frame.columns))
@@ -55,7 +56,7 @@ def is_parquet(content: bytes) -> bool:
 def read_parquet(content: bytes, request: Request) -> Sheet:
     """Read the content of a Parquet file. Raises TableError."""
     with decoding("a Parquet file"):
-        frame, unreadable = _joined([(pa.BufferReader(content), {})], request)
+        frame, unreadable = _join_parts([(pa.BufferReader(content), {})], request)
     return replace(read_frame(frame, request), unreadable=unreadable)
 
 
@@ -77,11 +78,11 @@ def read_parts(folder: Path, request: Request) -> Sheet:
     if not parts:
         raise TableError("it is a folder without Parquet files; name the table's file")
     with decoding("a folder of Parquet files"):
-        frame, unreadable = _joined(parts, request)
+        frame, unreadable = _join_parts(parts, request)
     return replace(read_frame(frame, request), unreadable=unreadable)
 
 
-def _joined(parts: Sequence[tuple[Any, Mapping[str, str]]], request: Request) -> tuple[Any, dict[str, str]]:
+def _join_parts(parts: Sequence[tuple[Any, Mapping[str, str]]], request: Request) -> tuple[Any, dict[str, str]]:
     """Join Parquet files into one DataFrame, and return it with `Sheet.unreadable`. Each file comes with the values
     that its path gives to further columns."""
     import pyarrow.parquet as pq
@@ -118,28 +119,30 @@ def _unpacked_size(file: Any, request: Request) -> float:
     those of the first rows."""
     metadata = file.metadata
     groups = map(metadata.row_group, range(metadata.num_row_groups))
-    size = max(metadata.num_rows * metadata.num_columns * CELL_BYTES, sum(each.total_byte_size for each in groups))
+    size = max(metadata.num_rows * metadata.num_columns * CELL_BYTES, sum(group.total_byte_size for group in groups))
     request.options.check_size(size)
 
     sample = next(file.iter_batches(_SAMPLE_ROWS), None) if metadata.num_rows else None
     if sample is None:
         return float(size)
     decoded_columns = (
-        each.dictionary_decode() if pa.types.is_dictionary(each.type) else each for each in sample.columns
+        column.dictionary_decode() if pa.types.is_dictionary(column.type) else column for column in sample.columns
     )
-    row_bytes = sum(each.nbytes for each in decoded_columns) / len(sample)
+    row_bytes = sum(column.nbytes for column in decoded_columns) / len(sample)
     return float(max(size, row_bytes * metadata.num_rows))
 
 
 def _headings(schema: Any) -> list[str]:
     """Return the headings of a Parquet file. pandas stores an index as a column, or in the metadata if it is a
     range."""
-    ranges = (each for each in (schema.pandas_metadata or {}).get("index_columns", ()) if isinstance(each, dict))
-    indices = [str(each["name"]) for each in ranges if each["name"] is not None and each["name"] not in schema.names]
+    index_columns = (schema.pandas_metadata or {}).get("index_columns", ())
+    range_names = [index["name"] for index in index_columns if isinstance(index, dict)]
+    indices = [str(name) for name in range_names if name is not None and name not in schema.names]
     return [*indices, *(name for name in schema.names if not name.startswith("__index_level_"))]
 
 
 def _partition_value(text: str) -> float | str | None:
+    """Return the value in a folder's name such as ward=3: a number, a text, or None if it is missing."""
     if text == _NO_PARTITION:
         return None
     return float(text) if _PLAIN_NUMBER.fullmatch(text) else text
@@ -174,6 +177,6 @@ def _legible(table: Any) -> tuple[Any, dict[str, str]]:
                 column = column.cast(pa.int32() if column.type.bit_width == 32 else pa.int64())
             else:
                 stored = column.cast(pa.large_binary()).to_pylist()
-                column = pa.array([None if each is None else decoded(each) for each in stored], pa.large_string())
+                column = pa.array([None if text is None else decoded(text) for text in stored], pa.large_string())
             table = table.set_column(index, name, column)
     return table, unreadable

@@ -46,9 +46,9 @@ class GroupRows:
         if self.parts == 1:
             return rows
         assert rows.digests is not None
-        own = (rows.digests >> np.uint64(32)) % np.uint64(self.parts) == self.ordinal
-        columns = {name: values[own] for name, values in rows.columns.items()}
-        return replace(rows, columns=columns, numbers=rows.numbers[own], digests=rows.digests[own])
+        is_own = (rows.digests >> np.uint64(32)) % np.uint64(self.parts) == self.ordinal
+        columns = {name: values[is_own] for name, values in rows.columns.items()}
+        return replace(rows, columns=columns, numbers=rows.numbers[is_own], digests=rows.digests[is_own])
 
     def add(self, split: Split) -> None:
         """Note a table that the learner has read."""
@@ -64,11 +64,11 @@ class GroupRows:
         Code that divides a table by itself is accepted. Raises SameRowsError if the learners together use more rows
         than a table has, and OSError.
         """
-        for table, rows in self._training_rows.items():
+        for table_digest, rows in self._training_rows.items():
             share = Fraction(rows if examples is None else min(examples, rows), rows)
             # Written before the others are read, so that of any two learners, at least one sees the other.
-            write_text(self.folder / f"{table}.{self.ordinal}", str(share))
-            if sum(Fraction(file.read_text()) for file in self.folder.glob(f"{table}.*")) > 1:
+            write_text(self.folder / f"{table_digest}.{self.ordinal}", str(share))
+            if sum(Fraction(file.read_text()) for file in self.folder.glob(f"{table_digest}.*")) > 1:
                 raise SameRowsError(
                     "the learners behind the site's aggregator read the same table, whose rows would be counted and "
                     "trained on several times; join with --divide-rows, or give each learner its own rows"
@@ -77,10 +77,10 @@ class GroupRows:
     def claim_persons(self, digests: Set[str]) -> None:
         """Tell the other learners which persons this one has, with unit Person. Raises SameRowsError if another learner
         has one of them, and OSError."""
-        own = self.folder / f"persons.{self.ordinal}"
-        write_private(own, " ".join(digests).encode())
+        own_file = self.folder / f"persons.{self.ordinal}"
+        write_private(own_file, " ".join(digests).encode())
         for file in self.folder.glob("persons.*"):
-            if file != own and not digests.isdisjoint(file.read_text().split()):
+            if file != own_file and not digests.isdisjoint(file.read_text().split()):
                 raise SameRowsError(
                     "several learners behind the site's aggregator have rows of the same person, who would spend the "
                     "budget several times; join with --divide-rows, or give each learner its own persons and ids"

@@ -31,15 +31,16 @@ def find_headings(head: Head, expected: Sequence[str], names: Sequence[str]) -> 
         raise TableError("it is empty")
     if names:
         return _rows_before_examples(head, names), names
-    at, matches = best_match(head, expected)
+    row_index, matches = best_match(head, expected)
     if not matches:
-        at = _likely_headings(head)
-        if _is_example(head[at], head[at + 1 :]):
+        row_index = _likely_headings(head)
+        row = head[row_index]
+        if _is_example(row, head[row_index + 1 :]):
             raise TableError(
-                f"it seems to have no headings: row {at + 1} begins with {shown(', '.join(head[at]))}. Name all of its "
-                f"{len(head[at])} columns in their order, as in parameter '{PREFIX}names=age|sex|…'"
+                f"it seems to have no headings: row {row_index + 1} begins with {shown(', '.join(row))}. Name all of "
+                f"its {len(row)} columns in their order, as in parameter '{PREFIX}names=age|sex|…'"
             )
-    return at + 1, head[at]
+    return row_index + 1, head[row_index]
 
 
 def best_match(head: Head, expected: Sequence[str]) -> tuple[int, int]:
@@ -47,12 +48,12 @@ def best_match(head: Head, expected: Sequence[str]) -> tuple[int, int]:
     wanted = set(map(comparable, expected))
     best_row = 0
     most_matches = 0
-    for at, row in enumerate(head):
+    for row_index, row in enumerate(head):
         if most_matches == len(wanted):
             break
         matches = len(wanted.intersection(map(comparable, row)))
         if matches > most_matches:
-            best_row = at
+            best_row = row_index
             most_matches = matches
     return best_row, most_matches
 
@@ -83,7 +84,11 @@ def positions_of(columns: Sequence[ColumnOptions], headings: Sequence[str]) -> l
                 f"columns {positions[0] + 1} and {positions[1] + 1} are both named '{column.heading or name}'", name
             )
         if not positions:
-            free = {each: headings[at[0]] for each, at in positions_by_heading.items() if each and each not in wanted}
+            free = {
+                other_key: headings[other_positions[0]]
+                for other_key, other_positions in positions_by_heading.items()
+                if other_key and other_key not in wanted
+            }
             raise TableError(f"there is no column '{column.heading or name}'; {_hint(column, free, headings)}", name)
         if name_by_heading.setdefault(key, name) != name:
             raise TableError(
@@ -93,6 +98,7 @@ def positions_of(columns: Sequence[ColumnOptions], headings: Sequence[str]) -> l
 
 
 def _hint(column: ColumnOptions, free: dict[str, str], headings: Sequence[str]) -> str:
+    """Return advice for a column that was not found. `free` has the unclaimed headings, by their `comparable` form."""
     if similar := difflib.get_close_matches(comparable(column.heading or column.name), free, n=1):
         heading = " ".join(free[similar[0]].split())
         parameter = column.parameter("heading", heading)
@@ -102,8 +108,9 @@ def _hint(column: ColumnOptions, free: dict[str, str], headings: Sequence[str]) 
 
 
 def _usual_width(head: Head) -> int:
-    counted = Counter(filter(None, map(width, head)))
-    return max(counted, key=lambda each: (counted[each], each))
+    """Return the most common number of filled cells in the rows that are not empty. In a tie, the larger one wins."""
+    rows_by_width = Counter(filter(None, map(width, head)))
+    return max(rows_by_width, key=lambda row_width: (rows_by_width[row_width], row_width))
 
 
 def _likely_headings(head: Head) -> int:
@@ -113,14 +120,14 @@ def _likely_headings(head: Head) -> int:
     width.
     """
     usual_width = _usual_width(head)
-    full_rows = [at for at, row in enumerate(head) if width(row) + _has_row_names(row) >= usual_width]
+    full_rows = [index for index, row in enumerate(head) if width(row) + _has_row_names(row) >= usual_width]
     # The number of different texts in each row that has no numbers.
-    text_counts = {at: len(set(filter(None, row))) for at, row in enumerate(head) if not any(map(is_number, row))}
+    text_counts = {index: len(set(filter(None, row))) for index, row in enumerate(head) if not any(map(is_number, row))}
 
-    for numeric_row in (at for at in full_rows[:10] if at not in text_counts):
-        above = [at for at in text_counts if at < numeric_row and 2 * text_counts[at] > usual_width]
+    for numeric_row in (index for index in full_rows[:10] if index not in text_counts):
+        above = [index for index in text_counts if index < numeric_row and 2 * text_counts[index] > usual_width]
         if above:
-            return max(above, key=lambda at: text_counts[at] + _has_row_names(head[at]))
+            return max(above, key=lambda index: text_counts[index] + _has_row_names(head[index]))
         if width(head[numeric_row]) > 2:  # Two cells can be a detail of the export, such as the number of rows.
             break
     return full_rows[0]
@@ -139,7 +146,7 @@ def _is_example(row: Sequence[str], below: Head) -> bool:
         if steps == {1}:  # years, or the numbers that pandas gives to columns
             return False
     others = [other for other in below if other != row]
-    repeated = sum(_occurs_in_column(cell, at, others) for at, cell in enumerate(row) if cell.strip())
+    repeated = sum(_occurs_in_column(cell, position, others) for position, cell in enumerate(row) if cell.strip())
     return bool(numbers) or 2 * repeated > width(row)
 
 
@@ -152,11 +159,13 @@ def _rows_before_examples(head: Head, names: Sequence[str]) -> int:
 
     Raises TableError if `names` do not fit.
     """
-    at, matches = best_match(head, names)
-    if list(filter(None, map(comparable, head[at]))) == list(filter(None, map(comparable, names))):
-        return at + 1
+    row_index, matches = best_match(head, names)
+    if list(filter(None, map(comparable, head[row_index]))) == list(filter(None, map(comparable, names))):
+        return row_index + 1
     if 2 * matches > len(names):
-        raise TableError(f"row {at + 1} has headings, which differ from parameter {PREFIX}names; remove the parameter")
+        raise TableError(
+            f"row {row_index + 1} has headings, which differ from parameter {PREFIX}names; remove the parameter"
+        )
     longest = max(index + 1 for row in head for index, cell in enumerate(row) if cell.strip())
     if not longest <= len(names) <= max(map(len, head)):
         raise TableError(f"parameter {PREFIX}names has {len(names)} names, and the rows have {longest} cells")

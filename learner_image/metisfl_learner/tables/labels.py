@@ -26,10 +26,10 @@ def labels_of(cells: Cells, own: ColumnOptions) -> dict[str, str]:
     """Return the labels that may be read, by their codes as text."""
     if own.labels == "ignore":
         return {}
-    stored = float if cells.numbers is None else cells.numbers.dtype.type
+    stored_type = float if cells.numbers is None else cells.numbers.dtype.type
     labels = {}
     for code, label in cells.labels.items():
-        text = code if isinstance(code, str) else as_text(stored(code))
+        text = code if isinstance(code, str) else as_text(stored_type(code))
         labels[text] = label
     return labels
 
@@ -60,12 +60,12 @@ def by_labels(cells: Cells, own: ColumnOptions, missing: Iterable[str]) -> Cells
     code_lacks_label = [bool(code.strip()) and code not in labels and code not in markers for code in codes]
     lacks_label = np.array(code_lacks_label)[positions]
     if lacks_label.any() and own.labels is None and contradict_codes(labels):
-        at = int(lacks_label.argmax())
+        first_row = int(lacks_label.argmax())
         problem = (
-            f"{shown(codes[positions[at]])} has no value label, and the labels of other codes look like other numbers. "
-            f"To read the labels, set {own.parameter('labels', 'use')}"
+            f"{shown(codes[positions[first_row]])} has no value label, and the labels of other codes look like other "
+            f"numbers. To read the labels, set {own.parameter('labels', 'use')}"
         )
-        raise CellError(at, problem, int(lacks_label.sum()))
+        raise CellError(first_row, problem, int(lacks_label.sum()))
 
     texts = pa.array([code if code in markers else labels.get(code, code) for code in codes], pa.string())
     return Cells(texts.take(positions))
@@ -76,10 +76,10 @@ def distinct_codes(cells: Cells) -> tuple[list[str], NDArray[np.int32]]:
     distinct, positions = cells.encoded
     texts = distinct.to_pylist()
     if cells.numbers is not None:
-        stored = ~np.isnan(cells.numbers)
-        numbers, inverse = np.unique(cells.numbers[stored], return_inverse=True)
+        has_number = ~np.isnan(cells.numbers)
+        numbers, inverse = np.unique(cells.numbers[has_number], return_inverse=True)
         positions = positions.copy()
-        positions[stored] = inverse + len(texts)
+        positions[has_number] = inverse + len(texts)
         texts += map(as_text, numbers)
     return texts, positions
 

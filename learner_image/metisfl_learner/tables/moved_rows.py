@@ -39,7 +39,7 @@ def watch_split(
 
         if uid == uids[0] and np.array_equal(train, earlier_train) and np.array_equal(test, earlier_test):
             return
-        if uid in uids and (count := _suspects(train, test, earlier_train, earlier_test)):
+        if uid in uids and (count := _count_possibly_trained(train, test, earlier_train, earlier_test)):
             warn(
                 "SplitChanged",
                 "the model may have been trained on rows that are now held out, so metrics can be too good: rows, "
@@ -66,7 +66,7 @@ def watch_split(
         log.warning("%s was not saved, so a later change of the split would not be noticed: %s", file, error)
 
 
-def _suspects(train: Digests, test: Digests, earlier_train: Digests, earlier_test: Digests) -> int:
+def _count_possibly_trained(train: Digests, test: Digests, earlier_train: Digests, earlier_test: Digests) -> int:
     """Count the held-out rows that were training rows, and the new ones that may be edited training rows."""
     moved = np.isin(test, earlier_train)
     new = ~moved & ~np.isin(test, earlier_test)

@@ -117,7 +117,7 @@ def legible_numbers(cells: Cells, decimal: str | None) -> NDArray[np.float64]:
 
 def _numbers_with_mark(texts: Any, mark: str) -> NDArray[np.float64]:
     """Convert the texts that are numbers with this decimal mark. The others become NaN."""
-    return _digits(_without(texts, ~_matches(texts, _pattern(mark))), mark)
+    return _cast_with_mark(_with_nulls(texts, ~_matches(texts, _pattern(mark))), mark)
 
 
 def _other_mark(mark: str) -> str:
@@ -139,11 +139,11 @@ def _parsed(texts: Any, notation: Notation) -> NDArray[np.float64]:
 
     texts = pc.utf8_trim_whitespace(texts)
     markers = pa.array([*MISSING_NUMBERS, *(marker.lower() for marker in notation.missing)])
-    texts = _without(texts, pc.is_in(pc.utf8_lower(texts), markers))
+    texts = _with_nulls(texts, pc.is_in(pc.utf8_lower(texts), markers))
 
     # A cast is enough if no text can have digits in groups.
     mark = notation.decimal or "."
-    if not _contain(texts, _other_mark(mark)) and (notation.decimal or not _contain(texts, ".")):
+    if not _any_contains(texts, _other_mark(mark)) and (notation.decimal or not _any_contains(texts, ".")):
         with suppress(pa.ArrowInvalid):
             return _cast(pc.replace_substring(texts, ",", "."))
     return _parsed_strictly(pc.replace_substring(texts, "−", "-"), notation)
@@ -173,16 +173,17 @@ def _parsed_strictly(texts: Any, notation: Notation) -> NDArray[np.float64]:
         # A number such as 1,234.5 shows that this column groups digits.
         is_grouping_known = notation.is_declared or bool((grouped & ~ambiguous).any())
         ambiguous = ambiguous & grouped & (not is_grouping_known)
-    point_parameter, comma_parameter = (notation.own.parameter("decimal", each) for each in ".,")
+    point_parameter, comma_parameter = (notation.own.parameter("decimal", candidate) for candidate in ".,")
     problem = (
         f"may have decimals or thousands. If the decimal mark is a point, set {point_parameter}. "
         f"If it is a comma, set {comma_parameter}"
     )
     _refuse(ambiguous, texts, lambda _: problem)
-    return _digits(texts, mark)
+    return _cast_with_mark(texts, mark)
 
 
 def _why_no_number(text: str, own: ColumnOptions) -> str:
+    """Return the part of a message that says why a text is not a number, and what to do about it."""
     if DATE.fullmatch(text):
         return "is a date or a time, and not a number; if a spreadsheet program has converted it, enter it again"
     # A marker would discard a measurement such as '12 cm' or '<0.1'.
@@ -190,7 +191,8 @@ def _why_no_number(text: str, own: ColumnOptions) -> str:
     return f"is not a number; correct it{'' if is_measured else own.missing_advice(text)}"
 
 
-def _digits(texts: Any, mark: str) -> NDArray[np.float64]:
+def _cast_with_mark(texts: Any, mark: str) -> NDArray[np.float64]:
+    """Convert texts that are valid numbers with this decimal mark, after removing the marks that group their digits."""
     digits = pc.replace_substring_regex(texts, f"[{_other_mark(mark)}{_SPACES}]|^\\+", "")
     return _cast(pc.replace_substring(digits, ",", "."))
 
@@ -206,11 +208,12 @@ def _matches(texts: Any, pattern: str) -> NDArray[np.bool_]:
     return np.asarray(pc.fill_null(pc.match_substring_regex(texts, pattern), False), np.bool_)
 
 
-def _contain(texts: Any, character: str) -> bool:
+def _any_contains(texts: Any, character: str) -> bool:
     return bool(pc.any(pc.match_substring(texts, character)).as_py())
 
 
-def _without(texts: Any, missing: Any) -> Any:
+def _with_nulls(texts: Any, missing: Any) -> Any:
+    """Return the texts with null where `missing` is true."""
     return pc.if_else(missing, None, texts)
 
 

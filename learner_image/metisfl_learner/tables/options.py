@@ -53,10 +53,13 @@ class ColumnOptions:
         _check_decimal(self.decimal, f"{PREFIX}decimal.{self.name}")
         object.__setattr__(self, "missing", _items(self.missing))
         pairs = _pairs(self.values)
-        if any(len(pair) != 2 for pair in pairs) or len({str(pair[0]).strip() for pair in pairs}) < len(pairs):
+        is_malformed = any(len(pair) != 2 for pair in pairs)
+        if is_malformed or len({str(pair[0]).strip() for pair in pairs}) < len(pairs):
             form = f"m{ARROW}male|f{ARROW}female"
             raise TableError(f"{PREFIX}values.{self.name} must name each spelling once, in the form '{form}'")
-        object.__setattr__(self, "values", {str(own).strip(): str(declared).strip() for own, declared in pairs})
+        object.__setattr__(
+            self, "values", {str(spelling).strip(): str(declared).strip() for spelling, declared in pairs}
+        )
 
     def parameter(self, option: str, value: str) -> str:
         """Return the parameter that sets an option of this column, quoted for a shell, for advice in a message."""
@@ -126,13 +129,13 @@ class FileOptions:
 
     def of(self, name: str) -> ColumnOptions:
         """Return the options of a declared column."""
-        found: ColumnOptions | None = self.columns.get(column_key(name))
-        return ColumnOptions(name) if found is None else replace(found, name=name)
+        options: ColumnOptions | None = self.columns.get(column_key(name))
+        return ColumnOptions(name) if options is None else replace(options, name=name)
 
     def overridden_by(self, parameters: Mapping[str, str]) -> Self:
         """Return these options with a learner's parameters applied, such as `table.decimal` and
         `table.missing.chol`."""
-        file_options = [each.name for each in fields(self) if each.name != "columns"]
+        file_options = [option_field.name for option_field in fields(self) if option_field.name != "columns"]
         overridden = self
         for key, text in parameters.items():
             if not key.startswith(PREFIX):
@@ -140,7 +143,7 @@ class FileOptions:
             option, _, column = key.removeprefix(PREFIX).partition(".")
             change: dict[str, Any] = {option: text}
             if option not in (_COLUMN_OPTIONS if column else file_options):
-                listed = ", ".join([*file_options, *(f"{each}.COLUMN" for each in _COLUMN_OPTIONS)])
+                listed = ", ".join([*file_options, *(f"{name}.COLUMN" for name in _COLUMN_OPTIONS)])
                 raise TableError(f"there is no parameter {key}; those of tables are {listed}")
 
             if column:
@@ -187,6 +190,7 @@ def could_rename(parameters: Iterable[str], own: Collection[str]) -> list[str]:
 
 
 def _options(parameters: Iterable[str], own: Collection[str]) -> list[tuple[str, str]]:
+    """Return the name and the option of each table parameter that the site has not overridden in `own`."""
     return [(key, key.removeprefix(PREFIX)) for key in parameters if key.startswith(PREFIX) and key not in own]
 
 
@@ -225,6 +229,7 @@ def _pairs(given: Any) -> list[Any]:
 
 
 def _items(given: Any, separator: str = "|") -> tuple[str, ...]:
+    """Return a setting as a tuple of stripped texts, from a text with separators, a collection or a single value."""
     if isinstance(given, str):
         given = given.split(separator) if given else ()
     if not isinstance(given, Iterable):

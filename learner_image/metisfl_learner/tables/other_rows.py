@@ -55,8 +55,9 @@ def refuse_dashes(sheet: Sheet, values: Sequence[str]) -> None:
 
     It is accepted if a dash is one of the declared `values`.
     """
-    filled = {cell.strip() for cell in sheet.row(0)} - {""}
-    if len(sheet.columns) > 2 and filled and filled.isdisjoint(values) and not "".join(filled).strip("-–—=:"):
+    texts = {cell.strip() for cell in sheet.row(0)} - {""}
+    has_only_dashes = bool(texts) and not "".join(texts).strip("-–—=:")
+    if len(sheet.columns) > 2 and has_only_dashes and texts.isdisjoint(values):
         raise TableError(f"row {sheet.rows[0]} has only dashes, as a line or a row of units has; remove it")
 
 
@@ -76,7 +77,7 @@ def refuse_words(sheet: Sheet, index: int, numbers: Sequence[int], options: File
     if index == 0 and all(row):
         refuse_dashes(sheet, ())
 
-    numeric_cells = [row[at] for at in numbers]
+    numeric_cells = [row[position] for position in numbers]
     markers = {*MISSING_NUMBERS, *map(str.lower, options.missing)}
     words = [cell for cell in numeric_cells if cell.lower() not in markers and not cell[0].isdigit()]
     if index == 0 and len(words) > 1 and not any(map(is_number, numeric_cells)):
@@ -102,7 +103,7 @@ def refuse_summaries(
     evidence: dict[int, str] = {}
     for position, values in searched.items():
         labels = _labels(sheet.columns[position], values, is_first=position == 0)
-        row = _plainly_labelled(sheet, position, labels)
+        row = _first_plainly_labelled_row(sheet, position, labels)
         if row is not None:
             evidence.setdefault(row, f"begins with {shown(labels[row])}")
         row = summaries.labelled_summary(labels, numbers)
@@ -143,7 +144,7 @@ def _labels(cells: Cells, values: Sequence[str], *, is_first: bool) -> dict[int,
     return dict(zip(rows.tolist(), map(str.strip, cells.texts.take(rows).to_pylist()), strict=True))
 
 
-def _plainly_labelled(sheet: Sheet, position: int, labels: Mapping[int, str]) -> int | None:
+def _first_plainly_labelled_row(sheet: Sheet, position: int, labels: Mapping[int, str]) -> int | None:
     """Return the first row that begins with a word such as Total, unless that is an ordinary value of the column."""
     plain = {text for text in set(labels.values()) if summaries.is_plain_label(text)}
     rows = [row for row, text in labels.items() if text in plain]

@@ -46,7 +46,7 @@ def read_inputs(
     Raises OSError if a file cannot be read. Raises ValueError if the model was not trained on a table, or if `source`
     does not match the `spec.table` with which the model was trained.
     """
-    return _read(model, source, parameters, options, strict=strict, keep_unused=False).x
+    return _prepare_new_rows(model, source, parameters, options, strict=strict, keep_unused=False).x
 
 
 def read_new_rows(
@@ -59,10 +59,10 @@ def read_new_rows(
 ) -> NewRows:
     """This function works like `read_inputs`, but returns `NewRows`. Besides the inputs, they have what is needed to
     build the model, and to write its predictions to a file."""
-    return _read(model, source, parameters, options, strict=strict, keep_unused=True)
+    return _prepare_new_rows(model, source, parameters, options, strict=strict, keep_unused=True)
 
 
-def _read(
+def _prepare_new_rows(
     model: str | os.PathLike[str],
     source: Any,
     parameters: Mapping[str, str] | None,
@@ -71,22 +71,25 @@ def _read(
     strict: bool,
     keep_unused: bool,
 ) -> NewRows:
+    """Read `source` and prepare it with the model's stored preparation, as `read_inputs` describes."""
     stored = _stored_preparation(Path(model))
     if not stored:
         raise ValueError(f"{model} was not trained with spec.table, so it does not say how to prepare a table")
     preparation = Preparation.model_validate_json(stored)
     table = preparation.table
+
     log = logs.logger(__name__).warning
     file_parameters = {name: value for name, value in (parameters or {}).items() if name != EVALUATE_ON}
-    chosen = FileOptions(**options).overridden_by(file_parameters)
-    with_filter = recipe_of(table)
-    recipe = Recipe(table=with_filter.table, derived=with_filter.derived)
-    inputs = [each.name for each in table.inputs]
-    sources = [each for each in recipe.table.columns if each.name in recipe.behind(inputs)]
+    file_options = FileOptions(**options).overridden_by(file_parameters)
+    training_recipe = recipe_of(table)
+    recipe = Recipe(table=training_recipe.table, derived=training_recipe.derived)  # It lacks `spec.where`.
+    inputs = [column.name for column in table.inputs]
+    sources = [column for column in recipe.table.columns if column.name in recipe.behind(inputs)]
     clips = table.is_private or not strict
+
     try:
         read: Callable[..., Rows] = read_clipped if clips else read_rows
-        rows = read(source, sources, chosen, log, others=[*recipe.columns, table.person], keep_unused=keep_unused)
+        rows = read(source, sources, file_options, log, others=[*recipe.columns, table.person], keep_unused=keep_unused)
     except TableError as error:
         if f"parameter {PREFIX}" in str(error).replace("'", ""):
             error.add_note("Give parameters as in read_inputs(model, source, parameters={'table.NAME': 'VALUE'}).")
@@ -100,9 +103,9 @@ def _stored_preparation(model: Path) -> str:
     exported = (model if model.is_dir() else model.parent) / PREPARATION_FILE
     file = model / "model.safetensors" if model.is_dir() else model
     # A model's own preparation comes first, as it may have been copied into the folder of another one's export.
-    own = read_preparation(file) if file.suffix == ".safetensors" and file.is_file() else ""
-    if own:
-        return own
+    own_preparation = read_preparation(file) if file.suffix == ".safetensors" and file.is_file() else ""
+    if own_preparation:
+        return own_preparation
     if model.exists() and exported.is_file():
         return exported.read_text(encoding="utf-8")
     return "" if model.is_dir() else read_preparation(file)

@@ -107,28 +107,37 @@ def read_rows(
         logged(note)(reason, message, private=private)
 
     def check(headings: Sequence[str]) -> None:
-        positions_of([options.of(column.name) for column in _present(columns, column_options, headings)], headings)
+        positions_of(
+            [options.of(column.name) for column in _required_columns(columns, column_options, headings)], headings
+        )
         check_options(options, [*(column.name for column in columns), *filter(None, others), *headings])
 
-    request = Request([each.heading or each.name for each in column_options], options, check, note, warn)
+    expected_headings = [own.heading or own.name for own in column_options]
+    request = Request(headings=expected_headings, options=options, check=check, log=note, warn=warn)
 
     with naming(name):
         sheet = examples_of(source, request, [value for column in columns for value in column.values or ()])
-        present = _present(columns, column_options, sheet.headings)
+        present = _required_columns(columns, column_options, sheet.headings)
         converted = _declared_columns(sheet, present, request, lenient)
 
         position = partial(_position, sheet.headings, options)
         # A digest does not depend on whether a column is declared as a date.
-        undated = {each.name: converted[each.name] for each in present if each.type is not ColumnType.DATE}
+        undated = {column.name: converted[column.name] for column in present if column.type is not ColumnType.DATE}
         digests = identify(sheet, undated, position) if identify else None
 
-        float32 = [each.name for each in present if each.is_number and _is_float32(sheet.columns[position(each.name)])]
-        absent = {each.name: _missing(each, len(sheet.rows)) for each in columns if each.name not in converted}
+        float32 = [
+            column.name for column in present if column.is_number and _is_float32(sheet.columns[position(column.name)])
+        ]
+        absent = {
+            column.name: _all_missing(column, len(sheet.rows)) for column in columns if column.name not in converted
+        }
         if absent:
             note(f"it lacks these optional columns: {', '.join(map(repr, absent))}")
-        rows = Rows(name, {**converted, **absent}, sheet.rows, digests, warnings, float32)
+        rows = Rows(
+            name, {**converted, **absent}, numbers=sheet.rows, digests=digests, warnings=warnings, float32=float32
+        )
         if keep_unused:
-            rows = replace(rows, unused=_unused(sheet, [position(each.name) for each in present]))
+            rows = replace(rows, unused=_unused_columns(sheet, [position(column.name) for column in present]))
 
     # The cells take more memory than the file, and Arrow would keep it.
     del sheet
@@ -136,14 +145,14 @@ def read_rows(
     return rows
 
 
-def _present(
+def _required_columns(
     columns: Sequence[ColumnSpec], column_options: Sequence[ColumnOptions], headings: Sequence[str]
 ) -> list[ColumnSpec]:
     """Return the columns that a file with these headings must have. `column_options` has the options of each column.
 
     A site that names the heading of an optional column says that it has the column.
     """
-    claimed_headings = {comparable(each.heading) for each in column_options if each.heading}
+    claimed_headings = {comparable(own.heading) for own in column_options if own.heading}
     free_headings = set(map(comparable, headings)) - claimed_headings
     return [
         column
@@ -156,15 +165,17 @@ def _is_float32(cells: Cells) -> bool:
     return cells.numbers is not None and cells.numbers.dtype == np.float32
 
 
-def _unused(sheet: Sheet, used: Collection[int]) -> list[tuple[str, Cells]]:
+def _unused_columns(sheet: Sheet, used: Collection[int]) -> list[tuple[str, Cells]]:
+    """Return the heading and the cells of each readable column whose position is not in `used`."""
     unused = []
-    for at, (heading, cells) in enumerate(zip(sheet.headings, sheet.columns, strict=True)):
-        if at not in used and heading not in sheet.unreadable:
-            unused.append((heading.strip() or f"column {at + 1}", cells))
+    for position, (heading, cells) in enumerate(zip(sheet.headings, sheet.columns, strict=True)):
+        if position not in used and heading not in sheet.unreadable:
+            unused.append((heading.strip() or f"column {position + 1}", cells))
     return unused
 
 
-def _missing(column: ColumnSpec, size: int) -> NDArray[Any]:
+def _all_missing(column: ColumnSpec, size: int) -> NDArray[Any]:
+    """Return a column of `size` missing values, in the form of `Columns`."""
     return np.full(size, np.nan) if column.values is None else np.full(size, ABSENT, np.int32)
 
 
@@ -251,15 +262,15 @@ def _declared_columns(
     options = request.options
     column_options = [options.of(column.name) for column in columns]
     declared = dict(zip(positions_of(column_options, sheet.headings), columns, strict=True))
-    numeric = {at: sheet.columns[at] for at, column in declared.items() if column.is_number}
-    numeric_cells = [numeric.get(at) for at in declared]
+    numeric = {position: sheet.columns[position] for position, column in declared.items() if column.is_number}
+    numeric_cells = [numeric.get(position) for position in declared]
     notations = dict(zip(declared, notations_of(sheet, column_options, numeric_cells, options), strict=True))
 
-    def convert(at: int) -> NDArray[Any]:
-        column = declared[at]
-        if problem := sheet.unreadable.get(sheet.headings[at]):
+    def convert(position: int) -> NDArray[Any]:
+        column = declared[position]
+        if problem := sheet.unreadable.get(sheet.headings[position]):
             raise TableError(f"column '{column.name}' {problem}", column.name)
-        return _converted(sheet.columns[at], column, notations[at], column.name not in lenient)
+        return _converted(sheet.columns[position], column, notations[position], column.name not in lenient)
 
     converted = {}
     results = in_threads(convert, declared, len(sheet.rows))
@@ -270,25 +281,30 @@ def _declared_columns(
             # First check whether the whole row is headings, units or a summary. Advice about one cell would lead the
             # user to turn such a row into an example.
             refuse_words(sheet, error.index, list(numeric), options)
-            declared_values = {each: [*(declared[each].values or ()), *notations[each].own.values] for each in declared}
-            legible = [legible_numbers(cells, notations[each].decimal) for each, cells in numeric.items()]
-            searched = {at: declared_values.get(at, ()) for at in range(len(sheet.columns))}
+            declared_values = {
+                position: [*(declared[position].values or ()), *notations[position].own.values] for position in declared
+            }
+            legible = [legible_numbers(cells, notations[position].decimal) for position, cells in numeric.items()]
+            searched = {position: declared_values.get(position, ()) for position in range(len(sheet.columns))}
             refuse_summaries(sheet, searched, legible, options)
             raise TableError(error.at(sheet.rows[error.index], column.name), column.name) from None
     results.close()
 
     # A column that is not declared may hold the label of a summary row.
-    undeclared = {at: () for at in range(len(sheet.columns)) if at not in declared}
-    refuse_summaries(sheet, undeclared, [converted[declared[at].name] for at in numeric], options)
+    undeclared = {position: () for position in range(len(sheet.columns)) if position not in declared}
+    refuse_summaries(sheet, undeclared, [converted[declared[position].name] for position in numeric], options)
 
     losing_values = [
-        at for at in numeric if _loses_values(numeric[at], declared[at], notations[at], converted[declared[at].name])
+        position
+        for position in numeric
+        if _loses_values(numeric[position], declared[position], notations[position], converted[declared[position].name])
     ]
     if losing_values:
+        names = ", ".join(repr(declared[position].name) for position in losing_values)
         request.warn(
             "ValuesTakenAsMissing",
             f"{PREFIX}missing applies to all columns, and removes possible values of "
-            f"{', '.join(repr(declared[at].name) for at in losing_values)}; set {PREFIX}missing.COLUMN for one column",
+            f"{names}; set {PREFIX}missing.COLUMN for one column",
         )
     return converted
 
@@ -325,6 +341,7 @@ def _is_read_by_labels(cells: Cells, column: ColumnSpec, notation: Notation) -> 
 
 
 def _parsed(cells: Cells, column: ColumnSpec, notation: Notation, strict: bool) -> NDArray[Any]:
+    """Convert cells to the indices of a category's values, or to numbers. Raises CellError and TableError."""
     if column.values is not None:
         return to_indices(cells, column.values, notation, strict=strict)
     if notation.own.values:
@@ -344,7 +361,7 @@ def _loses_values(cells: Cells, column: ColumnSpec, notation: Notation, numbers:
             if not may_be_real:
                 continue
 
-            without_marker = replace(notation, shared=[each for each in notation.shared if each != marker])
+            without_marker = replace(notation, shared=[other for other in notation.shared if other != marker])
             missing_without_marker = np.isnan(_converted(cells, column, without_marker, strict=True)).sum()
             if missing_without_marker < np.isnan(numbers).sum():
                 return True

@@ -29,8 +29,8 @@ def check_members(content: bytes) -> None:
     """
     starts = _headers(content, b"MEMBER  |MEMBV8  ")
     if len(starts) > 1:
-        width = 32 if content.startswith(b"HEADER RECORD*******LIBV8") else 8
-        names = (content[at + _NAME : at + _NAME + width].decode("latin-1").strip() for at in starts)
+        name_length = 32 if content.startswith(b"HEADER RECORD*******LIBV8") else 8
+        names = (content[start + _NAME : start + _NAME + name_length].decode("latin-1").strip() for start in starts)
         raise TableError(
             f"it is a SAS transport file with {len(starts)} data sets ({listed(map(shown, names), _SHOWN_NAMES)}); "
             "export the one with the table to a file of its own"
@@ -55,5 +55,5 @@ def check_end(content: bytes, row_bytes: int) -> None:
 
 def _headers(content: bytes, kinds: bytes) -> list[int]:
     """Return the offsets of the header records whose kind matches the regular expression `kinds`."""
-    found = re.finditer(rb"HEADER RECORD\*{7}(?:%s)HEADER RECORD!{7}" % kinds, content)
-    return [each.start() for each in found]
+    matches = re.finditer(rb"HEADER RECORD\*{7}(?:%s)HEADER RECORD!{7}" % kinds, content)
+    return [match.start() for match in matches]

@@ -68,9 +68,9 @@ class SiteRows:
 
     def compare(self, statistics: StatisticsDocument) -> None:
         """Warn of numbers that lie far from those of the other sites. This stays in the log: it is about one site."""
-        numbers = [column for column in statistics.columns if column.mean is not None]
-        found = in_threads(partial(self._difference, statistics), numbers, len(self.split.names))
-        for column, difference in zip(numbers, found, strict=True):
+        numeric_columns = [column for column in statistics.columns if column.mean is not None]
+        differences = in_threads(partial(self._difference, statistics), numeric_columns, len(self.split.names))
+        for column, difference in zip(numeric_columns, differences, strict=True):
             if difference:
                 self.log.warning(
                     "%s: column '%s' is %.4g ± %.3g here, and %.4g ± %.3g at the other sites; check its unit, and "
@@ -87,12 +87,14 @@ class SiteRows:
         values = values[~np.isnan(values)]
         if len(values) < 2:
             return None
+
         own_mean = float(values.mean())
         own_deviation = float(values.std())
         is_counted = self.rows and len(values) >= self.table.min_count
         # Noisy statistics stay as they are: without this site's values, little but noise might remain.
         counted = len(values) if is_counted and statistics.count_error is None else 0
-        mean, deviation = _of_others(column, statistics.rows, counted, own_mean, own_deviation)
+        mean, deviation = _moments_of_other_sites(column, statistics.rows, counted, own_mean, own_deviation)
+
         is_far = abs(own_mean - mean) > _FAR * deviation or own_deviation > _WIDER * deviation
         # A site is also narrower than the others if one of them has a larger unit, but then it is near the median.
         is_narrow = 0 < _WIDER * own_deviation < min(deviation, abs(column.quantiles.get("50", mean) - own_mean))
@@ -101,13 +103,16 @@ class SiteRows:
         return (own_mean, own_deviation, mean, deviation) if differs else None
 
 
-def _of_others(column: ColumnStatistics, rows: int, count: int, mean: float, deviation: float) -> tuple[float, float]:
+def _moments_of_other_sites(
+    column: ColumnStatistics, rows: int, count: int, mean: float, deviation: float
+) -> tuple[float, float]:
     """Return the mean and the deviation without this site's `count` values, which can dominate the total. If the total
     cannot contain them, the site has joined later, and the total is returned as it is."""
     assert column.mean is not None
     assert column.deviation is not None
     total = column.count or rows
     if count < total:
+        # `shift` is the mean of the other sites minus that of all. `squares` is their sum of squares around the latter.
         shift = count * (column.mean - mean) / (total - count)
         squares = total * column.deviation**2 - count * (deviation**2 + (mean - column.mean) ** 2)
         if (variance := squares / (total - count) - shift**2) > 0:

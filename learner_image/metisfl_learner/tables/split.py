@@ -61,7 +61,7 @@ class Split:
             if not len(usable):
                 raise TableError(f"{rows.name}: column '{name}' has no values", name)
         is_test = _by_position(len(usable), share) if by_position else held_out[usable]
-        return cls(rows, names, usable[~is_test], usable[is_test], np.flatnonzero(~held_out))
+        return cls(rows, names, train=usable[~is_test], test=usable[is_test], counted=np.flatnonzero(~held_out))
 
 
 def _encrypted(digests: Digests, key: str) -> Digests:
@@ -79,10 +79,13 @@ def _copy_numbers(digests: Digests) -> Digests:
     numbers = np.zeros(len(digests), np.uint64)
     if not np.diff(np.sort(digests)).all():  # Check for duplicates first, which is much faster than a stable sort.
         order = np.argsort(digests, kind="stable")
-        numbers[order] = np.arange(len(digests)) - np.searchsorted(digests[order], digests[order])
+        sorted_digests = digests[order]
+        first_copy = np.searchsorted(sorted_digests, sorted_digests)
+        numbers[order] = np.arange(len(digests)) - first_copy
     return numbers
 
 
 def _by_position(count: int, share: Share) -> NDArray[np.bool_]:
+    """Return a mask of the held-out rows as release 0.2 chose them: by a fixed permutation of their positions."""
     ranks = np.random.default_rng(0).permutation(count)
     return (round(share.start * count) <= ranks) & (ranks < round(share.end * count))

@@ -51,7 +51,7 @@ def package_of(content: bytes) -> Package | None:
         raise TableError("it is a SAS file of PROC CPORT; save it as .sas7bdat, or as .xpt with the XPORT engine")
     if b"ASCII SPSS PORT FILE" in content[:200]:
         raise TableError("it is an SPSS portable file (.por); save it as .sav")
-    return next((each for each in _PACKAGES if re.match(each.beginning, content)), None)
+    return next((package for package in _PACKAGES if re.match(package.beginning, content)), None)
 
 
 def read_package(content: bytes, package: Package, request: Request) -> Sheet:
@@ -149,7 +149,10 @@ def _own_encoding(read: _Read) -> str:
 
 
 def _with_dates(read: _Read, names: Sequence[str]) -> dict[str, Any]:
-    """Read those of the columns whose dates can be converted. Halving finds the others in a few passes."""
+    """Read these columns with their dates converted, leaving out those with an impossible date.
+
+    If reading fails, each half of the columns is tried separately, which finds the faulty ones in a few passes.
+    """
     if not names:
         return {}
     try:

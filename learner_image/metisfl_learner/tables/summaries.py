@@ -61,13 +61,13 @@ def labelled_summary(labels: Mapping[int, str], numbers: Numbers, *, exact: bool
     examples = np.ones(len(numbers[0]), np.bool_)
     examples[rows] = False
     confirmed = []
-    for place, row in enumerate(rows[:_CHECKED_ROWS]):
+    for index, row in enumerate(rows[:_CHECKED_ROWS]):
         if exact and sum(abs(values[row]) > 1 for values in numbers) < 2:
             continue
 
         # A summary covers the rows since the previous label, those up to the next one, or all examples.
-        above = slice(rows[place - 1] + 1 if place else 0, row)
-        below = slice(row + 1, rows[place + 1] if place + 1 < len(rows) else None)
+        above = slice(rows[index - 1] + 1 if index else 0, row)
+        below = slice(row + 1, rows[index + 1] if index + 1 < len(rows) else None)
         statistics = _statistics_named(labels[row])
         blocks = (above, below, examples)
         fits = any(_summarises(row, block, statistic, numbers) for statistic in statistics for block in blocks)
@@ -101,8 +101,8 @@ def unlabelled_total(numbers: Numbers) -> int | None:
             columns_by_row[row] = columns_by_row.get(row, 0) + 1
 
     for row, column_count in columns_by_row.items():
-        filled = sum(not np.isnan(values[row]) for values in numbers)
-        if column_count > 1 or (filled == 1 and row == len(numbers[0]) - 1):
+        filled_count = sum(not np.isnan(values[row]) for values in numbers)
+        if column_count > 1 or (filled_count == 1 and row == len(numbers[0]) - 1):
             return row
     return None
 
@@ -113,9 +113,11 @@ def is_mean_of_others(row: int, numbers: Numbers) -> bool:
 
 def _exceeds(row: int, examples: NDArray[np.bool_], numbers: Numbers) -> bool:
     """Return whether each number of the row is far above all examples."""
-    filled = [values for values in numbers if np.isfinite(values[row])]
-    largest = (np.fmax.reduce(values, where=examples, initial=0) for values in filled)
-    return bool(filled) and all(0 < _FAR * most < values[row] for most, values in zip(largest, filled, strict=True))
+    filled_columns = [values for values in numbers if np.isfinite(values[row])]
+    largest = (np.fmax.reduce(values, where=examples, initial=0) for values in filled_columns)
+    return bool(filled_columns) and all(
+        0 < _FAR * most < values[row] for most, values in zip(largest, filled_columns, strict=True)
+    )
 
 
 def _summarises(row: int, block: Any, statistic: Callable[[Any], Any], numbers: Numbers) -> bool:

@@ -40,7 +40,7 @@ def report_missing(
     if dropped := rows - len(split.train) - len(split.test):
         message = "rows without a value in column '{}' are not used".format("' or '".join(table.outcomes))
         warn("RowsDropped", message, private=f"{dropped} of {rows} in {file}")
-    counts = {each.name: np.count_nonzero(is_missing(split.rows.columns[each.name])) for each in table.inputs}
+    counts = {column.name: np.count_nonzero(is_missing(split.rows.columns[column.name])) for column in table.inputs}
     missing = [f"{count} in '{name}'" for name, count in counts.items() if count]
     if missing:
         log(f"{file}: missing values in {rows} rows: {', '.join(missing)}")
@@ -83,11 +83,12 @@ class Table:
         if self._table.target is None:
             return Examples(x, x)
         if self._table.event is not None:
-            return Examples(x, self._survival(self._table.target, self._table.event, rows))
+            return Examples(x, self._survival_targets(self._table.target, self._table.event, rows))
         targets = self._rows.columns[self._table.target][rows]
         return Examples(x, targets.astype(np.int64 if self.classes else np.float32))
 
-    def _survival(self, time: str, event: str, rows: NDArray[np.intp]) -> NDArray[np.float32]:
+    def _survival_targets(self, time: str, event: str, rows: NDArray[np.intp]) -> NDArray[np.float32]:
+        """Return the time and the event of these rows, with the shape (rows, 2). Raises TableError if invalid."""
         times, events = (self._rows.columns[name][rows] for name in (time, event))
         for name, is_wrong, rule in (
             (time, times < 0, "a survival time must not be negative"),

@@ -30,12 +30,12 @@ def read_workbook(content: bytes, request: Request) -> Sheet:
     with decoding("an Excel workbook (.xlsx)"), warnings.catch_warnings():
         warnings.simplefilter("ignore")  # openpyxl warns about styles and other parts that are not read.
         workbook = openpyxl.load_workbook(io.BytesIO(content), read_only=True, data_only=True)
-        worksheets = {each.title: each for each in workbook.worksheets}
-        chosen = request.options.sheet
-        if chosen is not None and chosen not in worksheets:
-            raise TableError(f"it has no sheet '{chosen}'; its sheets are {', '.join(map(shown, worksheets))}")
-        heads = {title: _head(each) for title, each in worksheets.items() if chosen in (None, title)}
-        title = _chosen(heads, request)
+        worksheets = {worksheet.title: worksheet for worksheet in workbook.worksheets}
+        requested_title = request.options.sheet
+        if requested_title is not None and requested_title not in worksheets:
+            raise TableError(f"it has no sheet '{requested_title}'; its sheets are {', '.join(map(shown, worksheets))}")
+        heads = {title: _head(worksheet) for title, worksheet in worksheets.items() if requested_title in (None, title)}
+        title = _choose_sheet(heads, request)
         skipped, headings = find_headings(heads[title], request.headings, request.options.names)
         request.check(headings)
         return _body(worksheets[title], skipped, list(headings))
@@ -46,8 +46,8 @@ def _head(worksheet: Any) -> Head:
     further."""
     worksheet.reset_dimensions()  # Some programs store wrong dimensions, which would hide rows.
     rows = list(islice(worksheet.iter_rows(values_only=True), HEAD_ROWS))
-    used = max((at + 1 for row in rows for at, value in enumerate(row) if value is not None), default=0)
-    return [_as_texts(row, used) for row in rows]
+    used_width = max((index + 1 for row in rows for index, value in enumerate(row) if value is not None), default=0)
+    return [_as_texts(row, used_width) for row in rows]
 
 
 def _as_texts(row: Sequence[Any], length: int) -> list[str]:
@@ -56,7 +56,7 @@ def _as_texts(row: Sequence[Any], length: int) -> list[str]:
     return texts + [""] * (length - len(texts))
 
 
-def _chosen(heads: Mapping[str, Head], request: Request) -> str:
+def _choose_sheet(heads: Mapping[str, Head], request: Request) -> str:
     """Return the title of the sheet with the most expected headings, or of the widest sheet if none has any."""
     scores = {title: best_match(head, request.headings)[1] for title, head in heads.items()}
     if not any(scores.values()):
@@ -65,14 +65,14 @@ def _chosen(heads: Mapping[str, Head], request: Request) -> str:
     if not best_score:
         raise TableError("it is empty")
 
-    title, *others = sorted(scores, key=lambda each: -scores[each])
+    title, *others = sorted(scores, key=lambda name: -scores[name])
     advice = f"If both have rows of the table, put them in one sheet. Otherwise, name the right one in {PREFIX}sheet"
     if others and scores[others[0]] == best_score:
         raise TableError(f"sheets {shown(title)} and {shown(others[0])} fit equally. {advice}")
 
     # Sheets without headings cannot be told apart by them.
     nearly_fitting = [
-        each for each in others if 2 * scores[each] >= best_score or (request.options.names and scores[each])
+        other for other in others if 2 * scores[other] >= best_score or (request.options.names and scores[other])
     ]
     if nearly_fitting:
         private = f"sheet {shown(title)} is read, and {', '.join(map(shown, nearly_fitting))} is not"
