@@ -38,8 +38,10 @@ def why_foreign(headers: Mapping[str, str]) -> str:
     machine, is refused even if it knows the token. `headers` ignores case, or has lower-case names.
     """
     host = headers.get("host") or ""
-    if host.rpartition(":")[0] not in _THIS_MACHINE and host not in _THIS_MACHINE:
+    host_without_port = host.rpartition(":")[0]
+    if host_without_port not in _THIS_MACHINE and host not in _THIS_MACHINE:
         return f"requests must be sent to 127.0.0.1 or localhost, not to '{host}'"
+
     origin = headers.get("origin")
     # A reverse proxy replaces Host. The browser still says whether the request is from the page that the proxy served,
     # in a header that pages cannot set.

@@ -123,7 +123,7 @@ class ChangesDocument(_Document):
 
 
 def head(document: FederationDocument) -> FederationDocument:
-    """The federation without its learners, of which there may be many."""
+    """Return a copy of the document without its lists of learners and evaluators, which can be long."""
     return document.model_copy(update={"learners": [], "evaluators": []})
 
 

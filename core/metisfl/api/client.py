@@ -74,7 +74,7 @@ class ControllerClient(Generic[R]):
         return self._read(Request("GET", "/v1/analyses"), AnalysesDocument)
 
     def open_events(self, last_id: str) -> R:
-        """Server-sent events after the one with this id, if one is given."""
+        """Open the stream of server-sent events. It resumes after the event `last_id`, unless that is empty."""
         headers = {"Last-Event-ID": last_id} if last_id else {}
         return self._open(Request("GET", "/v1/events", headers=headers))
 
@@ -84,8 +84,11 @@ class ControllerClient(Generic[R]):
         return self._read(Request("GET", "/v1/models"), list[ModelDocument])
 
     def open_model(self, version: Version | None = None, *, sent_only: bool = False) -> R:
-        """A version as a safetensors file; by default the final one, or else the newest. `sent_only`: only the
-        tensors that are sent in every round are needed."""
+        """Request a model version as a safetensors file, and return the open response.
+
+        The default is the final version, or the newest one if there is none yet. Set `sent_only` if only the tensors
+        that are sent in every round are needed.
+        """
         name = "latest" if version is None else version
         query = {"sentOnly": "true"} if sent_only else {}
         return self._open(Request("GET", f"/v1/models/{name}", query))
@@ -150,10 +153,12 @@ class ControllerClient(Generic[R]):
         self._send_json("POST", "/v1/federation/end", request.model_dump(by_alias=True))
 
     def _open(self, request: Request) -> R:
+        """Send a request with the API token, and return the response without reading its body."""
         headers = {**request.headers, **token_headers(self.token())}
         return self.transport(replace(request, headers=headers))
 
     def _send(self, request: Request) -> bytes:
+        """Send a request, and return the whole body of the response."""
         with self._open(request) as response:
             return b"".join(response.chunks())
 
@@ -162,9 +167,10 @@ class ControllerClient(Generic[R]):
         self._send(Request(method, path, headers=_JSON, body=body))
 
     def _read(self, request: Request, kind: type[T]) -> T:
+        """Send a request, and parse the JSON response as the type `kind`. Raises DocumentError if that fails."""
         try:
             return TypeAdapter(kind).validate_json(self._send(request))
         except ValidationError as error:
-            first = error.errors()[0]
-            problem = ": ".join([*map(str, first["loc"]), first["msg"]])
+            first_error = error.errors()[0]
+            problem = ": ".join([*map(str, first_error["loc"]), first_error["msg"]])
             raise DocumentError(f"{request.method} {request.path}: not the expected document: {problem}") from error

@@ -115,8 +115,8 @@ class TensorsDocument(_Document):
         """For each tensor that is not frozen, in the learners' order, the name under which it is sent."""
         names = self.declared
         if not names:
-            tied = [name for name, first in self.ties.items() if first in self.sent]
-            names = [*self.sent, *tied]
+            tied_names = [name for name, original in self.ties.items() if original in self.sent]
+            names = [*self.sent, *tied_names]
         return {name: self.ties.get(name, name) for name in names}
 
 

@@ -21,13 +21,13 @@ number.
 
 def read_rounds(read: ReadRounds, after: int = 0) -> list[RoundDocument]:
     """All rounds with numbers above `after`, oldest first."""
-    found: list[RoundDocument] = []
+    rounds: list[RoundDocument] = []
     while True:
         # Controllers without support for pages ignore the parameters and return all rounds.
         page = [entry for entry in read(after, PAGE) if entry.number > after]
-        found += page
+        rounds += page
         if len(page) != PAGE:
-            return found
+            return rounds
         after = page[-1].number
 
 
@@ -36,35 +36,40 @@ class RoundLog:
 
     def __init__(self) -> None:
         self._rounds: list[RoundDocument] = []
-        self._as_of: FederationDocument | None = None
+        self._last_document: FederationDocument | None = None
 
     def follow(self, document: FederationDocument, read: ReadRounds) -> Sequence[RoundDocument]:
         """Read new rounds if `document` shows any, and return all rounds, oldest first. Raises what `read` raises;
         rounds that were read before are kept."""
-        if self._as_of is None or _progress(document) != _progress(self._as_of):
-            kept = self._rounds[: self._unchanged(document)]
-            last_kept = kept[-1].number if kept else 0
-            self._rounds = kept + read_rounds(read, after=last_kept)
-            self._as_of = document
+        if self._last_document is None or _progress(document) != _progress(self._last_document):
+            unchanged_rounds = self._rounds[: self._count_unchanged_rounds(document)]
+            last_unchanged_number = unchanged_rounds[-1].number if unchanged_rounds else 0
+            self._rounds = unchanged_rounds + read_rounds(read, after=last_unchanged_number)
+            self._last_document = document
         return self._rounds
 
-    def _unchanged(self, document: FederationDocument) -> int:
+    def _count_unchanged_rounds(self, document: FederationDocument) -> int:
         """Return how many of the known rounds need not be read again, because their metrics cannot have changed.
 
         This saves the controller work, which for each round grows with the number of learners.
         """
-        previous = self._as_of
-        known = min(len(self._rounds), document.committed_rounds)
-        before_recent = max(0, known - RECENT)
-        if previous is None or document.evaluator_metrics or document.committed_rounds < previous.committed_rounds:
-            return before_recent
+        previous = self._last_document
+        known_count = min(len(self._rounds), document.committed_rounds)
+        settled_count = max(0, known_count - RECENT)
+        if previous is None:
+            return settled_count
+
+        was_rolled_back = document.committed_rounds < previous.committed_rounds
+        if document.evaluator_metrics or was_rolled_back:
+            return settled_count
         if document.metrics == previous.metrics:
-            return known
+            return known_count
         if not previous.metrics:
-            return before_recent
-        # Learners evaluate one version after the other.
+            return settled_count
+
+        # Learners evaluate one version after the other, so the rounds before the oldest of these versions are final.
         oldest_version = min(metric.version for metric in (*previous.metrics, *document.metrics))
-        return max(before_recent, min(known, oldest_version - 1))
+        return max(settled_count, min(known_count, oldest_version - 1))
 
     @property
     def known(self) -> Sequence[RoundDocument]:
@@ -72,4 +77,5 @@ class RoundLog:
 
 
 def _progress(document: FederationDocument) -> object:
+    """Return the fields of the document whose change means that rounds have to be read again."""
     return document.committed_rounds, document.metrics, document.evaluator_metrics

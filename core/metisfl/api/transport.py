@@ -61,8 +61,8 @@ def http_client(timeout_seconds: float, *, keep_alive: bool = True) -> httpx.Cli
     limits = httpx.Limits(max_keepalive_connections=None if keep_alive else 0)
     # Proxies from the environment are not for controllers, which run on this machine or in this cluster.
     # Requests are plain HTTP, so the context trusts nobody. The default one would take long to load its certificates.
-    nobody = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    return httpx.Client(timeout=timeout_seconds, limits=limits, trust_env=False, verify=nobody)
+    trusts_nobody = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    return httpx.Client(timeout=timeout_seconds, limits=limits, trust_env=False, verify=trusts_nobody)
 
 
 @dataclass(frozen=True)
@@ -74,16 +74,18 @@ class HttpTransport:
 
     def __call__(self, request: Request) -> Response:
         url = f"http://{self.address()}{request.path}"
-        what = f"{request.method} {url}"
-        with _http_errors(what):
-            built = self.connections.build_request(
+        description = f"{request.method} {url}"
+        with _http_errors(description):
+            http_request = self.connections.build_request(
                 request.method, url, params=request.query, headers=request.headers, content=request.body
             )
-            response = self.connections.send(built, stream=True)
+            response = self.connections.send(http_request, stream=True)
             if not response.is_success:
                 response.read()
-                raise StatusError(response.status_code, f"{what}: status {response.status_code}: {_detail(response)}")
-        return _HttpResponse(response, what)
+                raise StatusError(
+                    response.status_code, f"{description}: status {response.status_code}: {_error_detail(response)}"
+                )
+        return _HttpResponse(response, description)
 
 
 @dataclass(frozen=True)
@@ -108,6 +110,7 @@ class _HttpResponse:
 
 @contextmanager
 def _http_errors(what: str) -> Iterator[None]:
+    """Convert the errors of httpx in the block to ControllerApiError, whose message begins with `what`."""
     import httpx
 
     try:
@@ -116,7 +119,8 @@ def _http_errors(what: str) -> Iterator[None]:
         raise ControllerApiError(f"{what}: {str(error) or type(error).__name__}") from error
 
 
-def _detail(response: httpx.Response) -> str:
+def _error_detail(response: httpx.Response) -> str:
+    """Return the controller's explanation of a failed request, or else the name of the HTTP status."""
     try:
         return str(response.json()["detail"])
     except (ValueError, KeyError, TypeError):
