@@ -25,10 +25,10 @@ def check_history(path: Path, manifest: Manifest) -> None:
     Raises ArchiveError if they do not, if a file's name is not that of its version, or if the database contains
     anything but tables and their indexes.
     """
-    with _opened(path) as database:
+    with _open_untrusted(path) as database:
         if (history_format := state_format(database)) != manifest.format:
             raise ArchiveError(f"{HISTORY} has format {history_format}, but the manifest says {manifest.format}")
-        in_history = dict(_named(database))
+        in_history = dict(_referenced_files(database))
 
     if manifest.version is None and in_history:
         raise ArchiveError(f"{HISTORY} lists models, and the manifest names no version")
@@ -48,7 +48,7 @@ def check_history(path: Path, manifest: Manifest) -> None:
 
 def stored_results(path: Path) -> dict[str, str | None]:
     """The result of each analysis as JSON, or None while it has none. Raises ArchiveError."""
-    with _opened(path) as database:
+    with _open_untrusted(path) as database:
         if not database.execute("SELECT 1 FROM sqlite_master WHERE name = 'analyses'").fetchone():
             return {}
         return dict(database.execute("SELECT CAST(name AS TEXT), CAST(result AS TEXT) FROM analyses ORDER BY position"))
@@ -56,7 +56,7 @@ def stored_results(path: Path) -> dict[str, str | None]:
 
 def stored_statistics(path: Path) -> str | None:
     """The statistics of `spec.table` as JSON, if there are any. Raises ArchiveError."""
-    with _opened(path) as database:
+    with _open_untrusted(path) as database:
         if not database.execute("SELECT 1 FROM sqlite_master WHERE name = 'statistics'").fetchone():
             return None
         row = database.execute("SELECT CAST(document AS TEXT) FROM statistics").fetchone()
@@ -64,7 +64,8 @@ def stored_statistics(path: Path) -> str | None:
 
 
 @contextmanager
-def _opened(path: Path) -> Iterator[sqlite3.Connection]:
+def _open_untrusted(path: Path) -> Iterator[sqlite3.Connection]:
+    """Open an archive's database for reading. Raises ArchiveError if it is damaged or contains executable SQL."""
     # Opened as it is in the archive: without a journal, and read-only.
     uri = f"{path.resolve().as_uri()}?mode=ro&immutable=1"
     try:
@@ -79,20 +80,20 @@ def _opened(path: Path) -> Iterator[sqlite3.Connection]:
 def _refuse_programs(database: sqlite3.Connection) -> None:
     """Refuse triggers, which would run on writes, and views and virtual tables, which would run on reads."""
     for kind, name, statement in database.execute("SELECT type, name, sql FROM sqlite_master"):
-        virtual = str(statement or "").lstrip().upper().startswith("CREATE VIRTUAL")
-        if kind not in ("table", "index") or virtual:
-            what = f"virtual {kind}" if virtual else kind
+        is_virtual = str(statement or "").lstrip().upper().startswith("CREATE VIRTUAL")
+        if kind not in ("table", "index") or is_virtual:
+            what = f"virtual {kind}" if is_virtual else kind
             raise ArchiveError(f"{HISTORY} contains {what} {name!r}, which no export does")
 
 
-def _named(database: sqlite3.Connection) -> Iterator[tuple[str, str]]:
+def _referenced_files(database: sqlite3.Connection) -> Iterator[tuple[str, str]]:
     """Yield the name in the archive and the SHA-256 of each file that the history refers to."""
-    for query, name_of in (
+    for query, expected_file in (
         ("SELECT version, file, sha256 FROM versions WHERE stored", model_file),
         ("SELECT version, file, sha256 FROM rule_states", rule_state_file),
     ):
         for version, file, sha256 in database.execute(query):
-            if not isinstance(version, int) or file != name_of(version):
+            if not isinstance(version, int) or file != expected_file(version):
                 raise ArchiveError(f"{HISTORY} lists file {file!r} for version {version!r}")
             yield f"{MODELS}/{file}", sha256
     if state_format(database) >= UNSENT_TENSORS:

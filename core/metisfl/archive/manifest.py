@@ -78,7 +78,7 @@ class Manifest(_Document):
         return "the results" if self.version is None else f"version {self.version}"
 
     @model_validator(mode="after")
-    def _whole(self) -> Self:
+    def _check_members(self) -> Self:
         names = [member.name for member in self.members]
         if names.count(HISTORY) != 1 or len(set(names)) != len(names):
             raise ValueError(f"members: {HISTORY} once, and each model once, were expected")
@@ -88,16 +88,16 @@ class Manifest(_Document):
     def parse(cls, text: bytes) -> Manifest:
         """Read a manifest. Raises ArchiveError, with different messages for a newer format and for damage."""
         try:
-            found = _Format.model_validate_json(text)
-            if found.format > newest_state():
-                raise ArchiveError(str(NewerFormatError(found.format, newest_state(), found.release)))
+            origin = _FormatAndRelease.model_validate_json(text)
+            if origin.format > newest_state():
+                raise ArchiveError(str(NewerFormatError(origin.format, newest_state(), origin.release)))
             return cls.model_validate_json(text)
         except ValidationError as error:
-            first = error.errors()[0]
-            where = ".".join(map(str, first["loc"])) or MANIFEST
-            raise ArchiveError(f"its manifest cannot be read: {where}: {first['msg']}") from error
+            first_error = error.errors()[0]
+            where = ".".join(map(str, first_error["loc"])) or MANIFEST
+            raise ArchiveError(f"its manifest cannot be read: {where}: {first_error['msg']}") from error
 
 
-class _Format(BaseModel):
+class _FormatAndRelease(BaseModel):
     format: _FormatNumber
     release: str = ""

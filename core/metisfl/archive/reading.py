@@ -24,7 +24,7 @@ UNFINISHED = "restoring"
 """Subfolder of the state directory in which an archive is unpacked. No controller starts while it exists."""
 
 
-_MORE = "it contains more than its manifest lists"
+_EXTRA_CONTENT = "it contains more than its manifest lists"
 
 
 class Source(Protocol):
@@ -39,14 +39,16 @@ def verify(path: Path) -> tuple[Manifest, str]:
 
     Raises ArchiveError if the archive is invalid, and OSError if it cannot be read.
     """
-    with _verified(path) as (manifest, sha256, _):
+    with _verify_and_extract_history(path) as (manifest, sha256, _):
         return manifest, sha256
 
 
 def read_results(path: Path) -> tuple[AnalysesDocument, list[str]]:
-    """The results of `spec.analyses` in an archive, and the names of the analyses that have begun. Raises as `verify`
-    does, and ValueError if a result is damaged."""
-    with _verified(path) as (_, _, history):
+    """Return the results of `spec.analyses` in an archive, and the names of the analyses that have begun.
+
+    Raises the errors of `verify`, and ValueError if a result is damaged.
+    """
+    with _verify_and_extract_history(path) as (_, _, history):
         stored = stored_results(history)
     results = {name: json.loads(result) for name, result in stored.items() if result is not None}
     return AnalysesDocument.model_validate(results), list(stored)
@@ -54,17 +56,18 @@ def read_results(path: Path) -> tuple[AnalysesDocument, list[str]]:
 
 def read_statistics(path: Path) -> StatisticsDocument | None:
     """The statistics of `spec.table` in an archive, if it has any. Raises as `read_results` does."""
-    with _verified(path) as (_, _, history):
+    with _verify_and_extract_history(path) as (_, _, history):
         stored = stored_statistics(history)
     return None if stored is None else StatisticsDocument.model_validate_json(stored)
 
 
 @contextmanager
-def _verified(path: Path) -> Iterator[tuple[Manifest, str, Path]]:
+def _verify_and_extract_history(path: Path) -> Iterator[tuple[Manifest, str, Path]]:
+    """Check a whole archive, and yield its manifest, its SHA-256, and the path of a temporary copy of its history."""
     with path.open("rb") as file, tempfile.TemporaryDirectory() as folder:
-        hashed = _Hashed(file)
+        hashed = _HashingReader(file)
         history = Path(folder) / HISTORY
-        manifest = _read(hashed, lambda member: history.open("xb") if member.name == HISTORY else None)
+        manifest = _read_archive(hashed, lambda member: history.open("xb") if member.name == HISTORY else None)
         check_history(history, manifest)
         yield manifest, hashed.digest, history
 
@@ -81,11 +84,11 @@ def unpack(source: Source, directory: Path, sha256: str | None = None) -> Manife
 
     # Unpack into a folder of its own, and move the files into place once they have been checked.
     unfinished = directory / UNFINISHED
-    hashed = _Hashed(source)
+    hashed = _HashingReader(source)
     shutil.rmtree(unfinished, ignore_errors=True)
     (unfinished / MODELS).mkdir(parents=True)
     try:
-        manifest = _read(hashed, lambda member: (unfinished / member.name).open("xb"))
+        manifest = _read_archive(hashed, lambda member: (unfinished / member.name).open("xb"))
         if sha256 is not None and hashed.digest != sha256:
             raise ArchiveError(f"its SHA-256 is {hashed.digest}, expected {sha256}")
         check_history(unfinished / HISTORY, manifest)
@@ -103,7 +106,7 @@ def unpack(source: Source, directory: Path, sha256: str | None = None) -> Manife
     return manifest
 
 
-class _Hashed:
+class _HashingReader:
     """A source that computes the SHA-256 of everything that is read from it."""
 
     def __init__(self, source: Source) -> None:
@@ -129,31 +132,37 @@ class _Hashed:
     def skip_padding(self, size: int) -> None:
         """Read `size` bytes. Raises ArchiveError unless they are all zero."""
         if any(self.exactly(size)):
-            raise ArchiveError(_MORE)
+            raise ArchiveError(_EXTRA_CONTENT)
 
     def at_end(self) -> bool:
         return not self._source.read(1)
 
 
-def _read(source: _Hashed, target: Callable[[Member], BinaryIO | None]) -> Manifest:
-    """Check everything, and write the members to their targets."""
-    size = _header(source, MANIFEST)
+def _read_archive(source: _HashingReader, target: Callable[[Member], BinaryIO | None]) -> Manifest:
+    """Read an archive to its end, check its members against the manifest, and return the manifest.
+
+    `target` opens the file to which a member is written, or returns None if the member is only to be checked.
+    """
+    size = _read_header(source, MANIFEST)
     if size > MAX_MANIFEST_BYTES:
         raise ArchiveError(f"its manifest has {size} bytes; at most {MAX_MANIFEST_BYTES} are allowed")
     manifest = Manifest.parse(source.exactly(size))
     source.skip_padding(padded(size) - size)
+
     for member in manifest.members:
-        if _header(source, member.name) != member.bytes:
+        if _read_header(source, member.name) != member.bytes:
             raise ArchiveError(f"the size of {member.name} differs from the manifest")
-        _copy(source, member, target(member))
+        _copy_member(source, member, target(member))
         source.skip_padding(padded(member.bytes) - member.bytes)
+
+    # A tar file ends with two blocks of zeros.
     source.skip_padding(2 * tarfile.BLOCKSIZE)
     if not source.at_end():
-        raise ArchiveError(_MORE)
+        raise ArchiveError(_EXTRA_CONTENT)
     return manifest
 
 
-def _header(source: _Hashed, name: str) -> int:
+def _read_header(source: _HashingReader, name: str) -> int:
     """Read the header of the next member, which must be a regular file with this name. Returns its size."""
     block = source.exactly(tarfile.BLOCKSIZE)
     try:
@@ -165,16 +174,16 @@ def _header(source: _Hashed, name: str) -> int:
     return info.size
 
 
-def _copy(source: _Hashed, member: Member, file: BinaryIO | None) -> None:
+def _copy_member(source: _HashingReader, member: Member, file: BinaryIO | None) -> None:
     """Read a member's content and check its digest. If there is a `file`, write the content to it, and close it."""
     digest = hashlib.sha256()
-    left = member.bytes
+    remaining_bytes = member.bytes
     with ExitStack() as closing:
         if file is not None:
             closing.enter_context(file)
-        while left:
-            piece = source.exactly(min(PIECE_BYTES, left))
-            left -= len(piece)
+        while remaining_bytes:
+            piece = source.exactly(min(PIECE_BYTES, remaining_bytes))
+            remaining_bytes -= len(piece)
             digest.update(piece)
             if file is not None:
                 file.write(piece)

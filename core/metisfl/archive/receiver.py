@@ -35,12 +35,12 @@ class Receiver(HttpServer):
         super().__init__(address, _Handler)
         self._directory = directory
         self._sha256 = sha256
-        self._one = threading.Lock()
+        self._unpack_lock = threading.Lock()
         self.size = size
 
     def take(self, source: Source) -> tuple[int, str]:
         """Unpack the archive. Returns the HTTP status and a message."""
-        with self._one:
+        with self._unpack_lock:
             try:
                 manifest = unpack(source, self._directory, self._sha256)
             except ArchiveError as error:
@@ -55,11 +55,11 @@ class _Body:
 
     def __init__(self, file: Source, size: int) -> None:
         self._file = file
-        self._left = size
+        self._remaining_bytes = size
 
     def read(self, size: int, /) -> bytes:
-        part = self._file.read(min(size, self._left))
-        self._left -= len(part)
+        part = self._file.read(min(size, self._remaining_bytes))
+        self._remaining_bytes -= len(part)
         return part
 
 
@@ -77,12 +77,12 @@ class _Handler(BaseHTTPRequestHandler):
             self._answer(422, f"an archive of {self.server.size} bytes is expected")
             return
         body = _Body(self.rfile, self.server.size)
-        code, said = self.server.take(body)
+        status, message = self.server.take(body)
         # Read the rest of the body first, because a client that is still sending does not read the response.
         while body.read(PIECE_BYTES):
             pass
-        self._answer(code, said)
-        if code == 200:
+        self._answer(status, message)
+        if status == 200:
             self.server.shutdown()
 
     def _answer(self, code: int, said: str) -> None:

@@ -15,7 +15,8 @@ PIECE_BYTES = 1 << 20
 
 def archive_bytes(manifest: Manifest) -> int:
     """The size of the archive with this manifest."""
-    sizes = [len(_text(manifest)), *(member.bytes for member in manifest.members)]
+    sizes = [len(_manifest_json(manifest)), *(member.bytes for member in manifest.members)]
+    # Each member has a header of one block, and two blocks of zeros end the file.
     return sum(tarfile.BLOCKSIZE + padded(size) for size in sizes) + 2 * tarfile.BLOCKSIZE
 
 
@@ -26,13 +27,13 @@ def write(manifest: Manifest, files: Sequence[BinaryIO]) -> Iterator[bytes]:
 
     Raises ArchiveError if a file is shorter than the manifest says, and OSError if it cannot be read.
     """
-    text = _text(manifest)
-    moment = int(manifest.created.timestamp())
-    yield _header(MANIFEST, len(text), moment)
-    yield from _content(MANIFEST, io.BytesIO(text), len(text))
+    text = _manifest_json(manifest)
+    created_at = int(manifest.created.timestamp())
+    yield _header(MANIFEST, len(text), created_at)
+    yield from _padded_content(MANIFEST, io.BytesIO(text), len(text))
     for member, file in zip(manifest.members, files, strict=True):
-        yield _header(member.name, member.bytes, moment)
-        yield from _content(member.name, file, member.bytes)
+        yield _header(member.name, member.bytes, created_at)
+        yield from _padded_content(member.name, file, member.bytes)
     yield bytes(2 * tarfile.BLOCKSIZE)
 
 
@@ -41,12 +42,13 @@ def padded(size: int) -> int:
     return ceil_div(size, tarfile.BLOCKSIZE) * tarfile.BLOCKSIZE
 
 
-def _text(manifest: Manifest) -> bytes:
+def _manifest_json(manifest: Manifest) -> bytes:
     # Older releases refuse unknown fields, so optional fields that are not set are left out.
     return manifest.model_dump_json(indent=2, exclude_none=True).encode() + b"\n"
 
 
 def _header(name: str, size: int, moment: int) -> bytes:
+    """Return the tar header of a member. `moment` is its modification time, in seconds since the epoch."""
     info = tarfile.TarInfo(name)
     info.size = size
     info.mtime = moment
@@ -55,12 +57,13 @@ def _header(name: str, size: int, moment: int) -> bytes:
     return info.tobuf(tarfile.GNU_FORMAT, "ascii", "strict")
 
 
-def _content(name: str, file: BinaryIO, size: int) -> Iterator[bytes]:
-    left = size
-    while left:
-        piece = file.read(min(PIECE_BYTES, left))
+def _padded_content(name: str, file: BinaryIO, size: int) -> Iterator[bytes]:
+    """Yield `size` bytes of the file in pieces, followed by the zeros that fill the last tar block."""
+    remaining_bytes = size
+    while remaining_bytes:
+        piece = file.read(min(PIECE_BYTES, remaining_bytes))
         if not piece:
-            raise ArchiveError(f"{name} is {left} bytes too short")
-        left -= len(piece)
+            raise ArchiveError(f"{name} is {remaining_bytes} bytes too short")
+        remaining_bytes -= len(piece)
         yield piece
     yield bytes(padded(size) - size)
