@@ -28,17 +28,20 @@ def time_left(
     is_waiting = document.state is FederationState.WAITING_FOR_LEARNERS or document.reason == RunReason.PAUSED
     bounds = []
     recent = rounds[-_RECENT_ROUNDS:]
+    is_progressing = bool(recent) and not is_waiting
     # The rounds' times may be kept secret, and then give no pace.
-    if recent and not is_waiting and document.max_rounds and recent[-1].ended_at > recent[0].started_at:
+    if is_progressing and document.max_rounds and recent[-1].ended_at > recent[0].started_at:
         pace = _pace(recent)
         since_last_round = now - recent[-1].ended_at
         in_current_round = since_last_round if document.round else timedelta()
         rounds_left = document.max_rounds - document.committed_rounds
-        if since_last_round <= _overdue(pace):
-            bounds.append(max(pace * rounds_left - min(in_current_round, pace), timedelta()))
+        if since_last_round <= _overdue_after(pace):
+            time_for_rounds = pace * rounds_left - min(in_current_round, pace)
+            bounds.append(max(time_for_rounds, timedelta()))
 
     if max_seconds is not None and document.start_time is not None:
-        bounds.append(max(document.start_time + timedelta(seconds=max_seconds) - now, timedelta()))
+        deadline = document.start_time + timedelta(seconds=max_seconds)
+        bounds.append(max(deadline - now, timedelta()))
     return min(bounds, default=None)
 
 
@@ -47,9 +50,10 @@ def _pace(rounds: Sequence[RoundDocument]) -> timedelta:
     ends = [rounds[0].started_at, *(round_.ended_at for round_ in rounds)]
     durations = [later - earlier for earlier, later in pairwise(ends)]
     median = sorted(durations)[(len(durations) - 1) // 2]
-    usual_durations = [span for span in durations if span <= _overdue(median)]
+    usual_durations = [span for span in durations if span <= _overdue_after(median)]
     return sum(usual_durations, timedelta()) / len(usual_durations)
 
 
-def _overdue(pace: timedelta) -> timedelta:
+def _overdue_after(pace: timedelta) -> timedelta:
+    """Return the duration after which a round is overdue, if rounds usually take `pace`."""
     return _OVERDUE_FACTOR * pace + _OVERDUE_MARGIN

@@ -15,10 +15,10 @@ from metisfl.text import plural
 
 def duration(span: timedelta) -> str:
     """Format a duration, as in `0.4 s`, `28 s`, `3 min 20 s` or `2 h 5 min`."""
-    exact = max(span.total_seconds(), 0.0)
-    if 0.05 <= exact < 9.95:
-        return f"{exact:.1f} s"
-    seconds = round(exact)
+    exact_seconds = max(span.total_seconds(), 0.0)
+    if 0.05 <= exact_seconds < 9.95:
+        return f"{exact_seconds:.1f} s"
+    seconds = round(exact_seconds)
     if seconds < 60:
         return f"{seconds} s"
     minutes, seconds = divmod(seconds, 60)
@@ -29,7 +29,7 @@ def duration(span: timedelta) -> str:
 
 
 def training_time(document: FederationDocument, now: datetime) -> timedelta:
-    """The time that terminal, web page and report show: from the beginning of the first round to the end, or to now."""
+    """Return the time from the start of the first round to the federation's end, or to `now` if it still runs."""
     if not document.start_time:
         return timedelta()
     return (document.completion_time or now) - document.start_time
@@ -56,7 +56,7 @@ def activity_name(activity: str) -> str:
 
 
 def state_name(learner: LearnerDocument) -> str:
-    """What a learner does or why it does nothing, as on the web page."""
+    """Return the learner's activity if it is working, and otherwise its state, in the words of the web page."""
     if learner.state in ("", LearnerState.WORKING):
         return activity_name(learner.activity)
     return learner.state.lower()
@@ -85,20 +85,21 @@ def best_text(best: BestVersion) -> str:
 
 
 def goal(federation: Federation) -> str:
-    """When this federation ends, as text."""
+    """Describe when the federation ends, as in `at most 10 rounds, until accuracy ≥ 0.9`."""
     spec = federation.spec
     if spec.parent is not None:
         return f"until federation {spec.parent.federation} ends"
     facts = spec.kind.facts
     if not facts.has_rounds:
         return facts.goal.format(analyses=", ".join(entry.name for entry in spec.analyses or ()))
+
     termination = spec.termination
     parts = [f"at most {plural(termination.max_rounds, spec.protocol.type.unit)}"]
     if termination.max_duration_seconds is not None:
         parts.append(f"at most {duration(timedelta(seconds=termination.max_duration_seconds))}")
     if target := termination.target_metric:
         bound = f"≥ {target.at_least}" if target.at_least is not None else f"≤ {target.at_most}"
-        parts.append(f"until {_metric_name(target.source, target.name)} {bound}{_often(target.patience)}")
+        parts.append(f"until {_metric_name(target.source, target.name)} {bound}{_patience_suffix(target.patience)}")
     if plateau := termination.plateau:
         name = _metric_name(plateau.source, plateau.metric)
         parts.append(f"until {name} has not improved for {plural(plateau.rounds, 'version')}")
@@ -109,7 +110,7 @@ def _metric_name(source: MetricSource, name: str) -> str:
     return evaluators_name(name) if source is MetricSource.EVALUATORS else name
 
 
-def _often(patience: int) -> str:
+def _patience_suffix(patience: int) -> str:
     return f" for {patience} versions in a row" if patience > 1 else ""
 
 
@@ -120,6 +121,7 @@ def shape(federation: Federation, simulated_clients: int | None = None) -> str:
     if spec.evaluates_only:
         evaluators = plural(sum(group.size for group in spec.evaluator_groups), "evaluator")
         return f"{evaluators} in {plural(len(spec.evaluator_groups), 'group')}"
+
     learners = plural(spec.total_learners, "learner")
     if simulated_clients:
         learners = plural(simulated_clients, "simulated client")
@@ -127,6 +129,7 @@ def shape(federation: Federation, simulated_clients: int | None = None) -> str:
     parts = [f"{learners} in {groups}"]
     if spec.awaited_evaluators:
         parts.append(plural(spec.awaited_evaluators, "evaluator"))
+
     if spec.kind.facts.has_rounds:
         parts += [spec.protocol.type.value, spec.aggregation.rule.value]
     if label := spec.scheme.facts.label:
@@ -134,11 +137,12 @@ def shape(federation: Federation, simulated_clients: int | None = None) -> str:
     if spec.selection.type is not SelectionType.ALL:
         parts.append(f"selection {spec.selection.type.value}")
     if spec.transport != TransportSpec():
-        parts.append(_transport(spec.transport))
+        parts.append(_transport_text(spec.transport))
     return ", ".join(parts)
 
 
-def _transport(transport: TransportSpec) -> str:
+def _transport_text(transport: TransportSpec) -> str:
+    """Describe the codec and the compression, as in `TopK of 0.1 with Zstd`."""
     name = transport.codec.value
     if transport.codec is CodecName.TOPK:
         name += f" of {transport.top_k_or_default.fraction}"

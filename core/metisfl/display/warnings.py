@@ -10,28 +10,30 @@ from metisfl.api.warnings import FINAL_REASONS
 
 def warning_lines(warnings: Iterable[WarningDocument]) -> list[str]:
     """One line for each warning. Learners with the same warning share a line."""
-    learners: dict[WarningDocument, list[str]] = {}
+    learners_by_warning: dict[WarningDocument, list[str]] = {}
     for warning in warnings:
-        learners.setdefault(warning.model_copy(update={"learner": ""}), []).append(warning.learner)
+        without_learner = warning.model_copy(update={"learner": ""})
+        learners_by_warning.setdefault(without_learner, []).append(warning.learner)
+
     lines = []
-    for warning, names in learners.items():
-        named = ", ".join(name for name in sorted(names) if name)
-        lines.append(str(warning.model_copy(update={"learner": named})))
+    for warning, names in learners_by_warning.items():
+        joined_names = ", ".join(name for name in sorted(names) if name)
+        lines.append(str(warning.model_copy(update={"learner": joined_names})))
     return lines
 
 
 def during_run(warnings: Iterable[WarningDocument]) -> list[WarningDocument]:
     """The warnings to show while a run goes on. Those about the final version belong below its summary."""
-    return [each for each in warnings if each.reason not in FINAL_REASONS]
+    return [warning for warning in warnings if warning.reason not in FINAL_REASONS]
 
 
 def closing_lines(warnings: Sequence[WarningDocument], shown: Iterable[WarningDocument]) -> list[str]:
     """The warnings at the end of a run. Those that were `shown` during the run are only named."""
-    printer = NewWarnings(shown)
-    earlier = sorted({each.reason for each in warnings if printer.has_shown(each)})
-    lines = printer.lines(warnings)
-    if earlier:
-        lines.append(f"see the warnings above: {', '.join(earlier)}")
+    new_warnings = NewWarnings(shown)
+    shown_reasons = sorted({warning.reason for warning in warnings if new_warnings.has_shown(warning)})
+    lines = new_warnings.lines(warnings)
+    if shown_reasons:
+        lines.append(f"see the warnings above: {', '.join(shown_reasons)}")
     return lines
 
 
@@ -39,7 +41,7 @@ class NewWarnings:
     """Finds the warnings that have not been shown yet."""
 
     def __init__(self, shown: Iterable[WarningDocument] = ()) -> None:
-        self._shown = {(each.reason, each.learner): each for each in shown}
+        self._shown = {(warning.reason, warning.learner): warning for warning in shown}
 
     @property
     def shown(self) -> list[WarningDocument]:
