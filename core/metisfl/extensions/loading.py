@@ -30,30 +30,33 @@ class ExtensionError(ValueError):
 def load(kind: ClassKind[E], spec: CustomSpec) -> type[E]:
     """Import the class of a rule or selection. Raises ExtensionError."""
     try:
-        found = kind.load(spec.entrypoint)
+        user_class = kind.load(spec.entrypoint)
     except CodeError as error:
         raise ExtensionError(str(error)) from error
-    if found.__init__ is not kind.base.__init__:
+    if user_class.__init__ is not kind.base.__init__:
         raise ExtensionError(
-            f"entrypoint {spec.entrypoint}: {found.__name__} must not define __init__, because each round has a new "
-            "instance; read self.parameters in its method, where a rule can keep arrays in self.state"
+            f"entrypoint {spec.entrypoint}: {user_class.__name__} must not define __init__, because each round has a "
+            "new instance; read self.parameters in its method, where a rule can keep arrays in self.state"
         )
-    return found
+    return user_class
 
 
 def load_all(spec: FederationSpec) -> dict[str, str]:
-    """Load the classes of a federation. Returns the SHA-256 of the file of each, by entrypoint. Raises
-    ExtensionError."""
+    """Import the user's classes that the controller runs, and return the SHA-256 of their files by entrypoint.
+
+    Raises ExtensionError.
+    """
     digests = {}
     if rule := spec.aggregation.custom:
-        digests[rule.entrypoint] = _digest(load(AGGREGATION, rule))
+        digests[rule.entrypoint] = _file_digest(load(AGGREGATION, rule))
     if selection := spec.selection.custom:
-        digests[selection.entrypoint] = _digest(load(SELECTION, selection))
+        digests[selection.entrypoint] = _file_digest(load(SELECTION, selection))
     for entry in spec.analyses or ():
         if entry.entrypoint in spec.controller_entrypoints:
             assert spec.derived_table is not None
             try:
-                digests[entry.entrypoint] = _digest(type(build_analysis(entry, spec.derived_table, masked=False)))
+                analysis = build_analysis(entry, spec.derived_table, masked=False)
+                digests[entry.entrypoint] = _file_digest(type(analysis))
             except (AnalysisError, CodeError) as error:
                 raise ExtensionError(str(error)) from error
     return digests
@@ -85,7 +88,7 @@ def described(instance: Extension, method: str) -> str:
 
 
 @cache
-def _digest(found: type) -> str:
+def _file_digest(found: type) -> str:
     """The SHA-256 of a class's file; empty if it has none. It is cached, because the file may change after import."""
     try:
         return hashlib.sha256(Path(inspect.getfile(found)).read_bytes()).hexdigest()

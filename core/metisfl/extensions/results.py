@@ -14,11 +14,14 @@ from metisfl.wire.narrowing import first_not_finite
 
 
 def aggregate_into(out: Weights, rule: Aggregation, model: Weights, updates: Sequence[Update]) -> None:
-    """Call a rule, and round its result to the arrays in `out`, which has the names and shapes of `model`. Raises
-    ExtensionError, also if its state cannot be stored."""
+    """Call a user's aggregation rule, and write its result to `out`, rounded to the dtypes of those arrays.
+
+    `out` has the names and shapes of `model`. Raises ExtensionError if the rule fails, if its result is invalid, or if
+    its state cannot be stored.
+    """
     result = call(rule, "aggregate", lambda: rule.aggregate(dict(model), updates))
     try:
-        _write(result, model, out)
+        _check_and_write(result, model, out)
         _check_state(rule.state)
     except ValueError as error:
         raise ExtensionError(f"{described(rule, 'aggregate')} {error}") from error
@@ -29,28 +32,30 @@ def selected(policy: Selection, candidates: Sequence[Candidate], count: int) -> 
 
     Raises ExtensionError if its result is invalid.
     """
-    chosen = call(policy, "select", lambda: _listed(policy.select(list(candidates), count)))
-    if problem := _problem(chosen, candidates, count):
+    chosen = call(policy, "select", lambda: _as_list(policy.select(list(candidates), count)))
+    if problem := _selection_problem(chosen, candidates, count):
         raise ExtensionError(f"{described(policy, 'select')} returned {problem}")
     return chosen
 
 
-def _write(result: object, model: Weights, out: Weights) -> None:
+def _check_and_write(result: object, model: Weights, out: Weights) -> None:
     """Check a rule's result against `model`, and write it to `out`. Raises ValueError."""
     if not isinstance(result, Mapping):
         raise ValueError(f"returned {type(result).__name__}; it must return a dictionary of arrays, like `model`")
     unknown = [name for name in result if name not in model]
     if unknown:
         raise ValueError(f"returned tensor '{unknown[0]}', which is not in `model`")
-    for name, given in model.items():
+
+    for name, original in model.items():
         if name not in result:
             raise ValueError(f"returned no tensor '{name}'")
         values = np.asarray(result[name])
         target = out[name]
-        if values.shape != given.shape or not is_float(values.dtype):
-            found = f"{values.dtype}{list(values.shape)}"
-            expected = f"{given.dtype}{list(given.shape)}"
-            raise ValueError(f"returned tensor '{name}' as {found}, expected {expected}")
+        if values.shape != original.shape or not is_float(values.dtype):
+            actual = f"{values.dtype}{list(values.shape)}"
+            expected = f"{original.dtype}{list(original.shape)}"
+            raise ValueError(f"returned tensor '{name}' as {actual}, expected {expected}")
+
         with np.errstate(over="ignore", under="ignore", invalid="ignore"):
             target[...] = values
         if first_not_finite(target.reshape(-1)) is not None:
@@ -70,22 +75,25 @@ def _check_state(state: object) -> None:
             )
 
 
-def _listed(result: Iterable[Candidate]) -> list[Candidate]:
-    """Collect a selection's result, which runs the user's code if it is a generator. `_problem` reports other types."""
+def _as_list(result: Iterable[Candidate]) -> list[Candidate]:
+    """Convert a selection's result to a list, which runs the user's code if the result is a generator.
+
+    A result that is not iterable becomes the only item, for `_selection_problem` to check.
+    """
     return list(result) if isinstance(result, Iterable) else [result]
 
 
-def _problem(chosen: Sequence[object], candidates: Sequence[Candidate], count: int) -> str | None:
+def _selection_problem(chosen: Sequence[object], candidates: Sequence[Candidate], count: int) -> str | None:
     """What is wrong with a selection's result; None if nothing is."""
-    known = {candidate.learner for candidate in candidates}
-    names: Counter[str] = Counter()
-    for each in chosen:
-        if not isinstance(each, Candidate):
-            return f"{each!r:.80}; it must return a list with items of `candidates`"
-        if each.learner not in known:
-            return f"{each.learner}, which is not one of the candidates"
-        names[each.learner] += 1
-    repeated = [name for name, times in names.items() if times > 1]
+    candidate_names = {candidate.learner for candidate in candidates}
+    times_chosen: Counter[str] = Counter()
+    for choice in chosen:
+        if not isinstance(choice, Candidate):
+            return f"{choice!r:.80}; it must return a list with items of `candidates`"
+        if choice.learner not in candidate_names:
+            return f"{choice.learner}, which is not one of the candidates"
+        times_chosen[choice.learner] += 1
+    repeated = [name for name, times in times_chosen.items() if times > 1]
     if repeated:
         return f"{repeated[0]} more than once"
     if len(chosen) != count:

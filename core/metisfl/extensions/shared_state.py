@@ -33,10 +33,10 @@ def watching_shared_state(kind: type[Extension], warn: Callable[[str], None]) ->
 
 
 def _fingerprints(kind: type[Extension]) -> dict[str, bytes]:
-    return {name: _fingerprint(value) for name, value in _shared(kind)}
+    return {name: _fingerprint(value) for name, value in _shared_values(kind)}
 
 
-def _shared(kind: type[Extension]) -> Iterator[tuple[str, object]]:
+def _shared_values(kind: type[Extension]) -> Iterator[tuple[str, object]]:
     """Yield a description and the value of each class attribute of `kind`, and of the global data of its methods."""
     for owner in kind.__mro__:
         if owner in Extension.__mro__:
@@ -50,17 +50,19 @@ def _shared(kind: type[Extension]) -> Iterator[tuple[str, object]]:
 
 
 def _global_data(function: FunctionType) -> Iterator[tuple[str, object]]:
+    """Yield a description and the value of each global variable that the function names and that holds data."""
     variables = function.__globals__
-    for name in _names(function.__code__):
+    for name in _referenced_names(function.__code__):
         if name in variables and isinstance(variables[name], _DATA):
             yield f"the global variable {name}", variables[name]
 
 
-def _names(code: CodeType) -> Iterator[str]:
+def _referenced_names(code: CodeType) -> Iterator[str]:
+    """Yield the global names and attribute names in compiled code, including those in its nested functions."""
     yield from code.co_names
     for inner in code.co_consts:
         if isinstance(inner, CodeType):
-            yield from _names(inner)
+            yield from _referenced_names(inner)
 
 
 def _fingerprint(value: object) -> bytes:
