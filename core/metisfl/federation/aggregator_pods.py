@@ -29,23 +29,24 @@ def pod_settings(group: LearnerGroup, controller: ControllerSpec) -> Settings:
 
     secrets = group.image_pull_secrets if aggregator.image_pull_secrets is None else aggregator.image_pull_secrets
     secret_names = dict.fromkeys(secret.name for secret in (*controller.image_pull_secrets, *secrets))
+    resources = _basic_resources(group.resources) if aggregator.resources is None else aggregator.resources
     fields = {
         **placement_source.model_dump(by_alias=True, include=_PLACEMENT),
         **aggregator.model_dump(by_alias=True, include=_PLACEMENT, exclude_none=True),
         "imagePullSecrets": [{"name": name} for name in secret_names],
-        "aggregatorResources": _basic(group.resources) if aggregator.resources is None else aggregator.resources,
+        "aggregatorResources": resources,
     }
     if group.scheduler_name is not None:
         fields["schedulerName"] = group.scheduler_name
     return {f"controller.{name}": value for name, value in fields.items()}
 
 
-def _basic(resources: dict[str, Any] | None) -> dict[str, Any] | None:
+def _basic_resources(resources: dict[str, Any] | None) -> dict[str, Any] | None:
     """The requests and limits of _BASIC_RESOURCES; None if there are none."""
-    kept = {}
+    basic_by_kind = {}
     for kind, amounts in (resources or {}).items():
         if isinstance(amounts, dict):
             basic = {name: amount for name, amount in amounts.items() if name in _BASIC_RESOURCES}
             if basic:
-                kept[kind] = basic
-    return kept or None
+                basic_by_kind[kind] = basic
+    return basic_by_kind or None

@@ -26,12 +26,12 @@ def continues(reason: str, rounds: int, before: TerminationSpec, after: Terminat
     """
     if rounds >= after.max_rounds or reason in _FINAL:
         return False
-    if limit := _LIMITS.get(reason):
-        old = getattr(before, limit)
-        new = getattr(after, limit)
-        return old is not None and (new is None or new > old)
-    if criterion := _CRITERIA.get(reason):
-        return bool(getattr(before, criterion) != getattr(after, criterion))
+    if limit_field := _LIMITS.get(reason):
+        old_limit = getattr(before, limit_field)
+        new_limit = getattr(after, limit_field)
+        return old_limit is not None and (new_limit is None or new_limit > old_limit)
+    if criterion_field := _CRITERIA.get(reason):
+        return bool(getattr(before, criterion_field) != getattr(after, criterion_field))
     return reason == RunReason.MAX_ROUNDS_REACHED or after.max_rounds > before.max_rounds
 
 

@@ -26,7 +26,8 @@ def has_earlier_defaults(history: sqlite3.Connection) -> bool:
     has_model = history.execute("SELECT 1 FROM versions").fetchone() is not None
     # The first releases recorded no fixed fields.
     may_be_asynchronous = stored.get("protocol.type") in (None, ProtocolType.ASYNCHRONOUS)
-    return has_model and may_be_asynchronous and not CURRENT_DEFAULTS.keys() <= stored.keys()
+    is_marked_current = CURRENT_DEFAULTS.keys() <= stored.keys()
+    return has_model and may_be_asynchronous and not is_marked_current
 
 
 def began_with_earlier_defaults(history: Path) -> bool:
@@ -39,7 +40,10 @@ def began_with_earlier_defaults(history: Path) -> bool:
 
 
 def with_earlier_defaults(federation: Federation) -> Federation:
-    """The federation with the earlier defaults in the fields of protocol Asynchronous that it does not set."""
+    """Return a copy of the federation in which the unset fields of protocol Asynchronous have the earlier defaults.
+
+    A federation with another protocol is returned unchanged.
+    """
     protocol = federation.spec.protocol
     if protocol.type is not ProtocolType.ASYNCHRONOUS:
         return federation

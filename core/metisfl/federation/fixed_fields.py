@@ -34,15 +34,17 @@ class FixedFieldsError(Exception):
 
 
 def fixed_values(federation: Federation) -> FixedValues:
-    """The fixed fields on which training depends, with defaults."""
+    """Return the values of the fixed fields that affect training, by their paths below `spec`. Includes defaults."""
     spec = federation.spec.model_dump(mode="json", by_alias=True)
     spec["privacy"] = spec["privacy"] or PrivacySpec().model_dump(by_alias=True)
+
     # Only the names of files, because folders can move, and URLs can have signatures, which are secret and expire.
     initial = spec["initialModel"]
     if initial["file"]:
         initial["file"] = PurePosixPath(initial["file"]).name
     if initial["url"]:
         initial["url"] = PurePosixPath(urlsplit(initial["url"]).path).name
+
     values = {}
     for fixed in FIXED:
         if fixed.field not in _WITHOUT_EFFECT_ON_TRAINING:
@@ -53,42 +55,48 @@ def fixed_values(federation: Federation) -> FixedValues:
 
 
 def check_resumed(stored: FixedValues, federation: Federation, *, has_model: bool) -> list[str]:
-    """Check that the same federation may start again. Returns the changes to warn of. Raises FixedFieldsError.
+    """Check that a federation may resume from its own stored state, and return the changes to warn about.
 
-    Until there is a model, fields may change, so that a wrong entrypoint can be corrected. Those of an aggregator's
-    group are derived from its parent's, and follow them. Neither may lose a protection.
+    Fixed fields may change until there is a model, so that a wrong entrypoint can be corrected. Those of an
+    aggregator's group may always change, because they are derived from its parent's. In no case may masks or noise be
+    turned off. Raises FixedFieldsError for a change that is not allowed.
     """
     current = fixed_values(federation)
     stored = _with_later_fields(stored)
-    if _unit(stored) and _unit(current):  # Earlier releases did not record this field, and `_changes` would ignore it.
+    if _privacy_unit(stored) and _privacy_unit(current):
+        # Earlier releases did not record sharedNoise, and `_changes` would ignore it.
         noise = {"sharedNoise": None, **stored["privacy"]["differentialPrivacy"]}
         stored = {**stored, "privacy": {**stored["privacy"], "differentialPrivacy": noise}}
 
     changes = list(_changes(_with_buffer_size(stored), _with_buffer_size(current)))
     is_aggregator_group = federation.spec.parent is not None
-    if _lost_protection(stored, current) or (changes and has_model and not is_aggregator_group):
+    may_change = not has_model or is_aggregator_group
+    if _lost_protection(stored, current) or (changes and not may_change):
         raise FixedFieldsError(f"fixed fields have changed: {'; '.join(changes)}")
     return [] if is_aggregator_group else changes
 
 
 def check_adopted(stored: FixedValues, federation: Federation) -> list[str]:
-    """Check that another federation, which may choose other values, may continue from an archive or a claim. Returns
-    the changes to warn of. Raises FixedFieldsError if it would lose a protection."""
-    now = fixed_values(federation)
-    if stored and _encryption(stored) != _encryption(now):
+    """Check that a federation may continue from another one's archive or volume, and return the changes to warn about.
+
+    Most fixed fields may differ. Raises FixedFieldsError if the encryption differs, if masks or noise would be turned
+    off, or if the privacy budgets of the two federations cannot be added.
+    """
+    current = fixed_values(federation)
+    if stored and _encryption_setting(stored) != _encryption_setting(current):
         raise FixedFieldsError(
-            f"it was trained with {_encryption(stored)}, and this federation has {_encryption(now)}: set the earlier "
-            "value, or start a new federation with the model as its initialModel, after `metisfl model decrypt` if it "
-            "is encrypted"
+            f"it was trained with {_encryption_setting(stored)}, and this federation has "
+            f"{_encryption_setting(current)}: set the earlier value, or start a new federation with the model as its "
+            "initialModel, after `metisfl model decrypt` if it is encrypted"
         )
-    if lost := _lost_protection(stored, now):
+    if lost := _lost_protection(stored, current):
         raise FixedFieldsError(
             f"it was trained with privacy.{lost}, which this federation does not set: set it, or, to train "
             f"without {_PROTECTIONS[lost]}, start a new federation with the model as its initialModel"
         )
-    _check_budgets_add_up(stored, now)
-    relevant = {path: value for path, value in _with_later_fields(stored).items() if path != "initialModel"}
-    return list(_changes(_with_buffer_size(relevant), _with_buffer_size(now)))
+    _check_budgets_add_up(stored, current)
+    comparable_values = {path: value for path, value in _with_later_fields(stored).items() if path != "initialModel"}
+    return list(_changes(_with_buffer_size(comparable_values), _with_buffer_size(current)))
 
 
 def _check_budgets_add_up(stored: FixedValues, now: FixedValues) -> None:
@@ -96,29 +104,33 @@ def _check_budgets_add_up(stored: FixedValues, now: FixedValues) -> None:
 
     Raises FixedFieldsError if the unit, the shared noise or the column of persons differs.
     """
-    unit = _unit(stored)
+    unit = _privacy_unit(stored)
     if unit is None:
         return
-    if unit != _unit(now):
+    if unit != _privacy_unit(now):
         raise FixedFieldsError(
             f"it was trained with privacy.differentialPrivacy.unit {unit}, and budgets of different units do not add "
             "up: set that unit, or start a new federation with the model as its initialModel"
         )
-    shared = _shared_noise(stored)
-    if shared != _shared_noise(now):
+    shared_noise = _shared_noise(stored)
+    if shared_noise != _shared_noise(now):
         raise FixedFieldsError(
-            f"it was trained with privacy.differentialPrivacy.sharedNoise {_shown(shared)}, and one ε cannot rest on "
-            "different assumptions: keep that setting, or start a new federation with the model as its initialModel"
+            f"it was trained with privacy.differentialPrivacy.sharedNoise {_value_text(shared_noise)}, and one ε "
+            "cannot rest on different assumptions: keep that setting, or start a new federation with the model as its "
+            "initialModel"
         )
-    if unit == PrivacyUnit.PERSON and (column := _person(stored)) != _person(now):
+    if unit == PrivacyUnit.PERSON and (column := _person_column(stored)) != _person_column(now):
         raise FixedFieldsError(
-            f"it was trained with unit Person and table.person {_shown(column)}, and budgets of different persons do "
-            "not add up: set that value, or start a new federation with the model as its initialModel"
+            f"it was trained with unit Person and table.person {_value_text(column)}, and budgets of different persons "
+            "do not add up: set that value, or start a new federation with the model as its initialModel"
         )
 
 
 def read_fixed_values(history: sqlite3.Connection) -> FixedValues:
-    """The values that a history has recorded; empty if its release did not. Raises sqlite3.Error and ValueError."""
+    """Read the fixed values that a history has recorded. Raises sqlite3.Error and ValueError.
+
+    The result is empty if the history is from a release that did not record them.
+    """
     if history.execute("SELECT 1 FROM sqlite_master WHERE name = 'fixed_fields'").fetchone() is None:
         return {}
     return {path: json.loads(str(value)) for path, value in history.execute("SELECT path, value FROM fixed_fields")}
@@ -150,12 +162,15 @@ def _with_buffer_size(values: FixedValues) -> FixedValues:
 
 def _lost_protection(stored: FixedValues, now: FixedValues) -> str | None:
     """Return the name of a protection in `privacy` that was set and no longer is, or None if there is none."""
-    return next((name for name in _PROTECTIONS if _has(name, stored) and not _has(name, now)), None)
+    for name in _PROTECTIONS:
+        if _has_protection(name, stored) and not _has_protection(name, now):
+            return name
+    return None
 
 
-def _encryption(values: FixedValues) -> str:
-    """The setting that determines the form of stored versions."""
-    if _has("secureAggregation", values):
+def _encryption_setting(values: FixedValues) -> str:
+    """Return the setting that encrypts the stored versions, or "no encryption", as text for a message."""
+    if _has_protection("secureAggregation", values):
         secure_aggregation = values["privacy"]["secureAggregation"]
         if secure_aggregation.get("type") == SecureAggregationType.CKKS:
             return "privacy.secureAggregation.type Ckks"
@@ -164,27 +179,36 @@ def _encryption(values: FixedValues) -> str:
     return "no encryption"
 
 
-def _unit(values: FixedValues) -> str | None:
-    return values["privacy"]["differentialPrivacy"].get("unit") if _has("differentialPrivacy", values) else None
+def _privacy_unit(values: FixedValues) -> str | None:
+    """Return the unit of differential privacy, or None without differential privacy."""
+    if not _has_protection("differentialPrivacy", values):
+        return None
+    unit: str | None = values["privacy"]["differentialPrivacy"].get("unit")
+    return unit
 
 
 def _shared_noise(values: FixedValues) -> object:
     return values["privacy"]["differentialPrivacy"].get("sharedNoise")
 
 
-def _person(values: FixedValues) -> str | None:
+def _person_column(values: FixedValues) -> str | None:
     return (values.get("table") or {}).get("person")
 
 
-def _has(protection: str, values: FixedValues) -> bool:
+def _has_protection(protection: str, values: FixedValues) -> bool:
+    """Return whether the values turn on a protection, which is one of the keys of _PROTECTIONS."""
     privacy = values.get("privacy")
-    if protection == _PRIVATE_METRICS and _has("differentialPrivacy", values):
+    if protection == _PRIVATE_METRICS and _has_protection("differentialPrivacy", values):
         return bool(values["privacy"]["differentialPrivacy"].get("metrics") == MetricsMode.PRIVATE)
     return isinstance(privacy, dict) and privacy.get(protection) is not None
 
 
 def _values_at(value: Any, rest: tuple[str, ...], path: tuple[str, ...] = ()) -> Iterator[tuple[tuple[str, ...], Any]]:
-    """The values at a path of `Fixed`. Entries of lists are identified by their names."""
+    """Yield the full path and the value of each field that the keys in `rest` lead to from `value`.
+
+    A key that ends with `[]` stands for all entries of a list, which appear in the full path by their names. `path` has
+    the keys that have been followed so far.
+    """
     if not rest:
         yield path, value
     elif rest[0].endswith("[]"):
@@ -212,7 +236,7 @@ def _changes(old: FixedValues, new: FixedValues, prefix: str = "") -> Iterator[s
         elif path == "table.columns":
             yield f"table.columns differ in {_changed_columns(before, after)}"
         else:
-            yield f"{path} was {_shown(before)} and is now {_shown(after)}"
+            yield f"{path} was {_value_text(before)} and is now {_value_text(after)}"
 
 
 def _changed_columns(old: list[dict[str, Any]], new: list[dict[str, Any]]) -> str:
@@ -226,11 +250,11 @@ def _changed_columns(old: list[dict[str, Any]], new: list[dict[str, Any]]) -> st
 def _without_unset(value: Any) -> Any:
     """Drop null fields at any depth, because entries of lists, such as columns, gain optional fields over time."""
     if isinstance(value, dict):
-        return {key: _without_unset(each) for key, each in value.items() if each is not None}
+        return {key: _without_unset(child) for key, child in value.items() if child is not None}
     if isinstance(value, list):
-        return [_without_unset(each) for each in value]
+        return [_without_unset(child) for child in value]
     return value
 
 
-def _shown(value: object) -> str:
+def _value_text(value: object) -> str:
     return "not set" if value is None else json.dumps(value, ensure_ascii=False)

@@ -54,12 +54,13 @@ class GroupTerms(BaseModel):
         """
         if MASKS not in self.settings:
             return self
-        needed = SecureAggregationSpec.model_validate(self.settings[MASKS]).min_contributors
-        if needed <= learners <= MAX_LEARNERS:
+        min_contributors = SecureAggregationSpec.model_validate(self.settings[MASKS]).min_contributors
+        if min_contributors <= learners <= MAX_LEARNERS:
             return self
         message = (
-            f"secure aggregation needs {needed} to {MAX_LEARNERS} learners, and the site's group has {learners}: the "
-            "site's own controller can read their updates, and only their mean is masked for the federation"
+            f"secure aggregation needs {min_contributors} to {MAX_LEARNERS} learners, and the site's group has "
+            f"{learners}: the site's own controller can read their updates, and only their mean is masked for the "
+            "federation"
         )
         settings = {path: value for path, value in self.settings.items() if path != MASKS}
         return self.model_copy(update={"settings": settings, "warnings": {**self.warnings, "GroupNotMasked": message}})
@@ -67,9 +68,15 @@ class GroupTerms(BaseModel):
     def federation(
         self, entrypoint: str, members: Sequence[LearnerGroup], command: Sequence[str] | None = None
     ) -> Federation:
-        """The group's federation. Raises SpecError."""
+        """Build the federation that the group runs on these terms, with the site's own code. Raises SpecError."""
         settings = {**self.settings, "learner.entrypoint": entrypoint, "learner.command": command}
-        return derive_group(self.parent.federation, self.parent, settings, members, self.parameters)
+        return derive_group(
+            name=self.parent.federation,
+            parent=self.parent,
+            settings=settings,
+            members=members,
+            parameters=self.parameters,
+        )
 
     def save(self, state_dir: Path) -> None:
         """Record in the aggregator's state directory that its group runs on these terms. Raises OSError."""

@@ -26,8 +26,11 @@ AGGREGATORS = "groups"
 
 
 def groups_of(federation: Federation, plan: PartitionPlan, *, on_one_machine: bool = False) -> dict[str, Federation]:
-    """The federations behind a federation's aggregators, by the aggregator's id. `plan`: who has which share of the
-    data; an aggregator without one is left out. `on_one_machine`: see `Sources`."""
+    """Derive the federation of the group behind each aggregator, and return them by the aggregators' ids.
+
+    An aggregator for which `plan` has no partition of the data is left out. `on_one_machine` says that the learners run
+    without pods, as in `Sources`.
+    """
     sources = Sources(federation.spec, plan, on_one_machine=on_one_machine)
     groups = {}
     for group in federation.spec.training_groups:
@@ -53,8 +56,11 @@ def group_name(federation: str, group: str, ordinal: int) -> str:
 def derive_group(
     name: str, parent: ParentSpec, settings: Settings, members: Sequence[LearnerGroup], parameters: Mapping[str, str]
 ) -> Federation:
-    """The federation of a group, in a cluster, in a local run or at a site. `settings`: see `inheritance`; all other
-    fields have their defaults. Raises SpecError."""
+    """Build and validate the federation of a group behind an aggregator. Raises SpecError.
+
+    `settings` has values by their dotted paths in the spec, such as those that the group inherits from its parent.
+    `members` are its learner groups, and `parameters` those of its learners. All other fields have their defaults.
+    """
     spec: dict[str, Any] = {
         "parent": parent.model_dump(mode="json", by_alias=True, exclude_none=True),
         "learner": {"parameters": dict(parameters)},
@@ -73,16 +79,17 @@ def derive_group(
 
 
 def _group_of(federation: Federation, group: LearnerGroup, parent: ParentSpec) -> Federation:
+    """Derive the federation behind one aggregator of `group`. `parent` says which aggregator that is."""
     spec = federation.spec
     tls_mode = TlsMode.AUTO if spec.security.tls.enabled else TlsMode.DISABLED
-    own: dict[str, Any] = {"security.tls.mode": tls_mode.value}
+    own_settings: dict[str, Any] = {"security.tls.mode": tls_mode.value}
     if spec.privacy is not None:
         # The field is immutable, so existing groups must keep it even if it is empty.
-        own["privacy"] = {}
+        own_settings["privacy"] = {}
     return derive_group(
         name=group_name(federation.metadata.name, group.name, parent.ordinal),
         parent=parent,
-        settings={**own, **inherited_settings(spec, at_site=False), **pod_settings(group, spec.controller)},
+        settings={**own_settings, **inherited_settings(spec, at_site=False), **pod_settings(group, spec.controller)},
         members=[_members(group)],
         parameters={**spec.learner.parameters, **group.parameters},
     )
@@ -97,8 +104,8 @@ def _members(group: LearnerGroup) -> LearnerGroup:
     assert aggregator is not None
     fields: dict[str, Any]
     if aggregator.levels:
-        below = aggregator.model_copy(update={"levels": aggregator.levels[1:]})
-        fields = {"name": AGGREGATORS, "replicas": aggregator.levels[0], "aggregator": below}
+        next_level = aggregator.model_copy(update={"levels": aggregator.levels[1:]})
+        fields = {"name": AGGREGATORS, "replicas": aggregator.levels[0], "aggregator": next_level}
     else:
         fields = {"name": LEARNERS, "replicas": aggregator.learners, "aggregator": None}
     return group.model_copy(update={**fields, "parameters": {}})

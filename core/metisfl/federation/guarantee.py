@@ -9,17 +9,22 @@ from metisfl.spec.privacy import PrivacyUnit
 
 def guarantee_text(spec: FederationSpec) -> str:
     """The guarantee as one line of text; empty without differential privacy."""
-    found = guarantee_of(spec)
-    if found is None:
+    guarantee = guarantee_of(spec)
+    if guarantee is None:
         return ""
-    return f"ε at most {found.budget:g} for each {found.unit.lower()}, with δ {found.delta:g}; {found.scope}"
+    unit = guarantee.unit.lower()
+    return f"ε at most {guarantee.budget:g} for each {unit}, with δ {guarantee.delta:g}; {guarantee.scope}"
 
 
 def guarantee_of(spec: FederationSpec) -> PrivacyDocument | None:
-    """The guarantee before anything is spent; None without differential privacy."""
+    """Describe the privacy budget of a federation and what it covers, with a spent ε of 0.
+
+    Returns None without differential privacy.
+    """
     privacy = spec.differential_privacy
     if privacy is None:
         return None
+
     covers = ["models"]
     not_covered = []
     if spec.noise.facts.at_controller:
@@ -32,10 +37,11 @@ def guarantee_of(spec: FederationSpec) -> PrivacyDocument | None:
         covers.append("metrics")
     else:
         not_covered.append("the exact metrics of held-out examples")
-    by_rows = privacy.unit is PrivacyUnit.EXAMPLE
+    protects_rows = privacy.unit is PrivacyUnit.EXAMPLE
     not_covered.append("the sizes of the sites")
-    not_covered.append("a person with several rows" if by_rows else "a person at several sites")
+    not_covered.append("a person with several rows" if protects_rows else "a person at several sites")
     not_covered.append("other federations")
+
     return PrivacyDocument(
         unit=privacy.unit,
         epsilon=0.0,

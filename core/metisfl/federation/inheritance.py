@@ -26,17 +26,22 @@ _NOT_AT_SITES = tuple(row.path for row in ROWS if row.in_groups is InGroups.NOT_
 
 
 def inherited_settings(spec: FederationSpec, *, at_site: bool) -> Settings:
-    """What a group inherits from this spec. Defaults are left out, so a site with an older release only has to know the
-    fields that are in use."""
+    """Return the settings that a group behind an aggregator inherits from this spec, by their paths.
+
+    With `at_site`, the group is at an external site, which decides some settings for itself. Defaults are left out, so
+    a site with an older release only has to know the fields that are in use.
+    """
     if spec.table is not None:
         spec = spec.model_copy(update={"table": spec.table.for_sites()})
     document = spec.model_dump(mode="json", by_alias=True, exclude_none=True, exclude_defaults=True)
+
     paths = SENT_TO_SITES if at_site else SENT_TO_SITES + _NOT_AT_SITES
     settings = {}
     for path in paths:
         value = _value_at(document, path)
         if value is not None:
             settings[path] = value
+
     protocol = spec.protocol.member
     if isinstance(protocol, AsynchronousSpec):
         # A group always has rounds. Like its parent, it must be able to continue with a single learner.
@@ -45,5 +50,6 @@ def inherited_settings(spec: FederationSpec, *, at_site: bool) -> Settings:
 
 
 def _value_at(document: Mapping[str, Any], path: str) -> Any:
+    """Return the value at a dotted path in nested mappings, or None if there is none."""
     key, _, rest = path.partition(".")
     return _value_at(document.get(key, {}), rest) if rest else document.get(key)

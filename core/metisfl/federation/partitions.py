@@ -44,30 +44,37 @@ class PartitionPlan(BaseModel):
     """The largest number of learners that each block ever had. These partitions stay reserved if it has fewer."""
 
     @model_validator(mode="after")
-    def _complete(self) -> Self:
+    def _check_same_blocks(self) -> Self:
         if self.offsets.keys() != self.sizes.keys():
             raise ValueError("offsets and sizes must be of the same groups")
         return self
 
     @classmethod
     def of(cls, spec: FederationSpec) -> Self:
-        """The plan for a new federation. The learners of an aggregator divide its share of the parent's data."""
-        own = cls(count=spec.partition_count, offsets={}, sizes={}).extended(spec.training_groups)
+        """Create the plan for a new federation.
+
+        If the federation is the group behind an aggregator, its learners subdivide the partition that the parent has
+        given to that aggregator.
+        """
+        own_plan = cls(count=spec.partition_count, offsets={}, sizes={}).extended(spec.training_groups)
         if spec.parent is None:
-            return own
-        share = spec.parent.partition
-        offsets = {name: offset + share.index * own.count for name, offset in own.offsets.items()}
-        return own.model_copy(update={"count": own.count * share.count, "offsets": offsets})
+            return own_plan
+        parent_partition = spec.parent.partition
+        offsets = {name: offset + parent_partition.index * own_plan.count for name, offset in own_plan.offsets.items()}
+        return own_plan.model_copy(update={"count": own_plan.count * parent_partition.count, "offsets": offsets})
 
     # ---- who has which share
 
     def index(self, group: str, ordinal: int) -> int:
-        """The partition of a learner. Raises ValueError if there is none left."""
+        """Return the index of the partition of a group's learner. Raises ValueError if there is none left for it."""
         if group not in self.offsets:
             raise ValueError(f"group '{group}' has no share of the data: the groups with one are {list(self.offsets)}")
-        first, offset = next(block for block in reversed(self._blocks(group)) if block[0] <= ordinal)
-        index = offset + ordinal - first
-        if index >= self._end(offset):
+
+        # The learner is in the last block that begins at or before its ordinal.
+        blocks = reversed(self._blocks(group))
+        first_ordinal, offset = next((first, start) for first, start in blocks if first <= ordinal)
+        index = offset + ordinal - first_ordinal
+        if index >= self._block_end(offset):
             raise ValueError(
                 f"no share of the data is left for learner {ordinal} of group '{group}': it was divided into "
                 f"{self.count} when the federation was created; to add learners later, create a federation with a "
@@ -79,11 +86,14 @@ class PartitionPlan(BaseModel):
         """Return the largest number of learners for which a group has partitions."""
         if group not in self.offsets:
             return 0
-        first, offset = self._blocks(group)[-1]
-        return first + self._end(offset) - offset
+        first_ordinal, offset = self._blocks(group)[-1]
+        return first_ordinal + self._block_end(offset) - offset
 
     def moves(self, learners: Iterable[str], new: PartitionPlan) -> bool:
-        """Whether `new` gives rows that one of these learners had to another learner. `learners`: their ids."""
+        """Return whether the plan `new` gives rows that one of these learners had to another learner.
+
+        `learners` has their ids, such as `silo-0`.
+        """
         for learner in learners:
             group, _, ordinal = learner.rpartition("-")
             if int(ordinal) < self.room(group):
@@ -94,12 +104,12 @@ class PartitionPlan(BaseModel):
 
     def _holder(self, index: int) -> str | None:
         """The id of the learner that has this partition, or would get it if its group grew."""
-        blocks = [(offset, name) for name, offset in self.offsets.items() if offset <= index]
-        if not blocks:
+        earlier_blocks = [(offset, name) for name, offset in self.offsets.items() if offset <= index]
+        if not earlier_blocks:
             return None
-        offset, name = max(blocks)
-        group, first = _parse_block(name)
-        return f"{group}-{first + index - offset}"
+        offset, name = max(earlier_blocks)
+        group, first_ordinal = _parse_block(name)
+        return f"{group}-{first_ordinal + index - offset}"
 
     def extended(self, groups: Iterable[LearnerGroup]) -> Self:
         """Add partitions for groups that are new or have grown, as far as there are any left."""
@@ -112,9 +122,9 @@ class PartitionPlan(BaseModel):
         """Return a copy of the plan whose block sizes fit the number of learners that each group has or had."""
         sizes = {}
         for name, offset in self.offsets.items():
-            group, first = _parse_block(name)
-            room = self._end(offset) - offset
-            sizes[name] = max(0, min(learners.get(group, 0) - first, room))
+            group, first_ordinal = _parse_block(name)
+            room = self._block_end(offset) - offset
+            sizes[name] = max(0, min(learners.get(group, 0) - first_ordinal, room))
         return self.model_copy(update={"sizes": sizes})
 
     def _blocks(self, group: str) -> list[tuple[int, int]]:
@@ -122,12 +132,12 @@ class PartitionPlan(BaseModel):
         blocks = []
         for name, offset in self.offsets.items():
             if _group_of_block(name) == group:
-                _, first = _parse_block(name)
-                blocks.append((first, offset))
+                _, first_ordinal = _parse_block(name)
+                blocks.append((first_ordinal, offset))
         return sorted(blocks)
 
-    def _end(self, offset: int) -> int:
-        """The end of the block that begins at this partition."""
+    def _block_end(self, offset: int) -> int:
+        """Return the index after the last partition that the block beginning at `offset` can have."""
         return min((other for other in self.offsets.values() if other > offset), default=self.count)
 
     def _with_room(self, group: str, wanted: int) -> Self:
@@ -138,7 +148,7 @@ class PartitionPlan(BaseModel):
         first_ordinal = 0
         while True:
             offset = plan.offsets.get(block_name, plan._first_free)
-            room = plan._end(offset) - offset
+            room = plan._block_end(offset) - offset
             size = min(max(wanted - first_ordinal, 0), room)
             if block_name not in plan.offsets and size <= 0:
                 return plan
@@ -153,6 +163,7 @@ class PartitionPlan(BaseModel):
 
     @property
     def _first_free(self) -> int:
+        """The index of the first partition after all reserved ones."""
         return max((offset + self.sizes[name] for name, offset in self.offsets.items()), default=0)
 
     # ---- as it is stored, and as the controller is told of it
@@ -171,8 +182,8 @@ class PartitionPlan(BaseModel):
     @classmethod
     def of_controller(cls, text: str) -> Self:
         """Read the controller's file, see `for_controller`. Raises ValueError."""
-        found = _ControllerFile.model_validate_json(text)
-        plan = cls(count=found.count, offsets=found.offsets, sizes=dict.fromkeys(found.offsets, 0))
+        file = _ControllerFile.model_validate_json(text)
+        plan = cls(count=file.count, offsets=file.offsets, sizes=dict.fromkeys(file.offsets, 0))
         # It does not say which partitions are in use, so treat all as used.
         return plan.used_by({_group_of_block(name): plan.count for name in plan.offsets})
 

@@ -19,15 +19,16 @@ def shared_step(
     masks = spec.secure_aggregation
     assert privacy is not None
     assert masks is not None
-    rate = min(1.0, spec.training.batch_size / max(1, examples))
+
+    sampling_rate = min(1.0, spec.training.batch_size / max(1, examples))
     rounds = max(spec.termination.max_rounds, number)
     budget = Budget(float(privacy.epsilon), float(privacy.delta), spent, order)
-    noise = float(privacy.noise_multiplier or 0)
-    if not noise:
-        noise = planned_noise(budget, rate, rounds_left=rounds - number + 1, rounds=rounds)
+    noise_multiplier = float(privacy.noise_multiplier or 0)
+    if not noise_multiplier:
+        noise_multiplier = planned_noise(budget, sampling_rate, rounds_left=rounds - number + 1, rounds=rounds)
     return SharedStep(
-        sampling_rate=rate,
-        noise_multiplier=noise,
+        sampling_rate=sampling_rate,
+        noise_multiplier=noise_multiplier,
         shares=masks.min_contributors - privacy.colluders,
         learning_rate=float(spec.training.learning_rate),
     )

@@ -49,17 +49,20 @@ class Sources:
         self._blocks = {group.name: self._blocks_of(group) for group in groups}
 
     def partitions(self, group: str, ordinal: int) -> dict[str, PartitionSpec]:
-        """Return a learner's partition of each source, by the parameter's name or UNNAMED. Sources for which this is
-        the learner's partition in the plan are left out. Raises ValueError if the plan has none for the learner."""
+        """Return a learner's partition of each source of data, by the name of the parameter that gives the source.
+
+        The key UNNAMED stands for data that no parameter names. A source is left out if the learner's partition of it
+        is the one in the plan. Raises ValueError if the plan has no partition for the learner.
+        """
         if group not in self._groups:
             return {}
-        planned = (self.plan.index(group, ordinal), self.plan.count)
+        planned_partition = (self.plan.index(group, ordinal), self.plan.count)
         partitions = {}
         for name, block in self._blocks[group].items():
             if block is None:
                 continue
             index = 0 if block == _WHOLE else block.first + ordinal
-            if (index, block.total) != planned:
+            if (index, block.total) != planned_partition:
                 partitions[name] = PartitionSpec.model_construct(index=index, count=block.total)
         return partitions
 
@@ -72,8 +75,8 @@ class Sources:
 
         names = []
         for name, value in {**self._spec.learner.parameters, **learner_group.parameters}.items():
-            inheriting = [other for other in self._groups.values() if name not in other.parameters]
-            receivers = [learner_group] if name in learner_group.parameters else inheriting
+            groups_without_override = [other for other in self._groups.values() if name not in other.parameters]
+            receivers = [learner_group] if name in learner_group.parameters else groups_without_override
             if isabs(value) and sum(other.size for other in receivers) > 1:
                 names.append(name)
         return names
@@ -140,8 +143,11 @@ class Sources:
 
 
 def _locations(spec: FederationSpec, group: LearnerGroup, on_one_machine: bool) -> dict[str, object]:
-    """Return a value for each source of the group, which is equal for groups that have the same source. It is None if
-    each learner has files of its own."""
+    """Identify the data that each parameter of a group points to, and under UNNAMED the data on its volumes.
+
+    The values are only meant to be compared: they are equal for groups that read the same data. A value is None if each
+    learner has files of its own.
+    """
     parameters = {**spec.learner.parameters, **group.parameters}
     if group.external:
         return dict.fromkeys([*parameters, UNNAMED])
@@ -177,7 +183,7 @@ def _location(path: str, group: LearnerGroup, mounts: Mapping[str, Mapping[str, 
 
 def _volume(group: LearnerGroup, mount: Mapping[str, Any]) -> dict[str, Any]:
     """Return the mounted volume without the fields that do not affect its content."""
-    volume = next((each for each in group.volumes if each.get("name") == mount.get("name")), {})
+    volume = next((declared for declared in group.volumes if declared.get("name") == mount.get("name")), {})
     content = {}
     for kind, fields in volume.items():
         if isinstance(fields, dict):
@@ -192,4 +198,6 @@ def division_text(division: Division) -> str:
 
 def parse_division(text: str) -> Division:
     """Read what `division_text` has written. Raises ValueError and TypeError."""
-    return {group: block and Block(*block) for group, block in dict(json.loads(text)).items()}
+    # JSON has a list for each Block, and null where the partition plan applies.
+    stored_blocks = dict(json.loads(text))
+    return {group: block and Block(*block) for group, block in stored_blocks.items()}

@@ -46,7 +46,7 @@ _LEAVE_OUT = "leave this learner out"
 
 
 def transport_of(spec: FederationSpec) -> Transport:
-    """How models are encoded and compressed."""
+    """Return the settings with which the federation's models are encoded and compressed for transfer."""
     transport = spec.transport
     return Transport(
         codec=Codec(transport.codec),
@@ -95,16 +95,16 @@ def training_of(training: TrainingSpec, seed: int) -> TrainingSettings:
 
 
 def secure_aggregation_of(spec: FederationSpec) -> pb.SecureAggregation | None:
-    """What learners do to their updates before they mask them; None if they do not mask them."""
+    """Return the settings with which learners clip and mask their updates, or None if they use no masks."""
     if spec.secure_aggregation is None or not spec.scheme.facts.masked:
         return None
     aggregation = spec.aggregation
-    normalised = aggregation.rule is AggregationRule.FED_NOVA
+    is_fed_nova = aggregation.rule is AggregationRule.FED_NOVA
     return pb.SecureAggregation(
         min_contributors=spec.secure_aggregation.min_contributors,
         clipping_range=float(spec.secure_aggregation.clipping_range),
         clip_norm=float(aggregation.clip_norm or 0),
-        local_momentum=float(aggregation.fed_nova_or_default.local_momentum) if normalised else None,
+        local_momentum=float(aggregation.fed_nova_or_default.local_momentum) if is_fed_nova else None,
     )
 
 
@@ -128,42 +128,46 @@ def trained_on(spec: FederationSpec, evaluators: str) -> dict[str, bool]:
     learners_paths = set()
     on_same_volumes = set()
     for group in spec.training_groups:
-        paths = _paths(spec, group)
+        paths = _parameter_paths(spec, group)
         learners_paths |= paths
         both_run_in_pods = not (evaluator_group.external or group.external)
         if both_run_in_pods and _volumes(group) == _volumes(evaluator_group):
             on_same_volumes |= paths
 
-    trained = {}
-    for path in _paths(spec, evaluator_group):
+    is_trained_on = {}
+    for path in _parameter_paths(spec, evaluator_group):
         if path in on_same_volumes:
-            trained[path] = True
-        elif not any(_overlap(path, other) for other in learners_paths):
-            trained[path] = False
-    return trained
+            is_trained_on[path] = True
+        elif not any(_may_overlap(path, other) for other in learners_paths):
+            is_trained_on[path] = False
+    return is_trained_on
 
 
-def _paths(spec: FederationSpec, group: LearnerGroup) -> set[str]:
+def _parameter_paths(spec: FederationSpec, group: LearnerGroup) -> set[str]:
     """The values of a group's parameters, as normalised paths."""
     parameters = {**spec.learner.parameters, **group.parameters}
     return {normpath(value) for value in parameters.values()}
 
 
 def sharing_a_table(spec: FederationSpec) -> list[str]:
-    """The groups in which a learner has the same parameter `data`, on the same volumes, as another learner."""
+    """Return the names of the groups in which a learner reads the same table as some other learner.
+
+    Two learners read the same table if they have the same parameter `data` and the same volumes.
+    """
     readers = []
     for group in spec.learner_groups:
         path = {**spec.learner.parameters, **group.parameters}.get("data")
         if path:
             table = (normpath(path), _volumes(group))
             # Two learners are enough to show that a group shares its table within itself.
-            learners = min(group.pods * _learners_of_each(group), 2)
+            learners = min(group.pods * _learners_per_replica(group), 2)
             readers += [(group.name, table)] * learners
     tables = [table for _, table in readers]
     return list(dict.fromkeys(name for name, table in readers if tables.count(table) > 1))
 
 
-def _learners_of_each(group: LearnerGroup) -> int:
+def _learners_per_replica(group: LearnerGroup) -> int:
+    """Return the number of learners behind each aggregator of the group, or 1 if it has no aggregators."""
     return 1 if group.aggregator is None else math.prod([group.aggregator.learners, *group.aggregator.levels])
 
 
@@ -171,14 +175,18 @@ def _volumes(group: LearnerGroup) -> object:
     return group.volumes, group.volume_mounts
 
 
-def _overlap(one: str, other: str) -> bool:
-    """Whether one path may be the other one from another folder, or the folder that contains it."""
+def _may_overlap(one: str, other: str) -> bool:
+    """Return whether two paths may lead to the same data, because one is the beginning or the end of the other."""
     short, long = sorted((PurePosixPath(one).parts, PurePosixPath(other).parts), key=len)
-    return bool(short) and short in (long[: len(short)], long[-len(short) :])
+    if not short:
+        return False
+    beginning = long[: len(short)]
+    end = long[-len(short) :]
+    return short in (beginning, end)
 
 
 def differential_privacy_of(privacy: DifferentialPrivacySpec | None) -> pb.DifferentialPrivacy | None:
-    """The budget of each learner; None if learners add no noise."""
+    """Return the privacy budget and the noise settings for each learner, or None if learners add no noise."""
     if privacy is None or not noise_of(privacy).facts.at_learners:
         return None
     return pb.DifferentialPrivacy(
@@ -215,6 +223,7 @@ def tolerates_earlier_layout(spec: FederationSpec) -> bool:
 
 
 def _only_averages(spec: FederationSpec) -> bool:
+    """Return whether each version is just a weighted mean of the learners' models, without any further step."""
     aggregation = spec.aggregation
     return (
         aggregation.rule in (AggregationRule.FED_AVG, AggregationRule.FED_STRIDE, AggregationRule.FED_REC)
