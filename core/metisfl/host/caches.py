@@ -52,8 +52,8 @@ def require_own(path: Path, forbidden: int = 0) -> None:
 
     Raises UnsafeFolderError if not.
     """
-    if strangers := {path.lstat().st_uid, path.stat().st_uid} - {os.geteuid(), 0}:
-        raise UnsafeFolderError(f"{path} belongs to user {min(strangers)}")
+    if foreign_owners := {path.lstat().st_uid, path.stat().st_uid} - {os.geteuid(), 0}:
+        raise UnsafeFolderError(f"{path} belongs to user {min(foreign_owners)}")
     if path.stat().st_mode & forbidden:
         raise UnsafeFolderError(f"other users can write to {path}")
 

@@ -39,7 +39,7 @@ def disk_errors(folder: Path, raised: type[Exception] = DiskError) -> Iterator[N
     except (OSError, sqlite3.Error) as error:
         if not _is_disk_error(error):
             raise
-        raise raised(f"{_where(error, folder)} cannot be written: {_why(error, folder)}") from error
+        raise raised(f"{_failed_path(error, folder)} cannot be written: {_cause(error, folder)}") from error
 
 
 def check_room(folder: Path, nbytes: int = 0) -> None:
@@ -59,12 +59,13 @@ def _is_disk_error(error: OSError | sqlite3.Error) -> bool:
     return _sqlite_code(error) in _SQLITE_CODES
 
 
-def _where(error: OSError | sqlite3.Error, folder: Path) -> Path:
+def _failed_path(error: OSError | sqlite3.Error, folder: Path) -> Path:
+    """Return the path to name in a message: the error's file if that is outside of `folder`, and else `folder`."""
     file = getattr(error, "filename", None)
     return Path(file) if file and folder not in Path(file).parents else folder
 
 
-def _why(error: OSError | sqlite3.Error, folder: Path) -> str:
+def _cause(error: OSError | sqlite3.Error, folder: Path) -> str:
     """Return the cause of a storage error in `folder` as a clause. It may create a temporary file to find out."""
     code = getattr(error, "errno", None)
     if code in _FULL or _sqlite_code(error) == sqlite3.SQLITE_FULL:
@@ -76,7 +77,7 @@ def _why(error: OSError | sqlite3.Error, folder: Path) -> str:
         try:
             TemporaryFile(dir=folder).close()
         except OSError as cause:
-            return _why(cause, folder)
+            return _cause(cause, folder)
     return f"the disk fails ({getattr(error, 'strerror', None) or error})"
 
 

@@ -30,7 +30,7 @@ def sync(path: Path) -> None:
 
 def make_directory(path: Path) -> None:
     """Create a directory durably, with its missing parents. Raises OSError."""
-    missing = [each for each in (path, *path.parents) if not each.exists()]
+    missing = [folder for folder in (path, *path.parents) if not folder.exists()]
     path.mkdir(parents=True, exist_ok=True)
-    for each in missing:
-        sync(each.parent)
+    for folder in missing:
+        sync(folder.parent)

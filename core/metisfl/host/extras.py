@@ -22,8 +22,11 @@ CLUSTER = ("kubernetes", "packaging", "pathspec")
 
 
 def lacking(extra: str, *modules: str) -> str | None:
-    """Say what to install if a module of an extra is missing, as `requires …, which is not installed; run …`; None if
-    all are there. Controllers and learners need Unix, so on Windows their extras are always lacking."""
+    """Check that the modules of an extra are installed. Returns None if they are, and otherwise a message.
+
+    The message continues a sentence, as in `requires …, which is not installed; run …`. Controllers and learners need
+    Unix, so on Windows there is always a message for their extras.
+    """
     if extra in ("local", "learner") and on_windows():
         return NEEDS_UNIX
     missing = [module for module in modules if find_spec(module) is None]
@@ -33,7 +36,10 @@ def lacking(extra: str, *modules: str) -> str | None:
 
 
 def how_to_install(extra: str) -> str:
-    """Advice for a message. It names a path: the project is not on PyPI, where its name could be anyone's package."""
+    """Return advice on how to install an extra, for a message.
+
+    The advice names a path or a URL, because the project is not on PyPI, where its name could be anyone's package.
+    """
     if url := _installed_from():
         return f"run `pip install {shlex.quote(f'{_PROJECT}[{extra}] @ {url}')}`"
     return f"run `pip install '.[{extra}]'` in the project's checkout, or with a release's wheel instead of the dot"

@@ -99,11 +99,11 @@ def replacing(path: Path, mode: int = 0o666) -> Iterator[BinaryIO]:
 def remove_left_overs(path: Path) -> None:
     """Remove unfinished files of `replacing` whose process was killed. No process may be writing `path` meanwhile.
     Raises OSError."""
-    unfinished = re.compile(rf"\.{re.escape(path.name)}\.[0-9a-f]{{8}}")
+    unfinished_name = re.compile(rf"\.{re.escape(path.name)}\.[0-9a-f]{{8}}")
     if path.parent.is_dir():
-        for found in path.parent.iterdir():
-            if unfinished.fullmatch(found.name):
-                found.unlink(missing_ok=True)
+        for sibling in path.parent.iterdir():
+            if unfinished_name.fullmatch(sibling.name):
+                sibling.unlink(missing_ok=True)
 
 
 def write_text(path: Path, text: str) -> None:

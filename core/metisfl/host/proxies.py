@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from contextlib import suppress
 from ipaddress import ip_address, ip_network
 
-_OF_GRPC = ("grpc_proxy", "https_proxy", "http_proxy")
+_GRPC_VARIABLES = ("grpc_proxy", "https_proxy", "http_proxy")
 
 
 def proxy_for(scheme: str, host: str, port: int, environment: Mapping[str, str]) -> str | None:
@@ -14,9 +14,9 @@ def proxy_for(scheme: str, host: str, port: int, environment: Mapping[str, str])
 
     `no_proxy` lists domains and addresses, each with or without a port, networks in CIDR notation, or `*`.
     """
-    proxy = _value(f"{scheme}_proxy", environment) or _value("all_proxy", environment)
-    exceptions = _value("no_proxy", environment).lower().replace(",", " ").split()
-    if not proxy or any(_matches(entry, host.lower().strip("[]"), port) for entry in exceptions):
+    proxy = _read_variable(f"{scheme}_proxy", environment) or _read_variable("all_proxy", environment)
+    exceptions = _read_variable("no_proxy", environment).lower().replace(",", " ").split()
+    if not proxy or any(_is_exempt(entry, host.lower().strip("[]"), port) for entry in exceptions):
         return None
     return proxy if "://" in proxy else f"http://{proxy}"
 
@@ -24,7 +24,7 @@ def proxy_for(scheme: str, host: str, port: int, environment: Mapping[str, str])
 def proxy_of_grpc(endpoint: str, environment: Mapping[str, str]) -> str | None:
     """The URL of the proxy through which gRPC would reach `endpoint` (host:port), or None."""
     host, _, port = endpoint.rpartition(":")
-    proxy = next((environment[name] for name in _OF_GRPC if name in environment), "")
+    proxy = next((environment[name] for name in _GRPC_VARIABLES if name in environment), "")
     exceptions = environment.get("no_grpc_proxy", environment.get("no_proxy", ""))
     return proxy_for("https", host, int(port), {"https_proxy": proxy, "no_proxy": exceptions})
 
@@ -32,7 +32,7 @@ def proxy_of_grpc(endpoint: str, environment: Mapping[str, str]) -> str | None:
 def ignored_by_grpc(endpoint: str, environment: Mapping[str, str]) -> str | None:
     """Return a warning if the environment names a proxy for `endpoint` (host:port) that gRPC ignores, or else None."""
     host, _, port = endpoint.rpartition(":")
-    if environment.keys() & set(_OF_GRPC):
+    if environment.keys() & set(_GRPC_VARIABLES):
         return None
     if proxy_for("https", host, int(port), environment) is None:
         return None
@@ -43,12 +43,15 @@ def ignored_by_grpc(endpoint: str, environment: Mapping[str, str]) -> str | None
     )
 
 
-def _value(name: str, environment: Mapping[str, str]) -> str:
+def _read_variable(name: str, environment: Mapping[str, str]) -> str:
+    """Return the value of the variable `name`, or else of its upper-case form, or else an empty string."""
     return environment.get(name, environment.get(name.upper(), "")).strip()
 
 
-def _matches(entry: str, host: str, port: int) -> bool:
+def _is_exempt(entry: str, host: str, port: int) -> bool:
+    """Return whether one entry of `no_proxy` covers this host and port."""
     entry = entry.removesuffix(f":{port}").strip("[]")
+    # If the entry or the host is not an IP address, they are compared as domains.
     with suppress(ValueError):
         return ip_address(host) in ip_network(entry, strict=False)
     return entry == "*" or f".{host}".endswith(f".{entry.lstrip('*.')}")

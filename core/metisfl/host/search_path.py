@@ -20,7 +20,7 @@ def python_path(folders: Iterable[Path], inherited: str | None, entrypoint: str)
     folders = list(folders)
     # Python imports some of its modules before the learner can put the standard library first.
     entries = []
-    if any(map(_shadows, folders)) and not _is_standard(entrypoint):
+    if any(map(_shadows_standard_module, folders)) and not _is_standard(entrypoint):
         entries += _standard_library()
     entries += [str(folder) for folder in folders]
     if inherited:
@@ -36,11 +36,13 @@ def put_standard_library_first(entrypoint: str) -> None:
 
 
 def _standard_library() -> list[str]:
+    """Return the entries of `sys.path` that hold the standard library."""
     folder = os.path.dirname(os.__file__)  # noqa: PTH120
     return [entry for entry in sys.path if entry in (folder, os.path.join(folder, "lib-dynload"))]  # noqa: PTH118
 
 
-def _shadows(folder: Path) -> bool:
+def _shadows_standard_module(folder: Path) -> bool:
+    """Return whether the folder has a file or subfolder that is named like a module of the standard library."""
     try:
         return any(_is_standard(entry.name) for entry in folder.iterdir())
     except OSError:

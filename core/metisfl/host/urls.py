@@ -14,6 +14,7 @@ def redacted(text: str) -> str:
 
 
 def _without_secrets(url: re.Match[str]) -> str:
-    credentials = "…@" if url[1] else ""
-    query = "?…" if url[3] else ""
-    return f"://{credentials}{url[2]}{query}"
+    credentials, host_and_path, query = url.groups()
+    hidden_credentials = "…@" if credentials else ""
+    hidden_query = "?…" if query else ""
+    return f"://{hidden_credentials}{host_and_path}{hidden_query}"
