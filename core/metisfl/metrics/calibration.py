@@ -32,12 +32,16 @@ def sums_of(targets: NDArray[np.int64], risks: NDArray[np.float64]) -> _Sums:
     As in scikit-learn's `calibration_curve`, a bin includes its upper edge.
     """
     bins = np.searchsorted(_EDGES, risks)
-    return np.concatenate([np.bincount(bins, each, BINS) for each in (np.ones(len(risks)), risks, targets)])
+    summands = (np.ones(len(risks)), risks, targets)
+    return np.concatenate([np.bincount(bins, weights=values, minlength=BINS) for values in summands])
 
 
 def error(sums: _Sums) -> float:
-    """The expected calibration error: the distance between mean risk and share of events, as a mean over the bins that
-    is weighted by their examples, and then over the labels. `sums`: shape (3 · BINS, labels)."""
+    """Return the expected calibration error for sums of shape (3 · BINS, labels).
+
+    This is the distance between a bin's mean risk and its share of events, averaged over all bins and labels, with the
+    bins weighted by their numbers of examples.
+    """
     examples, risks, events = np.split(sums, 3)
     return float(np.abs(risks - events).sum() / examples.sum())
 
@@ -51,8 +55,9 @@ def merged(sums: _Sums, min_count: int) -> _Sums | None:
     still compares the risks of some examples with the events of the same examples.
     """
     result = np.zeros((3, BINS, sums.shape[1]))
-    for label, bins in enumerate(sums.reshape(3, BINS, -1).transpose(2, 1, 0)):
-        # Each bin and each group has its number of examples, followed by the sum of their risks.
+    bins_by_label = sums.reshape(3, BINS, -1).transpose(2, 1, 0)  # shape (labels, BINS, 3)
+    for label, bins in enumerate(bins_by_label):
+        # Each bin and each group has its number of examples, the sum of their risks, and their events.
         occupied_bins = [bin_sums for bin_sums in bins if bin_sums[0]]
         groups = _without_small_groups(occupied_bins, min_count)
         if groups is None:
@@ -60,7 +65,8 @@ def merged(sums: _Sums, min_count: int) -> _Sums | None:
         for group in groups:
             mean_risk = group[1] / group[0]
             # A mean of risks on an edge may be rounded to just above it.
-            result[:, np.searchsorted(_EDGES, mean_risk - 1e-9), label] += group
+            target_bin = np.searchsorted(_EDGES, mean_risk - 1e-9)
+            result[:, target_bin, label] += group
     return result.reshape(sums.shape)
 
 
@@ -86,19 +92,27 @@ def _without_small_groups(groups: list[_Sums], min_count: int) -> list[_Sums] | 
 
 
 def hides_error(exact: _Sums, sent: _Sums) -> bool:
-    """Whether `merged` may have changed the error noticeably: risks that are too high and too low cancel in one bin.
-    If this holds at no site, the error of all sites is within the tolerance, whatever their other sums are."""
+    """Return whether merging bins may have changed the calibration error by more than TOLERANCE.
+
+    `exact` and `sent` are a site's sums before and after `merged`. The error changes because risks that are too high
+    and too low cancel within a bin. If the result is False at every site, the error over all sites is also within the
+    tolerance.
+    """
     examples, risks, events = np.split(exact, 3)
     _, sent_risks, sent_events = np.split(sent, 3)
-    return bool(np.abs(risks - events - sent_risks + sent_events).sum() > TOLERANCE * examples.sum())
+    change_by_bin = np.abs(risks - events - sent_risks + sent_events)
+    return bool(change_by_bin.sum() > TOLERANCE * examples.sum())
 
 
 def upper_bound(exact: _Sums) -> float:
-    """A site's error before merging, rounded up so that it shows no single risk. Errors can cancel between sites, but
-    not grow, so the mean of these bounds is at least the error of all examples."""
+    """Return a site's calibration error before merging, rounded up to hundredths so that it reveals no single risk.
+
+    Errors can cancel between sites, but cannot grow, so the mean of these bounds is at least the error of all examples.
+    """
     return math.ceil(100 * error(exact)) / 100
 
 
 def _is_small(group: _Sums, min_count: int) -> bool:
+    """Return whether a group has from 1 to `min_count` - 1 examples with an event, or as few without one."""
     examples, _, events = group
     return bool(0 < events < min_count or 0 < examples - events < min_count)

@@ -56,7 +56,8 @@ def _macro_average(numerators: Sums, denominators: Sums, counts: Sums) -> float:
     """The mean of the classes' ratios. As in scikit-learn, 0 / 0 is 0, and classes that are neither a target nor
     predicted do not count."""
     ratios = np.divide(numerators, denominators, out=np.zeros_like(numerators), where=denominators > 0)
-    return float(ratios.sum() / max(1, np.count_nonzero(counts.any(axis=0))))
+    occurring_classes = np.count_nonzero(counts.any(axis=0))
+    return float(ratios.sum() / max(1, occurring_classes))
 
 
 def _precision(counts: Sums) -> float:
@@ -110,11 +111,12 @@ def _c_index(sums: Sums) -> float:
     return float(concordant / comparable)
 
 
-def _of_enough_events(sums: Sums, min_count: int) -> Sums | None:
+def _withhold_few_events(sums: Sums, min_count: int) -> Sums | None:
     """Return the sums of the c-index that a site may send, with the number of events set to 0.
 
     Returns None if there are only a few events, because their pairs would reveal the ranks of their times.
     """
+    # The rows are the concordant pairs, the comparable pairs, and the events.
     if 0 < sums[2].sum() < min_count:
         return None
     return sums * [[1], [1], [0]]
@@ -132,7 +134,7 @@ POOLED_METRICS: Mapping[str, PooledMetric] = {
     # Rows: the examples in each bin of risks, the sums of their risks, and their events.
     CALIBRATION: PooledMetric(3 * calibration.BINS, calibration.error, without_small_counts=calibration.merged),
     # Rows: concordant pairs within a site, comparable pairs, and the events, which only the site's gate reads.
-    C_INDEX: PooledMetric(3, _c_index, without_small_counts=_of_enough_events),
+    C_INDEX: PooledMetric(3, _c_index, without_small_counts=_withhold_few_events),
     # Rows: examples, and their squared errors. R² adds the mean of the targets, and their squared deviations from it.
     "rmse": PooledMetric(2, _rmse),
     "r2": PooledMetric(4, _r2, _add_moments, signed_rows=(2,), mean_rows=(2,)),
@@ -157,19 +159,24 @@ def sums_of(name: str, values: Any) -> Sums:
 
     # A metric without a fixed number of rows has a square matrix of sums.
     rows = metric.rows or math.isqrt(flat.size)
-    if not flat.size or flat.size % rows or (metric.rows is None and rows * rows != flat.size):
+    is_incomplete_square = metric.rows is None and rows * rows != flat.size
+    if not flat.size or flat.size % rows or is_incomplete_square:
         raise ValueError(f"{name} has {flat.size} sums, which do not form {metric.rows or 'a square of'} rows")
     sums = flat.reshape(rows, -1)
 
-    if name == NOISY_COUNTS and (cells := sums.shape[1]) not in (2 * BINS, math.isqrt(cells) ** 2):
-        raise ValueError(f"{name} has {cells} cells, which are neither bins of scores nor a confusion matrix")
-    if (np.delete(sums, metric.signed_rows, axis=0) < 0).any():
+    if name == NOISY_COUNTS:
+        cells = sums.shape[1]
+        is_square = cells == math.isqrt(cells) ** 2
+        if cells != 2 * BINS and not is_square:
+            raise ValueError(f"{name} has {cells} cells, which are neither bins of scores nor a confusion matrix")
+    unsigned_rows = np.delete(sums, metric.signed_rows, axis=0)
+    if (unsigned_rows < 0).any():
         raise ValueError(f"{name} has negative sums")
     return sums
 
 
 def scaled_sums(name: str, values: Any, factor: float) -> Sums:
-    """The sums if each example counted `factor` times. Raises as `sums_of` does."""
+    """Return a metric's sums as they would be if each example counted `factor` times. Raises ValueError."""
     sums = sums_of(name, values)
     is_mean = np.isin(np.arange(len(sums)), POOLED_METRICS[name].mean_rows)
     sums[~is_mean] *= factor
@@ -186,7 +193,7 @@ def total_of(name: str, parts: Sequence[Sums]) -> Sums | None:
 
 
 def values_of(sums: Mapping[str, Sums]) -> dict[str, float]:
-    """The metrics that are single numbers, and finite for these sums."""
+    """Compute pooled metrics from their sums, by name. Those that are not a single finite number are left out."""
     values = {}
     with np.errstate(all="ignore"):
         for name, metric_sums in sums.items():

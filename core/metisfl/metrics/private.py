@@ -118,26 +118,33 @@ class NoisyCounts:
         return estimates
 
     def confusion_matrix(self) -> tuple[list[list[int]], float]:
-        """The counts, and the standard error of each."""
-        cells = self._counts.size // self._classes**2
-        return self._matrix().round().clip(0).astype(int).tolist(), self._error_of(cells)
+        """Return the estimated confusion matrix in whole, non-negative counts, and the standard error of a count."""
+        cells_per_count = self._counts.size // self._classes**2
+        return self._matrix().round().clip(0).astype(int).tolist(), self._error_of_sum(cells_per_count)
 
     def _matrix(self) -> NDArray[np.float64]:
+        """Return the noisy confusion matrix. With scores, the bins on each side of the threshold are added up."""
         return np.asarray(self._counts.reshape(self._classes, self._classes, -1).sum(axis=2))
 
-    def _error_of(self, cells: int) -> float:
-        """The standard error of the sum of so many cells."""
+    def _error_of_sum(self, cells: int) -> float:
+        """Return the standard error of the sum of `cells` cells of the histogram.
+
+        Removing the surplus has made the total exact, so the error falls to 0 as the sum comes to include all cells.
+        """
         return math.sqrt(self._variance * cells * (1 - cells / self._counts.size))
 
     def _accuracy(self) -> Estimate:
-        error = self._error_of(self._counts.size // self._classes)
-        return Estimate(_fraction(np.trace(self._matrix()) / self._units), error / self._units)
+        cells_on_diagonal = self._counts.size // self._classes
+        error = self._error_of_sum(cells_on_diagonal)
+        correct_predictions = np.trace(self._matrix())
+        return Estimate(_clamp_to_fraction(correct_predictions / self._units), error / self._units)
 
     def _auc(self) -> Estimate:
         """Estimate the AUC. The error of the noise follows from the derivatives of the AUC by the counts."""
         class_sizes = self._counts.sum(axis=1)
-        if class_sizes.min() <= 2 * self._error_of(BINS):
-            return Estimate(0.5, 0.5)
+        if class_sizes.min() <= 2 * self._error_of_sum(BINS):
+            # The noise hides whether one of the classes has any examples.
+            return Estimate(value=0.5, error=0.5)
 
         # The AUC is the chance that a positive example scores above a negative one. Pairs in one bin count half.
         negative, positive = self._counts / class_sizes[:, None]
@@ -148,8 +155,9 @@ class NoisyCounts:
         # The error combines that of the noise with that of the unknown order within bins.
         slopes = np.concatenate([(positives_above - auc) / class_sizes[0], (negatives_below - auc) / class_sizes[1]])
         binning_error = _ORDER_IN_BIN * float((negative * positive) @ (negative + positive)) / 2
-        return Estimate(_fraction(auc), math.sqrt(self._variance * slopes.size * slopes.var() + binning_error**2))
+        noise_variance = self._variance * slopes.size * slopes.var()
+        return Estimate(_clamp_to_fraction(auc), math.sqrt(noise_variance + binning_error**2))
 
 
-def _fraction(value: float) -> float:
+def _clamp_to_fraction(value: float) -> float:
     return min(max(float(value), 0.0), 1.0)

@@ -23,21 +23,26 @@ def histograms_of(targets: NDArray[np.int64], logits: NDArray[np.float64]) -> ND
     """
     if np.isnan(logits).any():
         return np.full(2 * BINS, np.nan)
-    positions = (_compressed(logits) / _compressed(_LARGEST_LOGIT) + 1) * (BINS / 2)
+
+    scaled_logits = _compressed(logits) / _compressed(_LARGEST_LOGIT)  # from -1 to 1, except for extreme logits
+    positions = (scaled_logits + 1) * (BINS / 2)
     bins = np.clip(positions, 0, BINS - 1).astype(np.int64)
     return np.bincount(targets * BINS + bins, minlength=2 * BINS).astype(np.float64)
 
 
 def area(histograms: NDArray[np.float64]) -> float:
-    """The mean AUC of the columns that have both kinds of examples; NaN if there is none. `histograms`: shape
-    (2 · BINS, columns). Pairs within one bin count half."""
+    """Return the mean AUC over the columns that have both negative and positive examples, or NaN if none has.
+
+    `histograms` has the shape (2 · BINS, columns). A pair of examples within one bin counts as half correct.
+    """
     negative, positive = np.split(histograms, 2)
     pairs = negative.sum(axis=0) * positive.sum(axis=0)
-    ordered = (positive * (negative.cumsum(axis=0) - negative / 2)).sum(axis=0)
+    negatives_below = negative.cumsum(axis=0) - negative / 2
+    correctly_ordered_pairs = (positive * negatives_below).sum(axis=0)
     has_both = pairs > 0
     if not has_both.any():
         return float("nan")
-    return float((ordered[has_both] / pairs[has_both]).mean())
+    return float((correctly_ordered_pairs[has_both] / pairs[has_both]).mean())
 
 
 def curve(histograms: NDArray[np.float64], points: int = 101) -> NDArray[Any] | None:
@@ -46,12 +51,15 @@ def curve(histograms: NDArray[np.float64], points: int = 101) -> NDArray[Any] | 
     It is the mean over the columns that have both kinds of examples, or None if there is no such column.
     """
     negative, positive = (_at_or_above(histogram) for histogram in np.split(histograms, 2))
-    rates = [
-        np.interp(np.linspace(0, 1, points), false_positives / false_positives[-1], true_positives / true_positives[-1])
-        for false_positives, true_positives in zip(negative.T, positive.T, strict=True)
-        if false_positives[-1] and true_positives[-1]
-    ]
-    return np.asarray(np.mean(rates, axis=0)) if rates else None
+    curves = []
+    for false_positives, true_positives in zip(negative.T, positive.T, strict=True):
+        # At the lowest threshold, every example counts as positive.
+        all_negatives = false_positives[-1]
+        all_positives = true_positives[-1]
+        if all_negatives and all_positives:
+            grid = np.linspace(0, 1, points)
+            curves.append(np.interp(grid, false_positives / all_negatives, true_positives / all_positives))
+    return np.asarray(np.mean(curves, axis=0)) if curves else None
 
 
 def _at_or_above(histograms: NDArray[np.float64]) -> NDArray[np.float64]:
