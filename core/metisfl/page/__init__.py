@@ -48,7 +48,7 @@ def live_page() -> str:
 
 def report_page(data: ChangesDocument) -> str:
     """Return the page as a report, which contains `data` and connects to no server."""
-    return _page(_json(data), connect="'none'")
+    return _page(_embeddable_json(data), connect="'none'")
 
 
 def comparison_page(data: Comparison) -> str:
@@ -62,10 +62,18 @@ def publication_page(data: Publication) -> str:
 
 
 def _framed_page(data: BaseModel, title: str, sections: str, modules: tuple[str, ...]) -> str:
-    return _page(_json(data), "'none'", "frame.html", modules, title=title, sections=_asset(sections))
+    """Render a page without a server. `sections` names the asset whose HTML is put into the common frame."""
+    return _page(
+        _embeddable_json(data),
+        connect="'none'",
+        template="frame.html",
+        modules=modules,
+        title=title,
+        sections=_asset(sections),
+    )
 
 
-def _json(data: BaseModel) -> str:
+def _embeddable_json(data: BaseModel) -> str:
     # In a script element, only this character can start markup.
     return data.model_dump_json(by_alias=True, exclude_none=True).replace("<", "\\u003c")
 
@@ -83,6 +91,10 @@ def headers() -> dict[str, str]:
 def _page(
     data: str, connect: str, template: str = "page.html", modules: tuple[str, ...] = _MODULES, **texts: str
 ) -> str:
+    """Fill an HTML template with the style, the script, the JSON text `data`, and the further placeholders in `texts`.
+
+    `connect` is the value of `connect-src` in the Content-Security-Policy, which says where the page may send requests.
+    """
     parts = {"policy": _policy(connect, modules), "style": _asset("page.css"), "script": joined(*modules)}
     return Template(_asset(template)).substitute(parts, data=data, **texts)
 
@@ -100,7 +112,7 @@ def _policy(connect: str, modules: tuple[str, ...]) -> str:
 
 @cache
 def joined(*modules: str) -> str:
-    """The text of some of the script's modules, as one."""
+    """Concatenate JavaScript modules into one script, without their imports and `export` keywords."""
     return "\n".join(_IMPORT_OR_EXPORT.sub("", _asset(f"{name}.js")) for name in modules)
 
 
@@ -110,4 +122,5 @@ def _asset(name: str) -> str:
 
 
 def _digest(text: str) -> str:
+    """Return the hash by which a Content-Security-Policy allows an inline script or style with this text."""
     return f"sha256-{b64encode(sha256(text.encode()).digest()).decode()}"
