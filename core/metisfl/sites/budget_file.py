@@ -55,16 +55,20 @@ def bounds_persons(accounts: Iterable[Account], column: str) -> bool:
 
     `column` is the column by which the site identifies persons; see `Account.person`.
     """
-    return all(each.person in ("", column) for each in accounts)
+    return all(account.person in ("", column) for account in accounts)
 
 
 def largest(losses: Iterable[Divergences]) -> Divergences:
+    """Return the elementwise maximum of privacy losses, or a loss of zero if there are none."""
     return reduce(np.maximum, losses, as_divergences())
 
 
 def total(accounts: Iterable[Account]) -> Divergences:
-    """What these accounts have spent together. Federations add up. The members of one federation have different
-    examples, so only the one that has spent most counts."""
+    """Return the privacy loss of these accounts together.
+
+    The losses of different federations add up. The members of one federation have different examples, so only the
+    largest of their losses counts.
+    """
     by_federation = defaultdict(list)
     for account in accounts:
         by_federation[account.federation].append(account.divergences)
@@ -85,20 +89,21 @@ class BudgetFile:
 
     def save(self, *changed: Account) -> None:
         """Add accounts or replace their earlier states. Call it while the file is `locked`."""
-        accounts = {each.key: each for each in self.read()}
+        accounts = {entry.key: entry for entry in self.read()}
         for account in changed:
             # An account includes its earlier spending. If that had another unit, it only bounds the loss of a row.
-            is_mixed = accounts.get(account.key, account).person != account.person
-            accounts[account.key] = replace(account, person=None) if is_mixed else account
-        write_checked(self.path, "accounts", [_stored(each) for each in accounts.values()])
+            has_changed_unit = accounts.get(account.key, account).person != account.person
+            accounts[account.key] = replace(account, person=None) if has_changed_unit else account
+        write_checked(self.path, "accounts", [_account_json(entry) for entry in accounts.values()])
 
     def merge(self, others: Iterable[Account]) -> None:
         """Add the accounts of another file. Of two states of one account, the larger counts."""
         with self.locked() as accounts:
-            known = {each.key: each for each in accounts}
+            own_by_key = {account.key: account for account in accounts}
             for other in others:
-                own = known.get(other.key, other)
-                self.save(replace(other, order=own.order, divergences=largest([own.divergences, other.divergences])))
+                own = own_by_key.get(other.key, other)
+                divergences = largest([own.divergences, other.divergences])
+                self.save(replace(other, order=own.order, divergences=divergences))
 
     @contextmanager
     def locked(self) -> Iterator[list[Account]]:
@@ -112,16 +117,23 @@ class BudgetFile:
 
 def accounts_of(stored: Any) -> list[Account]:
     """Parse the accounts in a file's JSON. Raises ValueError, TypeError and KeyError."""
-    return [Account(**each | {"divergences": as_divergences(each["divergences"])}) for each in stored]
+    accounts = []
+    for entry in stored:
+        fields = entry | {"divergences": as_divergences(entry["divergences"])}
+        accounts.append(Account(**fields))
+    return accounts
 
 
-def _stored(account: Account) -> dict[str, Any]:
+def _account_json(account: Account) -> dict[str, Any]:
     fields = vars(account) | {"divergences": account.divergences.tolist()}
     return {name: value for name, value in fields.items() if value is not None}
 
 
 def read_checked(path: Path, name: str, parse: Callable[[Any], T]) -> T | None:
-    """What `write_checked` has stored; None if there is no file. Raises RecordError."""
+    """Read a file from `write_checked`, verify its checksum, and convert the value under `name` with `parse`.
+
+    Returns None if the file does not exist. Raises RecordError if it is damaged or cannot be read.
+    """
     try:
         return parse(checked(record_files.read(path), name))
     except FileNotFoundError:
@@ -145,8 +157,11 @@ def checked(content: bytes, name: str) -> Any:
 
 
 def write_checked(path: Path, name: str, content: Any) -> None:
-    """Replace a file as a whole, so that it is complete whenever a process is killed. Only one process may write it at
-    a time. Raises RecordError."""
+    """Write `content` as JSON under the key `name`, together with its checksum. Raises RecordError.
+
+    The file is replaced as a whole, so it is complete even if the process is killed. Only one process may write it at a
+    time.
+    """
     try:
         record_files.write(path, json.dumps({name: content, "sha256": _digest(content)}).encode())
     except OSError as error:

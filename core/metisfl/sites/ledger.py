@@ -64,13 +64,13 @@ def has_answered(state_dir: Path) -> bool:
 
 def read_ledger(path: Path) -> Iterator[Entry]:
     """The entries, oldest first. Raises LedgerError at the first one that does not match its digest, and OSError."""
-    previous = ""
+    previous_digest = ""
     for number, line in enumerate(_complete_lines(path), 1):
         entry = _parsed(line)
         digest = entry.pop("digest", None)
-        if digest != _digest(previous, entry):
+        if digest != _digest(previous_digest, entry):
             raise LedgerError(f"{path}: line {number} is damaged or was changed, or lines before it were removed")
-        previous = digest
+        previous_digest = digest
         yield entry
 
 
@@ -86,34 +86,38 @@ class LedgerFile:
 
     def __init__(self, path: Path) -> None:
         self.path = path
-        self._previous: str | None = None
+        self._last_digest: str | None = None
         """The digest of the last line; None if the end of the file is not known."""
 
     def append(self, kind: str, fields: Mapping[str, Any]) -> None:
         """Append an entry, and return when it is on disk. Raises OSError."""
-        previous = self._previous
-        self._previous = None  # If the write fails, the end of the file is not known.
+        previous = self._last_digest
+        self._last_digest = None  # If the write fails, the end of the file is not known.
         if previous is None:
-            previous = self._open()
+            previous = self._prepare_file()
+
         entry = {"time": datetime.now(UTC).isoformat(timespec="milliseconds"), "kind": kind, **fields}
         digest = _digest(previous, entry)
         with self.path.open("ab") as file:
             file.write(json.dumps(entry | {"digest": digest}).encode() + b"\n")
             file.flush()
             os.fsync(file.fileno())
-        self._previous = digest
+        self._last_digest = digest
 
-    def _open(self) -> str:
-        """Create the file, or remove an unfinished last line, whose message was never sent. Returns the last digest."""
+    def _prepare_file(self) -> str:
+        """Prepare the file for appending, and return the digest of its last entry, or "" if it has none.
+
+        A missing file is created. An unfinished last line is removed, because its message was never sent.
+        """
         make_directory(self.path.parent)
         self.path.touch(PRIVATE)
         sync(self.path.parent)
-        size = 0
-        last = b""
-        for last in _complete_lines(self.path):
-            size += len(last)
-        os.truncate(self.path, size)
-        return str(_parsed(last).get("digest", ""))
+        complete_bytes = 0
+        last_line = b""
+        for last_line in _complete_lines(self.path):
+            complete_bytes += len(last_line)
+        os.truncate(self.path, complete_bytes)
+        return str(_parsed(last_line).get("digest", ""))
 
 
 class ServedLedgerFile(LedgerFile):
@@ -151,4 +155,5 @@ def _parsed(line: bytes) -> Entry:
 
 
 def _digest(previous: str, entry: Mapping[str, Any]) -> str:
+    """Return the digest of an entry, which also covers `previous`, the digest of the entry before it."""
     return hashlib.sha256(f"{previous}{json.dumps(entry, sort_keys=True)}".encode()).hexdigest()

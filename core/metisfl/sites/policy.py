@@ -44,9 +44,11 @@ def _below_one(text: str) -> str:
 
 
 def _type_or_entrypoint(text: str) -> str:
-    types = [each.value for each in AnalysisType if each is not AnalysisType.CUSTOM]
-    if text not in types and ":" not in text:
-        raise ValueError(f"must be one of {', '.join(types)}, or the entrypoint of a custom analysis, as module:Class")
+    built_in_types = [kind.value for kind in AnalysisType if kind is not AnalysisType.CUSTOM]
+    if text not in built_in_types and ":" not in text:
+        raise ValueError(
+            f"must be one of {', '.join(built_in_types)}, or the entrypoint of a custom analysis, as module:Class"
+        )
     return text
 
 
@@ -231,17 +233,22 @@ def read_policy_file(path: Path) -> PolicyFile:
 
 
 def read_object(path: Path, model: type[_Object], kind: str, what: str) -> _Object:
-    """The only object in a file that a site writes. `what`: its name in messages. Raises SpecError."""
+    """Read a YAML file that must hold exactly one object of this `kind`, and validate it as `model`.
+
+    `what` is the name of such an object in messages. Raises SpecError.
+    """
     try:
         documents = [document for document in read_documents(path) if document is not None]
     except OSError as error:
         raise SpecError([f"cannot be read: {error.strerror or error}"]) from error
-    if len(documents) != 1 or not isinstance(documents[0], dict) or documents[0].get("kind") != kind:
+    only_document = documents[0] if len(documents) == 1 else None
+    if not isinstance(only_document, dict) or only_document.get("kind") != kind:
         raise SpecError([f"this is no {what}: it must hold one object of kind {kind}"])
-    document = plain(documents[0])
-    if problems := [*misread_keys(documents[0]), *_empty_fields(document)]:
+
+    plain_values = plain(only_document)
+    if problems := [*misread_keys(only_document), *_empty_fields(plain_values)]:
         raise SpecError(problems)
-    return validate(model, documents[0], needs_quotes=False)
+    return validate(model, only_document, needs_quotes=False)
 
 
 def _empty_fields(mapping: dict[str, Any], path: tuple[str, ...] = ()) -> Iterator[str]:

@@ -52,7 +52,11 @@ _MEMBERS = "group*/learners/*"
 
 
 def limits_of(policy: PolicySpec) -> dict[str, Any]:
-    """The fields of a policy that need a record, as in its file. A budget for persons also names their column."""
+    """Return the limits in a policy that can only be enforced with a record of what was spent.
+
+    They have the names and values of the policy's file. A privacy budget for persons also gets the key `person`, with
+    the column that identifies them.
+    """
     fields = policy.model_dump(mode="json", by_alias=True, exclude_none=True)
     if policy.protected_person is not None:
         fields["differentialPrivacy"]["person"] = policy.protected_person
@@ -131,33 +135,39 @@ class Record:
         return federation if member else f"{federation}/{source}"
 
     def share(self, federation: str, source: str, order: float, cost: Divergences) -> Divergences:
-        """Add a cost of the state directory `source`. Returns what all learners of the data set have spent in this
-        federation. Unlike `budget`, this counts whether or not a policy limits ε."""
+        """Record a privacy cost of the state directory `source`, and return the federation's total on this data set.
+
+        The total includes this cost and those of all other learners that use the data set in this federation. Unlike
+        `budget`, it is recorded whether or not a policy limits ε.
+        """
         file = BudgetFile(self.budget.path.with_suffix(".shared"))
         with file.locked() as accounts:
-            spent = {each.member: each.divergences for each in accounts if each.federation == federation}
-            file.save(Account(federation, source, order, spent.get(source, 0) + cost))
-        return sum(spent.values(), cost)
+            spent_by_source = {
+                account.member: account.divergences for account in accounts if account.federation == federation
+            }
+            file.save(Account(federation, source, order, spent_by_source.get(source, 0) + cost))
+        return sum(spent_by_source.values(), cost)
 
     def counts(self) -> Counter[str]:
-        return sum(self._counts().values(), Counter())
+        """Return how many tasks of each kind have used the data set, over all state directories."""
+        return sum(self._counts_by_source().values(), Counter())
 
     def has_counted(self, source: str) -> bool:
         """Whether the record has counted a task of the state directory with this id."""
-        return source in self._counts()
+        return source in self._counts_by_source()
 
     def merge(self, other: Record) -> None:
         """Add another record of the same data set. What both have counts once. Also raises OSError.
 
         The row sets of two records have different keys, so those of `other` are only taken if this one has none.
         """
-        for source, counts in other._counts().items():
+        for source, counts in other._counts_by_source().items():
             self._add(source, counts, [])
-        for own, added in zip(self.parts, other.parts, strict=True):
-            if added.is_dir() and not own.exists():
-                shutil.copytree(added, own)
-            elif added.suffix in (".json", ".shared") and added.exists():
-                BudgetFile(own).merge(BudgetFile(added).read())
+        for own_path, other_path in zip(self.parts, other.parts, strict=True):
+            if other_path.is_dir() and not own_path.exists():
+                shutil.copytree(other_path, own_path)
+            elif other_path.suffix in (".json", ".shared") and other_path.exists():
+                BudgetFile(own_path).merge(BudgetFile(other_path).read())
 
     def count(self, kind: Counted, most: int | None, source: str) -> bool:
         """Count one more task of this kind for the state directory with the ID `source`, and return True.
@@ -165,11 +175,11 @@ class Record:
         If the data set has already used `most` of them, nothing is counted, and the result is False.
         """
         with self.budget.locked():
-            counts = self._counts()
-            if most is not None and sum(each[kind] for each in counts.values()) >= most:
+            counts = self._counts_by_source()
+            if most is not None and sum(source_counts[kind] for source_counts in counts.values()) >= most:
                 return False
             counts.setdefault(source, Counter())[kind] += 1
-            self._save(counts)
+            self._save_counts(counts)
         return True
 
     def attach(self, state_dir: Path, limits: Mapping[str, Any], *, member: bool = False) -> str:
@@ -180,14 +190,15 @@ class Record:
         first_digest, counts = _read_ledger(state_dir)
         link = Link.read(state_dir) or Link(first_digest or secrets.token_hex(16))
         if link.dataset not in (None, self.dataset):
+            # The policy now names another data set, so the tasks in the ledger so far do not count for this one.
             link = replace(link, other_data=dict(counts))
 
         new_counts = Counter[str]() if member else counts - Counter(link.other_data)
         spent = []
         if not link.other_data:
-            spent = _accounts(state_dir, OWN_BUDGET)
+            spent = _read_accounts(state_dir, OWN_BUDGET)
             if "differentialPrivacy" in limits and not member:
-                spent += self._unpaid(state_dir, link.id)
+                spent += self._unpaid_accounts(state_dir, link.id)
         self._add(link.id, new_counts, spent)
 
         link = replace(link, folder=str(self.folder), dataset=self.dataset, limits=limits)
@@ -205,15 +216,18 @@ class Record:
             if self.dataset in self._datasets_of(state_dir):
                 first_digest, counts = _read_ledger(state_dir)
                 source = first_digest or str(state_dir.resolve())
-                self._add(source, counts, _accounts(state_dir, OWN_BUDGET) + self._unpaid(state_dir, source))
+                spent = _read_accounts(state_dir, OWN_BUDGET) + self._unpaid_accounts(state_dir, source)
+                self._add(source, counts, spent)
 
-    def _unpaid(self, state_dir: Path, source: str) -> list[Account]:
+    def _unpaid_accounts(self, state_dir: Path, source: str) -> list[Account]:
         """Return the state directory's accounts that no site budget has counted, because no policy had a budget at
         the time.
         """
-        in_own_budget = {account.federation for account in _accounts(state_dir, OWN_BUDGET)}
+        in_own_budget = {account.federation for account in _read_accounts(state_dir, OWN_BUDGET)}
         unpaid = [
-            account for account in _accounts(state_dir, budget_file.FILE) if account.federation not in in_own_budget
+            account
+            for account in _read_accounts(state_dir, budget_file.FILE)
+            if account.federation not in in_own_budget
         ]
         for budget in (self.budget, *self._named_budgets()):
             if not unpaid:
@@ -226,13 +240,14 @@ class Record:
         return unpaid
 
     def _named_budgets(self) -> list[BudgetFile]:
+        """Return the budget files of all named data sets in this record's folder."""
         return [BudgetFile(file) for file in self.folder.glob("*.json") if file.stem != _USER]
 
     def _datasets_of(self, state_dir: Path) -> set[str | None]:
         """The data sets whose budgets have paid for a state directory. None stands for the user's record."""
-        if _accounts(state_dir, OWN_BUDGET):
+        if _read_accounts(state_dir, OWN_BUDGET):
             return {None}
-        uids = {account.federation for account in _accounts(state_dir, budget_file.FILE)}
+        uids = {account.federation for account in _read_accounts(state_dir, budget_file.FILE)}
         payers: set[str | None] = set()
         for budget in self._named_budgets():
             if uids and any(account.federation in uids for account in budget.read()):
@@ -254,28 +269,35 @@ class Record:
                     divergences_by_key[key] = largest([earlier_divergences, account.divergences])
                     self.budget.save(Account(name, account.member, order, divergences_by_key[key], account.person))
 
-            stored_counts = self._counts()
+            stored_counts = self._counts_by_source()
+            larger_counts = stored_counts.get(source, Counter()) | counts  # The union of counters takes the maximum.
             # Written even if nothing is new, so that an unwritable record is noticed before the learner joins.
-            self._save(stored_counts | {source: stored_counts.get(source, Counter()) | counts})
+            self._save_counts(stored_counts | {source: larger_counts})
 
     @property
     def _counts_file(self) -> Path:
         return self.budget.path.with_suffix(".counts")
 
-    def _counts(self) -> dict[str, Counter[str]]:
+    def _counts_by_source(self) -> dict[str, Counter[str]]:
+        """Read the numbers of tasks of each kind, by the ID of the state directory that ran them."""
+
         def parse(stored: Any) -> dict[str, Counter[str]]:
             return {source: Counter(dict(counts)) for source, counts in stored.items()}
 
         return read_checked(self._counts_file, "counts", parse) or {}
 
-    def _save(self, counts: Mapping[str, Counter[str]]) -> None:
-        write_checked(self._counts_file, "counts", {source: each for source, each in counts.items() if each})
+    def _save_counts(self, counts: Mapping[str, Counter[str]]) -> None:
+        write_checked(self._counts_file, "counts", {source: tasks for source, tasks in counts.items() if tasks})
 
 
 def _check_own_files(state_dir: Path) -> None:
     """Raise RecordError unless the ledger and the budgets are regular files within the state directory. A confined
     study can leave a pipe there, or a link to a file that it cannot read itself."""
-    for file in (state_dir / ledger.FILE, *_files(state_dir, OWN_BUDGET), *_files(state_dir, budget_file.FILE)):
+    for file in (
+        state_dir / ledger.FILE,
+        *_own_and_members_files(state_dir, OWN_BUDGET),
+        *_own_and_members_files(state_dir, budget_file.FILE),
+    ):
         is_own = Path(os.path.realpath(file)).is_relative_to(state_dir.resolve()) and file.is_file()
         if os.path.lexists(file) and not is_own:
             raise RecordError(
@@ -284,19 +306,24 @@ def _check_own_files(state_dir: Path) -> None:
             )
 
 
-def _files(state_dir: Path, name: str) -> list[Path]:
+def _own_and_members_files(state_dir: Path, name: str) -> list[Path]:
+    """Return the path of the file `name` in a state directory, and those of the learners behind its aggregator."""
     return [state_dir / name, *sorted(state_dir.glob(f"{_MEMBERS}/{name}"))]
 
 
-def _accounts(state_dir: Path, name: str) -> list[Account]:
-    return [account for file in _files(state_dir, name) for account in BudgetFile(file).read()]
+def _read_accounts(state_dir: Path, name: str) -> list[Account]:
+    """Read the accounts in the budget file `name` of a state directory, and of the learners behind its aggregator."""
+    return [account for file in _own_and_members_files(state_dir, name) for account in BudgetFile(file).read()]
 
 
 def _read_ledger(state_dir: Path) -> tuple[str, Counter[str]]:
-    """The digest of a ledger's first entry, which is empty if it has none, and its counts."""
+    """Return the digest of the first entry in a state directory's ledger, and the numbers of its tasks by kind.
+
+    Both are empty if there is no entry. Raises RecordError if the ledger cannot be read.
+    """
     file = ledger.file_of(state_dir)
     try:
-        return ledger.first_digest(file), Counter(_counted(ledger.read_ledger(file)))
+        return ledger.first_digest(file), Counter(_counted_tasks(ledger.read_ledger(file)))
     except FileNotFoundError:
         return "", Counter()
     except (OSError, ledger.LedgerError) as error:
@@ -305,11 +332,11 @@ def _read_ledger(state_dir: Path) -> tuple[str, Counter[str]]:
         ) from error
 
 
-def _counted(entries: Iterable[ledger.Entry]) -> Iterator[Counted]:
+def _counted_tasks(entries: Iterable[ledger.Entry]) -> Iterator[Counted]:
     """Yield the kind of each task in a ledger that counts. Statistics have an entry for each of their sums, and count
     once for each federation."""
     federation = ""
-    with_statistics = set()
+    federations_with_statistics = set()
     for entry in entries:
         match entry["kind"]:
             case "terms":
@@ -320,6 +347,6 @@ def _counted(entries: Iterable[ledger.Entry]) -> Iterator[Counted]:
                 yield "evaluations"
             case "analysis":
                 yield "sums"
-            case "statistics" if federation not in with_statistics:
-                with_statistics.add(federation)
+            case "statistics" if federation not in federations_with_statistics:
+                federations_with_statistics.add(federation)
                 yield "statistics"

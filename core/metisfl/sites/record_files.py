@@ -35,16 +35,16 @@ class Request(StrEnum):
 
 
 def read(path: Path) -> bytes:
-    if not _is_kept(path):
+    if not _is_on_record_server(path):
         return path.read_bytes()
-    with _asking(Request.READ, path) as content:
+    with _ask_record_server(Request.READ, path) as content:
         return content
 
 
 def write(path: Path, content: bytes) -> None:
     """Replace a file as a whole. Only one process may write it at a time."""
-    if _is_kept(path):
-        with _asking(Request.WRITE, path, content):
+    if _is_on_record_server(path):
+        with _ask_record_server(Request.WRITE, path, content):
             return
     files.remove_left_overs(path)
     files.write_private(path, content)
@@ -52,15 +52,15 @@ def write(path: Path, content: bytes) -> None:
 
 def make_folder(path: Path) -> None:
     """Create a folder, unless the record server manages it. The server creates folders itself when it writes."""
-    if not _is_kept(path):
+    if not _is_on_record_server(path):
         make_directory(path)
 
 
 @contextmanager
 def locked(path: Path) -> Iterator[None]:
     """Hold the lock at `path` for the block. Raises TimeoutError if another holder keeps it for LOCK_SECONDS."""
-    if _is_kept(path):
-        with _asking(Request.LOCK, path):
+    if _is_on_record_server(path):
+        with _ask_record_server(Request.LOCK, path):
             yield
     else:
         make_directory(path.parent)
@@ -79,29 +79,35 @@ def send(connection: socket.socket, word: str, name: str = "", content: bytes = 
 
 def receive(connection: socket.socket) -> tuple[str, str, bytes]:
     """Receive one message, and return the arguments of the other side's `send`."""
-    sizes = _SIZES.unpack(_exactly(connection, _SIZES.size))
-    word, name, content = (_exactly(connection, size) for size in sizes)
+    sizes = _SIZES.unpack(_receive_exactly(connection, _SIZES.size))
+    word, name, content = (_receive_exactly(connection, size) for size in sizes)
     return word.decode(errors="replace"), os.fsdecode(name), content
 
 
-def _exactly(connection: socket.socket, size: int) -> bytes:
+def _receive_exactly(connection: socket.socket, size: int) -> bytes:
     if size > _MAX_BYTES:
         raise OSError(f"a file of a record must not be larger than {_MAX_BYTES >> 30} GiB")
     content = bytearray()
     while len(content) < size:
-        if not (piece := connection.recv(min(size - len(content), 1 << 20))):
+        missing_bytes = size - len(content)
+        piece = connection.recv(min(missing_bytes, 1 << 20))
+        if not piece:
             raise ConnectionError("the connection to the process that keeps the record has ended")
         content += piece
     return bytes(content)
 
 
-def _is_kept(path: Path) -> bool:
+def _is_on_record_server(path: Path) -> bool:
     """Whether a record server keeps this path, so that this process cannot open it."""
     return LearnerVariable.RECORD_KEEPER in os.environ and path.is_relative_to(os.environ[LearnerVariable.BUDGET_DIR])
 
 
 @contextmanager
-def _asking(request: Request, path: Path, content: bytes = b"") -> Iterator[bytes]:
+def _ask_record_server(request: Request, path: Path, content: bytes = b"") -> Iterator[bytes]:
+    """Send a request about `path` to the record server, and yield the content of its answer.
+
+    The connection stays open until the block ends, and so does a lock that the request has taken.
+    """
     with socket.socket(socket.AF_UNIX) as connection:
         connection.settimeout(2 * LOCK_SECONDS)
         connection.connect(os.environ[LearnerVariable.RECORD_KEEPER])

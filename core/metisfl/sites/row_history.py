@@ -100,20 +100,20 @@ class RowHistory:
     @classmethod
     def of(cls, folder: Path, stored: Any) -> RowHistory:
         """Build the history from `stored`, the content of its index. Raises TypeError and KeyError."""
-        sets = [RecordedSet(**each) for each in stored["sets"]]
-        notices = [Notice(**each) for each in stored["notices"]]
-        return cls(folder, stored["key"], stored["earlierSums"], sets, notices)
+        sets = [RecordedSet(**fields) for fields in stored["sets"]]
+        notices = [Notice(**fields) for fields in stored["notices"]]
+        return cls(folder, key=stored["key"], earlier_sums=stored["earlierSums"], sets=sets, notices=notices)
 
     @classmethod
     def read(cls, record: Record) -> RowHistory | None:
         """Read a record's history; None if it has none yet."""
         folder = record.budget.path.with_suffix(".sets")
-        # The index is written first, and never removed.
+        # The index is written first, and never removed. The other files are named by their SHA-256.
         has_sets = any(folder.glob("[0-9a-f]" * 64))
-        found = read_checked(folder / INDEX, "rowSets", partial(cls.of, folder))
-        if found is None and has_sets:
+        history = read_checked(folder / INDEX, "rowSets", partial(cls.of, folder))
+        if history is None and has_sets:
             raise RecordError(f"{folder / INDEX} lists the rows that analyses have used, and is missing; restore it")
-        return found
+        return history
 
     @classmethod
     @contextmanager
@@ -137,15 +137,17 @@ class RowHistory:
         index = {
             "key": self.key,
             "earlierSums": self.earlier_sums,
-            "sets": [asdict(each) for each in self.sets],
-            "notices": [asdict(each) for each in self.notices],
+            "sets": [asdict(entry) for entry in self.sets],
+            "notices": [asdict(entry) for entry in self.notices],
         }
         write_checked(self.folder / INDEX, "rowSets", index)
 
     def snapshot(self, name: str) -> Snapshot:
+        """Load the snapshot that `store` has stored under this name."""
         return Snapshot.from_bytes(self._load(name))
 
     def rows(self, bitmap: str, snapshot: Snapshot) -> RowSet:
+        """Load the set of the snapshot's rows that `store` has stored under the name `bitmap`."""
         packed = np.frombuffer(self._load(bitmap), np.uint8)
         return np.unpackbits(packed, count=len(snapshot.ids)).view(np.bool_)
 
@@ -154,6 +156,7 @@ class RowHistory:
         return self._store(snapshot.to_bytes()), self._store(np.packbits(rows).tobytes())
 
     def _store(self, content: bytes) -> str:
+        """Store the content under its SHA-256, unless it is already there, and return that name."""
         name = hashlib.sha256(content).hexdigest()
         if self.folder is None:
             self._in_memory[name] = content
@@ -175,11 +178,18 @@ class RowHistory:
 
 
 def notice_lines(record: Record, study: str | None = None) -> list[str]:
-    """What the steward was told about one study or all, oldest first. Raises RecordError."""
+    """Return one line for each notice to the steward, oldest first. Raises RecordError.
+
+    If `study` is given, only the notices about that study are included.
+    """
     notices = (RowHistory.read(record) or RowHistory()).notices
-    lines = (f"{each.time[:10]} {each.outcome}: {each.message}" for each in notices if study in (None, each.study))
-    # A controller chooses the name of its study, which must not control the terminal.
-    return [_printable(line) for line in lines]
+    lines = []
+    for notice in notices:
+        if study is None or notice.study == study:
+            date = notice.time[:10]
+            # A controller chooses the name of its study, which must not control the terminal.
+            lines.append(_printable(f"{date} {notice.outcome}: {notice.message}"))
+    return lines
 
 
 def _printable(line: str) -> str:

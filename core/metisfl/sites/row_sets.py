@@ -68,21 +68,25 @@ class Snapshot:
     @classmethod
     def of(cls, rows: UsedRows, key: bytes) -> tuple[Snapshot, NDArray[np.intp]]:
         """Return the snapshot of a file's rows, and the row of the file for each id. `key` has 32 bytes."""
-        ids = _keyed(rows.digests, key)
+        ids = _keyed_ids(rows.digests, key)
         order = np.argsort(ids, kind="stable")
         ids = ids[order]
-        copies = np.arange(len(ids)) - np.searchsorted(ids, ids)  # Identical rows get consecutive ids.
-        persons = None if rows.persons is None else _keyed(rows.persons[order], key)
-        return cls(ids + copies.astype(np.uint64), persons), order
+        # Identical rows get consecutive ids: each adds the number of its copies that come before it.
+        earlier_copies = np.arange(len(ids)) - np.searchsorted(ids, ids)
+        persons = None if rows.persons is None else _keyed_ids(rows.persons[order], key)
+        return cls(ids + earlier_copies.astype(np.uint64), persons), order
 
     @classmethod
     def from_bytes(cls, content: bytes) -> Snapshot:
         """Read what `to_bytes` has written. Raises ValueError."""
-        ids, *persons = np.frombuffer(content, "<u8", offset=1).reshape(content[0], -1)
+        values = np.frombuffer(content, "<u8", offset=1)
+        array_count = content[0]
+        ids, *persons = values.reshape(array_count, -1)
         return cls(ids, *persons)
 
     def to_bytes(self) -> bytes:
-        arrays = [each.astype("<u8").tobytes() for each in (self.ids, self.persons) if each is not None]
+        """Serialise the snapshot as one byte with the number of arrays, followed by the ids and any persons."""
+        arrays = [array.astype("<u8").tobytes() for array in (self.ids, self.persons) if array is not None]
         return b"".join([bytes([len(arrays)]), *arrays])
 
     @cached_property
@@ -96,7 +100,7 @@ class Snapshot:
 
     def count(self, rows: RowSet, enough: int) -> int:
         """Count the persons in a set of rows. Counting may stop once it has reached `enough`."""
-        return _count(self.owners[rows], enough)
+        return _count_distinct(self.owners[rows], enough)
 
 
 class Difference(NamedTuple):
@@ -119,10 +123,13 @@ class Comparison:
         self._later = later
         self.counts_rows = earlier.persons is None and later.persons is None
         """Whether rows are counted instead of persons. Two sets then differ by at least the difference in size."""
-        at = np.minimum(np.searchsorted(earlier.ids, later.ids), len(earlier.ids) - 1)
-        self._in_earlier = earlier.ids[at] == later.ids
+
+        # Look up each later row among the earlier ones. `_in_earlier` marks the later rows that are found, and
+        # `_in_later` the earlier rows that they match.
+        positions = np.minimum(np.searchsorted(earlier.ids, later.ids), len(earlier.ids) - 1)
+        self._in_earlier = earlier.ids[positions] == later.ids
         self._in_later = np.zeros(len(earlier.ids), np.bool_)
-        self._in_later[at[self._in_earlier]] = True
+        self._in_later[positions[self._in_earlier]] = True
 
     def small_difference(self, earlier: RowSet, later: RowSet, min_count: int) -> Difference | None:
         """Return by how many persons two sets differ, or None if they are equal or differ by `min_count` persons or
@@ -144,16 +151,16 @@ class Comparison:
             changed = np.zeros(len(common), np.bool_)
             changed[common] = differs
             owners = table.owners[changed]
-            if _count(owners, min_count) < min_count:
+            if _count_distinct(owners, min_count) < min_count:
                 unmatched = (table.owners[own_rows], other_table.owners[other_rows])
-                upper_bound = min(upper_bound, _count(np.concatenate([owners, *unmatched]), min_count))
-                lower_bound = min(lower_bound, self._at_least(owners, *unmatched) or min_count)
+                upper_bound = min(upper_bound, _count_distinct(np.concatenate([owners, *unmatched]), min_count))
+                lower_bound = min(lower_bound, self._fewest_differing_persons(owners, *unmatched) or min_count)
 
         if 0 < upper_bound < min_count:
             return Difference(upper_bound)
         return Difference(lower_bound, is_certain=False) if lower_bound < min_count else None
 
-    def _at_least(self, changed: Ids, one: Ids, other: Ids) -> int:
+    def _fewest_differing_persons(self, changed: Ids, one: Ids, other: Ids) -> int:
         """Return a lower bound on the persons who differ, by assuming that as many unmatched rows as possible are
         edits.
 
@@ -163,12 +170,17 @@ class Comparison:
             few, many = sorted((one, other), key=len)
             # Assume that the surplus rows belong to the persons with the most rows, which gives the fewest persons.
             _, rows_per_person = np.unique(many, return_counts=True)
-            rows = np.sort(rows_per_person)[::-1]
-            surplus = np.count_nonzero(np.cumsum(rows) - rows < len(many) - len(few))
-            return len(np.unique(changed)) + int(surplus)
-        persons, index = np.unique(np.concatenate([one, other]), return_inverse=True)
-        balance = np.bincount(index, np.repeat([1, -1], [len(one), len(other)]), len(persons))
-        return len(np.union1d(changed, persons[balance != 0]))
+            descending_counts = np.sort(rows_per_person)[::-1]
+            rows_before_person = np.cumsum(descending_counts) - descending_counts
+            surplus_rows = len(many) - len(few)
+            surplus_persons = np.count_nonzero(rows_before_person < surplus_rows)
+            return len(np.unique(changed)) + int(surplus_persons)
+
+        # Edits cannot explain the rows of a person who has more unmatched rows in one set than in the other.
+        persons, person_of_row = np.unique(np.concatenate([one, other]), return_inverse=True)
+        signs = np.repeat([1, -1], [len(one), len(other)])
+        row_balance = np.bincount(person_of_row, weights=signs, minlength=len(persons))
+        return len(np.union1d(changed, persons[row_balance != 0]))
 
     @cached_property
     def _have_same_persons(self) -> bool:
@@ -179,14 +191,15 @@ class Comparison:
         return earlier is not None and later is not None and bool(np.isin(later, earlier).mean() > 0.5)
 
 
-def _count(owners: Ids, enough: int) -> int:
+def _count_distinct(owners: Ids, enough: int) -> int:
     """Count the distinct owners. If the first rows already have `enough` of them, the others are not counted."""
-    found = len(np.unique(owners[: max(enough, _SAMPLE_ROWS)]))
-    return found if found >= enough else len(np.unique(owners))
+    count_in_sample = len(np.unique(owners[: max(enough, _SAMPLE_ROWS)]))
+    return count_in_sample if count_in_sample >= enough else len(np.unique(owners))
 
 
-def _keyed(digests: Ids, key: bytes) -> Ids:
+def _keyed_ids(digests: Ids, key: bytes) -> Ids:
     """Turn digests into ids with AES as a pseudorandom function, so that ids mean nothing outside of one record."""
+    # An AES block has two 64-bit words. The digest goes into the first, and the first word of the result is the id.
     blocks = np.zeros((len(digests), 2), "<u8")
     blocks[:, 0] = digests
     encrypted = Cipher(algorithms.AES(key), modes.ECB()).encryptor().update(blocks.tobytes())

@@ -88,8 +88,8 @@ class StudyTerms(SpecModel):
 
     @field_serializer("scheme")
     def _stored_scheme(self, scheme: Scheme) -> str:
-        hidden = scheme is Scheme.CLEAR and noise_of(self.differential_privacy).facts.at_controller
-        return _HIDDEN_LEARNERS if hidden else scheme.value
+        hides_learners = scheme is Scheme.CLEAR and noise_of(self.differential_privacy).facts.at_controller
+        return _HIDDEN_LEARNERS if hides_learners else scheme.value
 
     @model_validator(mode="after")
     def _expressions_are_valid(self) -> Self:
@@ -101,7 +101,7 @@ class StudyTerms(SpecModel):
     def of(cls, federation: Federation, uid: str, group: LearnerGroup) -> Self:
         """The terms of a federation for the site of one group. Raises ValidationError without `learner.dataset`."""
         spec = federation.spec
-        buffered = spec.protocol.type is ProtocolType.ASYNCHRONOUS
+        is_asynchronous = spec.protocol.type is ProtocolType.ASYNCHRONOUS
         return cls(
             study=federation.metadata.name,
             federation_uid=uid,
@@ -118,7 +118,7 @@ class StudyTerms(SpecModel):
             training=spec.training.model_copy(update={"seed": None}),
             protocol=spec.protocol.type,
             rounds=spec.termination.max_rounds,
-            updates_per_round=spec.protocol.asynchronous_or_default.buffer_size if buffered else 1,
+            updates_per_round=spec.protocol.asynchronous_or_default.buffer_size if is_asynchronous else 1,
             local_baseline=spec.evaluation.local_baseline,
             withhold_model=bool(spec.learner.withhold_model),
             initial_model_from_learner=spec.initial_model.from_ is InitialModelSource.FIRST_LEARNER,
@@ -157,8 +157,15 @@ class StudyTerms(SpecModel):
     def most_trainings(self) -> int:
         """The most trainings that the site allows. That is more than the rounds need, because tasks are repeated after
         restarts and failed rounds."""
-        return 2 * self.rounds * self.updates_per_round + _SPARE_TASKS if self.trains else 0
+        if not self.trains:
+            return 0
+        planned_trainings = self.rounds * self.updates_per_round
+        return 2 * planned_trainings + _SPARE_TASKS
 
     @property
     def most_evaluations(self) -> int:
-        return 2 * (self.rounds + 1) + _SPARE_TASKS if self.kind.facts.has_model else 0
+        """The most evaluations that the site allows, with the same reserve for repeated tasks as `most_trainings`."""
+        if not self.kind.facts.has_model:
+            return 0
+        versions = self.rounds + 1  # The initial model is evaluated too.
+        return 2 * versions + _SPARE_TASKS
