@@ -127,22 +127,23 @@ def why_no_aggregators(spec: FederationSpec) -> str | None:
     return None
 
 
-def _aggregated(spec: Json) -> list[Json]:
+def _groups_with_aggregator(spec: Json) -> list[Json]:
     return [group for group in spec["learnerGroups"] if "aggregator" in group]
 
 
-def _groups_can_have_one(spec: Json) -> bool:
+def _groups_can_have_aggregators(spec: Json) -> bool:
     return all(
         not group.get("external", False)
         and group.get("role", "Learner") == "Learner"
         and group.get("replicas", 1) <= MAX_AGGREGATORS
-        for group in _aggregated(spec)
+        for group in _groups_with_aggregator(spec)
     )
 
 
 def _names_fit(federation: Json) -> bool:
+    """Return whether the names of the federations behind all aggregators, at every level, are short enough."""
     name = federation["metadata"]["name"]
-    for group in _aggregated(federation["spec"]):
+    for group in _groups_with_aggregator(federation["spec"]):
         levels = len(group["aggregator"].get("levels", ()))
         if len(name) + len(group["name"]) + LEVEL_LENGTH * levels > MAX_NAMES_LENGTH:
             return False
@@ -165,7 +166,7 @@ CONSTRAINTS: tuple[Constraint, ...] = (
         message="a learner group with an aggregator must have role Learner and at most "
         f"{MAX_AGGREGATORS} replicas, and must not be external; an external site starts its own aggregator with "
         "`metisfl join --aggregate`",
-        holds=_groups_can_have_one,
+        holds=_groups_can_have_aggregators,
         cel="self.learnerGroups.all(g, !has(g.aggregator) || ((!has(g.external) || !g.external) && "
         f"(!has(g.role) || g.role == 'Learner') && (!has(g.replicas) || g.replicas <= {MAX_AGGREGATORS})))",
     ),
@@ -173,5 +174,5 @@ CONSTRAINTS: tuple[Constraint, ...] = (
         has("controller.aggregatorResources").implies(has("parent")),
         "controller.aggregatorResources requires spec.parent; set learnerGroups[].aggregator.resources instead",
     ),
-    *(_AGGREGATOR.requires(*each) for each in _REQUIREMENTS),
+    *(_AGGREGATOR.requires(*requirement) for requirement in _REQUIREMENTS),
 )

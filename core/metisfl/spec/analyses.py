@@ -231,6 +231,7 @@ class AnalysisSpec(SpecModel):
     def further_option(self, table: TableSpec) -> str | None:
         """Name one of the analysis's options that release 0.3.0 does not have; None if it uses none."""
         for factors in self.factors(table):
+            # A term differs from the name of its only column if it is written with backticks or spaces.
             if not model_terms.is_plain(factors) or factors[0].column not in (self.terms or ()):
                 return "an interaction or a spline"
         if self.errors is Errors.CLUSTERED or (self.errors and self.type is AnalysisType.COX):
@@ -241,19 +242,22 @@ class AnalysisSpec(SpecModel):
         return None
 
     def variables(self, table: TableSpec) -> list[str]:
-        """The columns in `terms` or `columns`, or their default. Interactions and splines give their columns."""
+        """Return the names of the columns that the analysis's `terms` or `columns` use.
+
+        The default is all columns except `outcome` and `by`. A KaplanMeier analysis has none.
+        """
         if self.is_regression:
             names = [factor.column for factors in self.factors(table) for factor in factors]
             return list(dict.fromkeys(names))
         if self.type is AnalysisType.KAPLAN_MEIER:
             return []
-        others = [column.name for column in table.columns if column.name not in (self.outcome, self.by)]
-        return self.terms or self.columns or others
+        remaining_columns = [column.name for column in table.columns if column.name not in (self.outcome, self.by)]
+        return self.terms or self.columns or remaining_columns
 
     def reads(self, table: TableSpec) -> list[str]:
         """The names of all columns that the analysis reads."""
-        named = (self.outcome, self.exposure, self.time, self.event, self.by)
-        return [name for name in named if name is not None] + self.variables(table)
+        single_columns = (self.outcome, self.exposure, self.time, self.event, self.by)
+        return [name for name in single_columns if name is not None] + self.variables(table)
 
     def problems(self, table: TableSpec) -> list[str]:
         """Return the reasons why the analysis cannot run on this table.
@@ -261,25 +265,26 @@ class AnalysisSpec(SpecModel):
         They are checked here, because CEL rules for them would exceed the API server's cost limit.
         """
         spec = {"analyses": [as_document(self)]}
-        found = [rule.message for rule in CONSTRAINTS if not rule.holds(spec)]
-        if not found:
-            found = list(_misfits(self, table))
+        messages = [rule.message for rule in CONSTRAINTS if not rule.holds(spec)]
+        if not messages:
+            messages = list(_misfits(self, table))
         try:
             recipe_of(table).criteria_of(self.where)
         except ExpressionError as error:
-            found.append(f"where: {error}")
-        return [f"analysis '{self.name}': {problem}" for problem in found]
+            messages.append(f"where: {error}")
+        return [f"analysis '{self.name}': {problem}" for problem in messages]
 
 
 def time_cells(column: ColumnSpec, step: Decimal) -> int:
-    """The number of multiples of `step` from 0 to the first that is not below the column's max."""
+    """Return how many multiples of `step` there are from 0 up to the first one that reaches the column's max."""
     return max(math.ceil(Decimal(column.max or 0) / step), 0) + 1
 
 
 def tree_bins(features: int, depth: int) -> int:
     """The most bins of a feature with which the histograms of a tree's last level fit into one message."""
-    nodes = 1 << (depth - 1)
-    return min(MAX_WORDS // (_COUNTS_PER_BIN * features * nodes), _MOST_BINS)
+    nodes_in_last_level = 1 << (depth - 1)
+    words_per_bin = _COUNTS_PER_BIN * features * nodes_in_last_level
+    return min(MAX_WORDS // words_per_bin, _MOST_BINS)
 
 
 def _misfits(entry: AnalysisSpec, table: TableSpec) -> Iterator[str]:
@@ -293,6 +298,7 @@ def _misfits(entry: AnalysisSpec, table: TableSpec) -> Iterator[str]:
         else:
             yield f"'{unknown[0]}' is not the name of one of table.columns"
         return
+
     repeated = [name for name in names if names.count(name) > 1]
     if repeated:
         yield f"it uses the column '{repeated[0]}' twice"
@@ -301,7 +307,7 @@ def _misfits(entry: AnalysisSpec, table: TableSpec) -> Iterator[str]:
     yield from _median_misfits(entry, variables)
     yield from _time_misfits(entry, columns)
     yield from _model_misfits(entry, table, columns)
-    yield from _excesses(entry, columns, variables)
+    yield from _size_misfits(entry, columns, variables)
 
 
 def _type_misfits(entry: AnalysisSpec, columns: Mapping[str, ColumnSpec]) -> Iterator[str]:
@@ -326,19 +332,19 @@ def _type_misfits(entry: AnalysisSpec, columns: Mapping[str, ColumnSpec]) -> Ite
 
 
 def _median_misfits(entry: AnalysisSpec, variables: list[ColumnSpec]) -> Iterator[str]:
-    numeric = [column.name for column in variables if column.is_number]
-    others = [name for name in entry.medians or () if name not in numeric]
-    if others:
-        yield f"medians must name numeric columns of the analysis, and '{others[0]}' is not one"
+    numeric_names = [column.name for column in variables if column.is_number]
+    invalid_names = [name for name in entry.medians or () if name not in numeric_names]
+    if invalid_names:
+        yield f"medians must name numeric columns of the analysis, and '{invalid_names[0]}' is not one"
 
 
 def _time_misfits(entry: AnalysisSpec, columns: Mapping[str, ColumnSpec]) -> Iterator[str]:
     """Yield a problem for each of `times` that is beyond the max of the time column, or no multiple of the step."""
-    longest = None if entry.time is None else columns[entry.time].max
-    if longest is None:
+    max_time = None if entry.time is None else columns[entry.time].max
+    if max_time is None:
         return
     for time in entry.times or ():
-        if Decimal(time) > Decimal(longest) or Fraction(time) % Fraction(entry.step_of_time):
+        if Decimal(time) > Decimal(max_time) or Fraction(time) % Fraction(entry.step_of_time):
             yield f"times must be multiples of timeStep up to the max of '{entry.time}', and {time} is not"
 
 
@@ -356,7 +362,7 @@ def _model_misfits(entry: AnalysisSpec, table: TableSpec, columns: Mapping[str, 
         yield "baseline.cuts must be in ascending order"
 
 
-def _excesses(entry: AnalysisSpec, columns: Mapping[str, ColumnSpec], variables: list[ColumnSpec]) -> Iterator[str]:
+def _size_misfits(entry: AnalysisSpec, columns: Mapping[str, ColumnSpec], variables: list[ColumnSpec]) -> Iterator[str]:
     """Yield the ways in which an analysis is too large for its answers to fit into one message."""
     group_values = None if entry.by is None else columns[entry.by].values
     group_count = len(group_values) if group_values else 1
@@ -375,8 +381,9 @@ def _excesses(entry: AnalysisSpec, columns: Mapping[str, ColumnSpec], variables:
             elif (cells := group_count * time_cells(columns[entry.time], entry.step_of_time)) > limit:
                 yield f"its groups have {cells} steps of time, and {limit} are allowed; raise timeStep"
         case AnalysisType.BOOSTED_TREES:
-            nodes = 1 << (entry.depth - 1)
-            limit = min(MAX_WORDS // (_COUNTS_PER_BIN * _FEWEST_BINS * nodes), MAX_COLUMNS)
+            nodes_in_last_level = 1 << (entry.depth - 1)
+            words_per_feature = _COUNTS_PER_BIN * _FEWEST_BINS * nodes_in_last_level
+            limit = min(MAX_WORDS // words_per_feature, MAX_COLUMNS)
             features = number_count + value_count
             if not 0 < features <= limit:
                 yield (

@@ -24,6 +24,7 @@ class BestSpec(SpecModel):
 
 
 def default_best(termination: TerminationSpec) -> BestSpec | None:
+    """Return the criterion for the best version that `plateau` or else `targetMetric` implies, or None without them."""
     if plateau := termination.plateau:
         return BestSpec(metric=plateau.metric, goal=plateau.goal, source=plateau.source)
     if target := termination.target_metric:

@@ -87,12 +87,12 @@ class Condition:
 
 def has(path: str) -> Condition:
     """The condition that a field is set."""
-    return _test(path, lambda _: True, lambda _: "true")
+    return _field_condition(path, lambda _: True, lambda _: "true")
 
 
 def equals(path: str, value: str | int | bool) -> Condition:
     """The condition that a field has this value."""
-    return _test(path, lambda found: found == value, lambda at: f"{at.name} == {_literal(at, value)}")
+    return _field_condition(path, lambda found: found == value, lambda at: f"{at.name} == {_literal(at, value)}")
 
 
 def one_of(path: str, values: Sequence[str]) -> Condition:
@@ -102,17 +102,17 @@ def one_of(path: str, values: Sequence[str]) -> Condition:
         literals = ", ".join(_literal(field, value) for value in values)
         return f"{field.name} in [{literals}]"
 
-    return _test(path, lambda found: found in values, comparison)
+    return _field_condition(path, lambda found: found in values, comparison)
 
 
 def above(path: str, bound: int) -> Condition:
     """The condition that a field, which is an integer or a decimal string, is greater than `bound`."""
-    return _test(path, lambda found: float(found) > bound, lambda at: f"double({at.name}) > {float(bound)}")
+    return _field_condition(path, lambda found: float(found) > bound, lambda at: f"double({at.name}) > {float(bound)}")
 
 
 def below(path: str, bound: int) -> Condition:
     """The condition that a field, which is an integer or a decimal string, is less than `bound`."""
-    return _test(path, lambda found: float(found) < bound, lambda at: f"double({at.name}) < {float(bound)}")
+    return _field_condition(path, lambda found: float(found) < bound, lambda at: f"double({at.name}) < {float(bound)}")
 
 
 def twins(holds: Callable[[Json], bool], cel: str) -> Condition:
@@ -132,7 +132,7 @@ def value_at(document: Any, keys: Iterable[str]) -> Any:
     return document
 
 
-def _test(path: str, accepts: Callable[[Any], bool], comparison: Callable[[Place], str]) -> Condition:
+def _field_condition(path: str, accepts: Callable[[Any], bool], comparison: Callable[[Place], str]) -> Condition:
     """Build a condition on one field. `accepts` and `comparison` are its two forms for a field that is set."""
     keys = tuple(path.split("."))
 
@@ -147,6 +147,8 @@ def _test(path: str, accepts: Callable[[Any], bool], comparison: Callable[[Place
         if_set = cel(field, rest[1:])
         if not field.may_be_absent:
             return if_set
+
+        # A field that is absent counts as having its default, which may or may not meet the condition.
         if holds(field.default, rest[1:]):
             return f"!has({field.name}) || {if_set}"
         return _and(f"has({field.name})", if_set)
@@ -155,6 +157,7 @@ def _test(path: str, accepts: Callable[[Any], bool], comparison: Callable[[Place
 
 
 def _literal(field: Place, value: str | int | bool) -> str:
+    """Write a value as a CEL literal. Raises ValueError if the field is an enum that does not have this value."""
     if value not in field.schema.get("enum", [value]):
         raise ValueError(f"{field.name} never has the value {value}")
     return repr(str(value)) if isinstance(value, str) else json.dumps(value)
@@ -170,4 +173,5 @@ def _and(*operands: str) -> str:
 
 
 def _operand(cel: str) -> str:
+    """Put a CEL expression in parentheses, unless it is a single term."""
     return f"({cel})" if " " in cel else cel

@@ -40,9 +40,11 @@ class Setting:
     chosen: Condition
 
     def requires(self, what: str, reason: str, condition: Condition) -> Constraint:
+        """Return the constraint that `condition` holds if this setting is chosen. `what` describes the condition."""
         return require(self.chosen.implies(condition), f"{self.name} requires {what}: {reason}")
 
     def excludes(self, what: str, reason: str, condition: Condition) -> Constraint:
+        """Return the constraint that `condition` is false if this setting is chosen. `what` describes the condition."""
         return require(~(self.chosen & condition), f"{self.name} cannot be combined with {what}: {reason}")
 
 
@@ -68,6 +70,7 @@ class Fixed:
         return value
 
     def same(self, old: Json, new: Json) -> bool:
+        """Return whether the fixed part of the field is the same in `old` and `new`, the objects that contain it."""
         if self.presence:
             return self.field in new or self.field not in old
         return bool(self.fixed_part(old.get(self.field)) == self.fixed_part(new.get(self.field)))
@@ -81,6 +84,7 @@ class Fixed:
 
     @property
     def cel(self) -> str:
+        """The CEL rule with which the API server refuses a change of the field."""
         new = f"self.{self.field}"
         old = f"oldSelf.{self.field}"
         if self.presence:

@@ -94,12 +94,12 @@ def immutable_changes(before: Federation, after: Federation) -> list[str]:
     new = as_document(after)
     changes = []
     for fixed in FIXED:
-        if not all(fixed.same(*pair) for pair in _both(old, new, fixed.path)):
+        if not all(fixed.same(*pair) for pair in _old_and_new_at(old, new, fixed.path)):
             changes.append(f"{'.'.join(fixed.path)}: {fixed.message}")
     return changes
 
 
-def _both(old: Json, new: Json, path: tuple[str, ...]) -> Iterator[tuple[Json, Json]]:
+def _old_and_new_at(old: Json, new: Json, path: tuple[str, ...]) -> Iterator[tuple[Json, Json]]:
     """Yield the old and the new value at a path. For a list, yield a pair for each named object that is in both."""
     if not path:
         yield old, new
@@ -112,9 +112,9 @@ def _both(old: Json, new: Json, path: tuple[str, ...]) -> Iterator[tuple[Json, J
         new_by_name = {entry["name"]: entry for entry in new.get(name, ())}
         for entry in old.get(name, ()):
             if entry["name"] in new_by_name:
-                yield from _both(entry, new_by_name[entry["name"]], rest)
+                yield from _old_and_new_at(entry, new_by_name[entry["name"]], rest)
     else:
-        yield from _both(old.get(key) or {}, new.get(key) or {}, rest)
+        yield from _old_and_new_at(old.get(key) or {}, new.get(key) or {}, rest)
 
 
 def cluster_problems(federation: Federation) -> list[str]:

@@ -87,23 +87,23 @@ class Recipe(SpecModel):
     @cached_property
     def formulas(self) -> dict[str, Node]:
         """The parsed expression of each derived column, in their order."""
-        types = _types(self.table.columns)
+        types = _expression_types(self.table.columns)
         formulas: dict[str, Node] = {}
         taken_names = {comparable(name) for name in (*types, self.table.person or "")}
         for index, column in enumerate(self.derived or ()):
             if comparable(column.name) in taken_names:
                 problem = f"there already is a column '{column.name}'; choose another name"
-                raise _broken(f"derived[{index}].name", problem)
+                raise _field_error(f"derived[{index}].name", problem)
             try:
                 formulas[column.name] = parse_value(column.value, types, column.values)
             except ExpressionError as error:
-                raise _broken(f"derived[{index}].value", error) from None
+                raise _field_error(f"derived[{index}].value", error) from None
             types[column.name] = formulas[column.name].type
             taken_names.add(comparable(column.name))
 
         size = sum(formula.size + len(formula.constants) for formula in formulas.values())
         if size > MAX_OPERATIONS:
-            raise _broken("derived", f"the expressions have {size} operations, and {MAX_OPERATIONS} are allowed")
+            raise _field_error("derived", f"the expressions have {size} operations, and {MAX_OPERATIONS} are allowed")
         return formulas
 
     @cached_property
@@ -114,7 +114,7 @@ class Recipe(SpecModel):
             kind = self.formulas[derived.name].type.kind
             fields = derived.model_dump(exclude={"value"}, exclude_none=True)
             if kind in (Kind.CATEGORY, Kind.DATE) and (derived.min or derived.max):
-                raise _broken(f"derived[{index}]", f"'{derived.name}' is {kind}, and has no min or max")
+                raise _field_error(f"derived[{index}]", f"'{derived.name}' is {kind}, and has no min or max")
 
             bounds = {"min": "0", "max": "1"} if kind is Kind.CONDITION else {}
             column_type = {Kind.CATEGORY: ColumnType.CATEGORY, Kind.DATE: ColumnType.DATE}.get(kind, ColumnType.NUMBER)
@@ -128,20 +128,20 @@ class Recipe(SpecModel):
         try:
             return self.criteria_of(self.where)
         except ExpressionError as error:
-            raise _broken("where", error) from None
+            raise _field_error("where", error) from None
 
     def criteria_of(self, where: str | None) -> list[Node]:
         """Parse the criteria in the `where` of the spec or of an analysis. Raises ExpressionError."""
-        types = _types(self.table.columns) | {name: each.type for name, each in self.formulas.items()}
+        types = _expression_types(self.table.columns) | {name: formula.type for name, formula in self.formulas.items()}
         return [] if where is None else parse_criteria(where, types)
 
     def behind(self, names: Iterable[str]) -> set[str]:
         """Return these columns together with all columns from which they are derived, directly or indirectly."""
-        found = set(names)
+        columns = set(names)
         for name, formula in reversed(self.formulas.items()):
-            if name in found:
-                found.update(formula.columns)
-        return found
+            if name in columns:
+                columns.update(formula.columns)
+        return columns
 
     @cached_property
     def sources(self) -> dict[str, list[str]]:
@@ -153,26 +153,31 @@ class Recipe(SpecModel):
 
         Jumps at conditions are not counted.
         """
-        known: dict[str, dict[str, float]] = {}
-        for each, formula in self.formulas.items():
-            known[each] = _slopes(formula, known)
-        return max(known.get(name, {name: 1.0}).values(), default=0.0)
+        slopes_by_column: dict[str, dict[str, float]] = {}
+        for derived_name, formula in self.formulas.items():
+            slopes_by_column[derived_name] = _slopes(formula, slopes_by_column)
+        slopes = slopes_by_column.get(name, {name: 1.0})  # A column of the file only depends on itself.
+        return max(slopes.values(), default=0.0)
 
     def resolved(self) -> TableSpec:
-        """The table that statistics, analyses and models see."""
+        """Return the table that statistics, analyses and models see: with derived columns, and without hidden ones."""
         if self.is_plain:
             return self.table
-        columns = [each.model_copy(update={"optional": None}) for each in self.columns.values() if not each.is_hidden]
+        columns = [
+            column.model_copy(update={"optional": None}) for column in self.columns.values() if not column.is_hidden
+        ]
         if not columns:
-            raise _broken(
+            raise _field_error(
                 "table", "all columns are dates or auxiliary; derive a numeric or categorical column from them"
             )
         self.criteria  # noqa: B018 - raises if they are not valid
         return _validated(DerivedTable, "derived", {**dict(self.table), "columns": columns, "recipe": self})
 
     def declaration(self) -> str:
-        """The text for JoinResponse.table: `spec.table` with `derived` and `where` as further fields. A learner that
-        does not know these cannot read it, so none ignores a criterion."""
+        """Return the JSON text for `JoinResponse.table`, which is `spec.table` plus `derived` and `where`.
+
+        A learner that does not know these two fields cannot read the text, so no learner ignores a criterion.
+        """
         table = self.table.for_sites()
         if not self.has_expressions:
             return table.model_dump_json(by_alias=True, exclude_none=True)
@@ -182,11 +187,14 @@ class Recipe(SpecModel):
 
     def leaks(self) -> Iterator[str]:
         """Yield a problem for each outcome that a model could compute from its inputs."""
-        inputs = {each.name for each in self.resolved().inputs}
+        inputs = {column.name for column in self.resolved().inputs}
         for outcome in self.table.outcomes:
-            names = [name for name in self.formulas if name in inputs and outcome in self.behind([name])]
-            if names:
-                yield f"the input '{names[0]}' is derived from '{outcome}', which the model predicts; make it auxiliary"
+            leaking_inputs = [name for name in self.formulas if name in inputs and outcome in self.behind([name])]
+            if leaking_inputs:
+                yield (
+                    f"the input '{leaking_inputs[0]}' is derived from '{outcome}', which the model predicts; make it "
+                    "auxiliary"
+                )
             elif outcome in self.formulas and self._follows_from(inputs, outcome):
                 yield (
                     f"'{outcome}' follows from the model's inputs; set auxiliary: true for the columns that are not "
@@ -194,11 +202,12 @@ class Recipe(SpecModel):
                 )
 
     def _follows_from(self, inputs: set[str], outcome: str) -> bool:
-        known = set(inputs)
+        """Return whether the derived column `outcome` can be computed from the columns in `inputs` alone."""
+        computable = set(inputs)
         for name, formula in self.formulas.items():
-            if known.issuperset(formula.columns):
-                known.add(name)
-        return outcome in known
+            if computable.issuperset(formula.columns):
+                computable.add(name)
+        return outcome in computable
 
     def against_noise(self) -> Iterator[str]:
         """Yield the reasons why this recipe cannot be used with differential privacy at learners.
@@ -212,10 +221,11 @@ class Recipe(SpecModel):
         for name in self.table.outcomes:
             if name in self.formulas:
                 yield f"'{name}' cannot be a derived target or event with differential privacy at learners: {reason}"
-        for each in self.resolved().inputs:
-            if each.name in self.formulas and each.is_number and (each.min is None or each.max is None):
+        for column in self.resolved().inputs:
+            is_derived_number = column.name in self.formulas and column.is_number
+            if is_derived_number and (column.min is None or column.max is None):
                 yield (
-                    f"the derived input '{each.name}' needs min and max with differential privacy at learners: a "
+                    f"the derived input '{column.name}' needs min and max with differential privacy at learners: a "
                     "missing value could not be filled, and the refusal would be an answer without noise"
                 )
 
@@ -261,6 +271,8 @@ def _slopes(node: Node, derived: Mapping[str, dict[str, float]]) -> dict[str, fl
             column_slopes = [by_column.get(name, 0) for by_column in argument_slopes]
             slopes[name] = sum(column_slopes) if node.operation in ("+", "-") else max(column_slopes)
         return slopes
+
+    # Of the other operations, only a multiplication or division by a constant has a bounded slope.
     factor = _constant_factor(node)
     return {name: argument_slopes[0].get(name, 1) * factor for name in names}
 
@@ -275,20 +287,21 @@ def _constant_factor(node: Node) -> float:
     return constant if node.operation == "*" else 1 / constant
 
 
-def _types(columns: Sequence[ColumnSpec]) -> dict[str, Type]:
+def _expression_types(columns: Sequence[ColumnSpec]) -> dict[str, Type]:
     kinds = {ColumnType.NUMBER: Kind.NUMBER, ColumnType.CATEGORY: Kind.CATEGORY, ColumnType.DATE: Kind.DATE}
     return {column.name: Type(kinds[column.type], tuple(column.values or ())) for column in columns}
 
 
-def _broken(field: str, problem: object) -> BrokenConstraintsError:
+def _field_error(field: str, problem: object) -> BrokenConstraintsError:
     return BrokenConstraintsError([f"spec.{field}: {problem}"])
 
 
 def _validated(model: type[_Model], field: str, fields: Mapping[str, Any]) -> _Model:
+    """Validate `fields` as `model`. Raises BrokenConstraintsError, which blames the field `field` of the spec."""
     try:
         return model.model_validate(fields)
     except ValidationError as error:
-        raise _broken(field, error.errors()[0]["msg"].removeprefix("Value error, ")) from None
+        raise _field_error(field, error.errors()[0]["msg"].removeprefix("Value error, ")) from None
 
 
 CONSTRAINTS: tuple[Constraint, ...] = (

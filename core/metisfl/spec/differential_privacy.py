@@ -51,10 +51,12 @@ def _learners_require(what: str, reason: str, condition: Condition) -> list[Cons
 
 
 def _by_evaluators(criterion: str) -> Condition:
+    """Return the condition that the termination criterion at this path is unset or uses the evaluators' metrics."""
     return has(criterion).implies(equals(f"{criterion}.source", MetricSource.EVALUATORS))
 
 
 def _keeps_its_state(group: Json) -> bool:
+    """Return whether a group has `storage`, or needs none because it is external or only evaluates."""
     return "storage" in group or group.get("external", False) or group.get("role") == "Evaluator"
 
 

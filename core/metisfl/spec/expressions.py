@@ -80,7 +80,7 @@ class ExpressionError(ValueError):
         after = text[position:]
         if len(after) > _QUOTED_CHARACTERS:
             after = after[:_QUOTED_CHARACTERS] + "…"
-        marked = "".join(each if each.isprintable() else " " for each in f"{before}▶{after}")
+        marked = "".join(char if char.isprintable() else " " for char in f"{before}▶{after}")
         super().__init__(f'character {position + 1} of "{marked}": {problem}')
 
 
@@ -98,7 +98,7 @@ class Node:
 
     @cached_property
     def size(self) -> int:
-        return 1 + sum(each.size for each in self.arguments)
+        return 1 + sum(argument.size for argument in self.arguments)
 
     def is_like(self, other: Node) -> bool:
         """Whether both are the same apart from their spelling."""
@@ -111,12 +111,12 @@ class Node:
 
     def walk(self) -> Iterator[Node]:
         yield self
-        for each in self.arguments:
-            yield from each.walk()
+        for argument in self.arguments:
+            yield from argument.walk()
 
     @property
     def columns(self) -> list[str]:
-        return list(dict.fromkeys(each.text for each in self.walk() if each.operation == "column"))
+        return list(dict.fromkeys(node.text for node in self.walk() if node.operation == "column"))
 
 
 def parse_value(text: str, columns: Mapping[str, Type], values: Sequence[str] | None = None) -> Node:
@@ -150,6 +150,7 @@ class _Parser:
         for position, character in enumerate(self._text):
             if not character.isprintable():
                 raise ExpressionError(self._text, position, "this is an invisible character; remove it")
+
         self._code = _TOKENS.sub(self._as_python, self._text)
         try:
             self.root = ast.parse(self._code, mode="eval").body
@@ -160,8 +161,10 @@ class _Parser:
         self._check_depth()
 
     def _syntax_error(self, error: SyntaxError) -> ExpressionError:
+        """Convert an error of Python's parser to an ExpressionError, with a hint at the likely cause."""
         position = min(error.offset - 1, len(self._text)) if error.offset else len(self._text)
-        if re.search(r"(?<![<>=!])=(?!=)", self._code):
+        has_single_equals_sign = re.search(r"(?<![<>=!])=(?!=)", self._code)
+        if has_single_equals_sign:
             hint = "write '==' to compare"
         else:
             hint = "a column whose name is not a Python identifier must stand in backticks"
@@ -206,15 +209,16 @@ class _Parser:
     def _node(
         self, at: ast.AST, operation: str, kind: Kind | Type, *arguments: Node, constants: Sequence[float] = ()
     ) -> Node:
-        found = kind if isinstance(kind, Type) else Type(kind)
-        node = Node(operation, found, self.source(at), arguments, tuple(constants))
+        """Create the node for `at` with this operation and result type. Refuses it if it has too many operations."""
+        result_type = kind if isinstance(kind, Type) else Type(kind)
+        node = Node(operation, result_type, self.source(at), arguments, tuple(constants))
         if node.size > _MAX_OPERATIONS:
             self._refuse(at, f"an expression may have {_MAX_OPERATIONS} operations; use a derived column")
         return node
 
     def typed(self, at: ast.expr, *kinds: Kind) -> Node:
         """Read an expression, and refuse it unless it has one of these kinds."""
-        node = self._any(at)
+        node = self._read_any(at)
         kind = node.type.kind
         if kind not in kinds:
             advice = {
@@ -228,6 +232,7 @@ class _Parser:
         return self.typed(at, Kind.NUMBER, Kind.CONDITION)
 
     def _condition(self, at: ast.expr) -> Node:
+        """Read an expression as a condition. It must use a column, and may be a number whose values are 0 and 1."""
         node = self.typed(at, Kind.CONDITION, Kind.NUMBER)
         if not node.columns:
             self._refuse(at, "a condition must read a column; to test for several values, write COLUMN in (1, 2)")
@@ -236,6 +241,7 @@ class _Parser:
         return self._node(at, "truth", Kind.CONDITION, node)
 
     def criterion(self, at: ast.expr) -> Node:
+        """Read one criterion of `where`. The extra node keeps its text as written, even if it is a single column."""
         return self._node(at, "same", Kind.CONDITION, self._condition(at))
 
     def category(self, at: ast.expr, values: tuple[str, ...], ruled_out: _Values = frozenset()) -> Node:
@@ -254,7 +260,7 @@ class _Parser:
                 return self._cut(at, arguments, result_type)
 
         # Any other expression must be a category, a missing value, or a condition that chooses between two values.
-        node = self._any(at)
+        node = self._read_any(at)
         if node.type.kind is Kind.CATEGORY:
             possible = [label for label in node.type.values if (node.text, label) not in ruled_out]
             undeclared = [label for label in possible if label not in values]
@@ -282,10 +288,10 @@ class _Parser:
 
     def _recoded(self, at: ast.expr, node: Node, values: tuple[str, ...]) -> Node:
         """Convert a category to one with other `values`. A value that is not among them gets an index past the end."""
-        indices = [values.index(each) if each in values else len(values) for each in node.type.values]
+        indices = [values.index(label) if label in values else len(values) for label in node.type.values]
         return self._node(at, "recode", Type(Kind.CATEGORY, values), node, constants=indices)
 
-    def _any(self, at: ast.expr) -> Node:
+    def _read_any(self, at: ast.expr) -> Node:
         """Convert any part of the syntax tree to a node. Raises ExpressionError for a construct that is not allowed."""
         match at:
             case ast.Name():
@@ -311,7 +317,7 @@ class _Parser:
                 links = [self._comparison(at, operator, *pair) for operator, pair in pairs]
                 return links[0] if len(links) == 1 else self._node(at, "and", Kind.CONDITION, *links)
             case ast.IfExp(test, body, orelse):
-                kind, branches = self._alike([body, orelse])
+                kind, branches = self._read_alike([body, orelse])
                 return self._node(at, "if", kind, self._condition(test), *branches)
             case ast.Call(ast.Name(name), arguments, []):
                 return self._call(at, name, arguments)
@@ -361,7 +367,7 @@ class _Parser:
             self._refuse(at, "a finite number is needed, without quotes")
         return -float(value) if is_negated else float(value)
 
-    def _alike(self, parts: Sequence[ast.expr]) -> tuple[Kind, list[Node]]:
+    def _read_alike(self, parts: Sequence[ast.expr]) -> tuple[Kind, list[Node]]:
         """Read parts that must all be numbers, or all be dates. Among dates, a text is a date.
 
         Returns their common kind, and a node for each part.
@@ -375,11 +381,12 @@ class _Parser:
                     nodes[part] = self._literal(part, Type(Kind.DATE))
             return Kind.DATE, [nodes[part] for part in parts]
 
-        number_nodes = [nodes.get(part) or self._any(part) for part in parts]
+        number_nodes = [nodes.get(part) or self._read_any(part) for part in parts]
         kind = Kind.CONDITION if kinds == {Kind.CONDITION} else Kind.NUMBER
         return kind, number_nodes
 
     def _literal(self, at: ast.expr, like: Type) -> Node:
+        """Convert a literal to a constant node of the type `like`."""
         if like.kind is Kind.DATE and not _is_text(at):
             self._refuse(at, "a date is needed: a column of type Date, or a text such as '2020-12-31'")
         return self._node(at, "constant", like, constants=[self._constant(at, like)])
@@ -400,12 +407,14 @@ class _Parser:
         return self._node(at, operation, Kind.DATE if date_balance else Kind.NUMBER, first, second)
 
     def _summand(self, at: ast.expr) -> Node:
+        """Read one side of `+` or `-`, where a quoted text is a date."""
         if _is_text(at):
             return self._literal(at, Type(Kind.DATE))
         return self.typed(at, Kind.NUMBER, Kind.CONDITION, Kind.DATE)
 
     def _membership(self, at: ast.expr, left: ast.expr, right: ast.expr) -> Node:
-        node = self._any(left)
+        """Convert `left in right` to a node. `right` is one constant or several, of the same type as `left`."""
+        node = self._read_any(left)
         items = right.elts if isinstance(right, ast.Tuple | ast.List | ast.Set) else [right]
         constants = [self._constant(item, node.type) for item in items]
         return self._node(at, "in", Kind.CONDITION, node, constants=constants)
@@ -420,7 +429,7 @@ class _Parser:
         if operation is None:
             self._refuse(at, _ADVICE[type(operator)])
 
-        nodes = {operand: self._any(operand) for operand in (left, right) if not _is_text(operand)}
+        nodes = {operand: self._read_any(operand) for operand in (left, right) if not _is_text(operand)}
         # The type of a column decides what a constant means.
         deciding_types = (node.type for node in nodes.values() if node.type.kind in (Kind.CATEGORY, Kind.DATE))
         column_type = next(deciding_types, None)
@@ -452,7 +461,7 @@ class _Parser:
         if name in ("min", "max"):
             if len(arguments) < 2:
                 self._refuse(at, f"{name} takes two or more values of one row; no function looks at other rows")
-            kind, nodes = self._alike(arguments)
+            kind, nodes = self._read_alike(arguments)
             constants = [argument for argument, node in zip(arguments, nodes, strict=True) if not node.columns]
             if len(constants) > 1:
                 self._refuse(constants[1], f"{name} takes one constant; write numbers without commas, as in 1000.5")
@@ -461,7 +470,7 @@ class _Parser:
         if len(arguments) != 1:
             self._refuse(at, f"{name} takes one argument")
         if name == "missing":
-            return self._node(at, name, Kind.CONDITION, self._any(arguments[0]))
+            return self._node(at, name, Kind.CONDITION, self._read_any(arguments[0]))
         return self._node(at, name, Kind.NUMBER, self._number(arguments[0]))
 
 
@@ -473,6 +482,7 @@ def _ruled_out(condition: Node, *, holds: bool) -> _Values:
         return _ruled_out(arguments[0], holds=not holds)
     if operation in ("and", "or"):
         first, *others = (_ruled_out(part, holds=holds) for part in arguments)
+        # If `and` is true or `or` is false, so is every part. Otherwise, only what all parts rule out is certain.
         is_known_of_each_part = holds == (operation == "and")
         return first.union(*others) if is_known_of_each_part else first.intersection(*others)
 
@@ -482,6 +492,8 @@ def _ruled_out(condition: Node, *, holds: bool) -> _Values:
         return frozenset()
     (column,) = columns
     named_indices = {index for part in condition.walk() for index in part.constants}
+    # The row has one of the named values if `==` or `in` holds, or if `!=` does not. That rules out all other values.
+    # Otherwise, the named values are ruled out.
     has_named_value = holds == (operation != "!=")
     excluded = [value for index, value in enumerate(column.type.values) if (index in named_indices) != has_named_value]
     return frozenset((column.text, value) for value in excluded)

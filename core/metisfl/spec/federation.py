@@ -122,6 +122,7 @@ class FederationSpec(SpecModel):
 
     @model_validator(mode="after")
     def _analyses_have_their_learner(self) -> Self:
+        """Make the built-in learner for analyses the default entrypoint if the spec has analyses."""
         if self.analyses is not None and self.learner.entrypoint == SCRIPT and not self.learner.command:
             # A default in the schema cannot depend on another field.
             object.__setattr__(self, "learner", self.learner.model_copy(update={"entrypoint": studies.ENTRYPOINT}))
@@ -266,9 +267,13 @@ class Federation(BaseModel):
         return self
 
     def _check_derived_table(self, table: DerivedTable, spec_document: Json) -> None:
-        fields = table.model_dump(mode="json", by_alias=True, exclude_none=True, exclude={"recipe"})
-        others = {name: value for name, value in spec_document.items() if name != "derived"}
-        check({"spec": {**others, "table": fields}}, TABLE_CONSTRAINTS)
+        """Check the table with its derived columns against the constraints on tables, models and noise.
+
+        Raises BrokenConstraintsError.
+        """
+        table_document = table.model_dump(mode="json", by_alias=True, exclude_none=True, exclude={"recipe"})
+        other_fields = {name: value for name, value in spec_document.items() if name != "derived"}
+        check({"spec": {**other_fields, "table": table_document}}, TABLE_CONSTRAINTS)
         problems: list[str] = []
         if self.spec.kind.facts.has_model:
             problems += table.recipe.leaks()

@@ -60,6 +60,7 @@ class Row(NamedTuple):
 
 
 def _rows(parent: str, names: str, fixed: Fix, in_groups: InGroups, in_simulations: InSimulations | str) -> list[Row]:
+    """Return a row with the same properties for each field of `parent` in `names`, which are separated by spaces."""
     return [Row(f"{parent}.{name}", fixed, in_groups, in_simulations) for name in names.split()]
 
 
@@ -168,6 +169,7 @@ ROWS: tuple[Row, ...] = (
 
 
 def _fixed(row: Row) -> Fixed:
+    """Convert a row to the rule that keeps its field, or the whole section that contains it, from changing."""
     keys = row.path.replace("learnerGroups.", "learnerGroups[].").split(".")
     *parents, field = keys[:1] if row.fixed is SECTION else keys
     members = _SHAPES[field] if row.fixed is Fix.SHAPE else ()

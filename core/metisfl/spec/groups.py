@@ -161,7 +161,7 @@ def only_evaluators(spec: Json) -> bool:
     return all(group.get("role") == Role.EVALUATOR for group in spec["learnerGroups"])
 
 
-def _members(spec: Json) -> int:
+def _member_count(spec: Json) -> int:
     """Maximum number of learners that train or, if there are only evaluators, of the evaluators."""
     if not only_evaluators(spec):
         return total_size(spec)
@@ -169,8 +169,9 @@ def _members(spec: Json) -> int:
 
 
 def _has_work(spec: Json) -> bool:
+    """Return whether some learner trains, or there are evaluators and an initial model for them to evaluate."""
     has_model = spec.get("initialModel", {}).get("from", "FirstLearner") != "FirstLearner"
-    return _members(spec) >= 1 and (has_model or not only_evaluators(spec))
+    return _member_count(spec) >= 1 and (has_model or not only_evaluators(spec))
 
 
 def _partitions_suffice(spec: Json) -> bool:
@@ -180,10 +181,11 @@ def _partitions_suffice(spec: Json) -> bool:
 
 def _min_learners_can_be_reached(spec: Json) -> bool:
     wanted = spec.get("selection", {}).get("minLearners")
-    return wanted is None or wanted <= _members(spec)
+    return wanted is None or wanted <= _member_count(spec)
 
 
 def _external_groups_are_bounded(spec: Json) -> bool:
+    """Return whether all external groups, and no others, set `maxLearners`."""
     return all(group.get("external", False) == ("maxLearners" in group) for group in spec["learnerGroups"])
 
 

@@ -116,7 +116,8 @@ class FederationFile:
         return {}
 
     def _document(self, overrides: Iterable[str], reader: type[Loader]) -> dict[str, Any]:
-        document = _the_federation(list(parse_documents(self.text, reader)))
+        """Parse the file with `reader`, and return its Federation with the overrides applied, but not yet validated."""
+        document = _only_federation(list(parse_documents(self.text, reader)))
         for override in overrides:
             spec = document.setdefault("spec", {})
             if not isinstance(spec, dict):
@@ -125,12 +126,13 @@ class FederationFile:
         return document
 
 
-def _the_federation(documents: list[Any]) -> dict[str, Any]:
-    found = [document for document in documents if isinstance(document, dict) and document.get("kind") == KIND]
-    if len(found) == 1:
-        return found[0]
-    if found:
-        raise SpecError([f"the file must hold one object of kind {KIND}, and holds {len(found)}"])
+def _only_federation(documents: list[Any]) -> dict[str, Any]:
+    """Return the one document of kind Federation. Raises SpecError if there is none, or more than one."""
+    federations = [document for document in documents if isinstance(document, dict) and document.get("kind") == KIND]
+    if len(federations) == 1:
+        return federations[0]
+    if federations:
+        raise SpecError([f"the file must hold one object of kind {KIND}, and holds {len(federations)}"])
     raise SpecError([f"the file holds no object of kind {KIND}{_what_was_found(documents)}"])
 
 

@@ -18,12 +18,10 @@ def only_for(
     selector: str = "type",
     required: bool = False,
 ) -> Constraint:
-    """Return the constraint that each of `members` may only be set if the member `selector` has one of its given
-    values.
+    """Return the constraint that fields of the object at `path` are only set for certain values of its `selector`.
 
-    The members belong to the object at `path`.
-
-    With `required`, the member must then be set.
+    `members` maps each such field to the value or values of `selector` that allow it. With `required`, the field must
+    also be set for these values.
     """
 
     def fits(member: str, values: str | tuple[str, ...]) -> Condition:

@@ -58,20 +58,24 @@ def factors_of(term: str, names: Collection[str]) -> Factors:
 
 
 def is_plain(factors: Factors) -> bool:
+    """Return whether a term is a single column, and so neither an interaction nor a spline."""
     return len(factors) == 1 and not factors[0].knots
 
 
 def width_of(factors: Factors, declared: Mapping[str, ColumnSpec]) -> int:
-    return math.prod(each.width(declared) for each in factors)
+    """Return the number of coefficients of a term with these factors."""
+    return math.prod(factor.width(declared) for factor in factors)
 
 
 def faults(terms: Sequence[str], declared: Mapping[str, ColumnSpec]) -> Iterator[str]:
     """Yield the problems of a regression's terms. All their columns must be in `declared`."""
-    parsed = [factors_of(term, declared) for term in terms]
+    parsed_terms = [factors_of(term, declared) for term in terms]
     earlier_columns = set[frozenset[str]]()
-    for term, factors in zip(terms, parsed, strict=True):
-        columns = frozenset(each.column for each in factors)
-        if len(columns) < len(factors) or (len(factors) == 1 and columns in earlier_columns):
+    for term, factors in zip(terms, parsed_terms, strict=True):
+        columns = frozenset(factor.column for factor in factors)
+        repeats_own_column = len(columns) < len(factors)
+        repeats_earlier_column = len(factors) == 1 and columns in earlier_columns
+        if repeats_own_column or repeats_earlier_column:
             yield f"it uses the column '{factors[0].column}' twice"
         elif columns in earlier_columns:
             yield f"'{term}' has the same columns as an earlier interaction"
@@ -81,9 +85,10 @@ def faults(terms: Sequence[str], declared: Mapping[str, ColumnSpec]) -> Iterator
             yield f"'{term}' has {len(factors)} columns, and an interaction may have {_MAX_FACTORS}"
         for factor in factors:
             yield from _spline_faults(term, factor, declared[factor.column])
-            # Without that term, R and patsy use another coding, so the same formula would mean another model.
+            # An interaction with a category needs the term of its other factors. Without that term, R and patsy use
+            # another coding, so the same formula would mean another model.
             other_factors = set(factors) - {factor}
-            if other_factors and not declared[factor.column].is_number and other_factors not in map(set, parsed):
+            if other_factors and not declared[factor.column].is_number and other_factors not in map(set, parsed_terms):
                 yield f"'{term}' compares the values of '{factor.column}', so terms also need it without that column"
 
 

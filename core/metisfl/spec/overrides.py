@@ -37,7 +37,7 @@ def apply_override(spec: dict[str, Any], override: str, schema: Any) -> None:
 
     _require_field(schema, walked, keys[-1], override)
     last_step = _step(target, keys[-1], override)
-    target[last_step] = text if type_at(schema, [*walked, last_step]) is str else _value(text, override)
+    target[last_step] = text if type_at(schema, [*walked, last_step]) is str else _parse_value(text, override)
 
 
 def _require_field(schema: Any, parent: Sequence[str | int], key: str, override: str) -> None:
@@ -56,6 +56,7 @@ def _require_field(schema: Any, parent: Sequence[str | int], key: str, override:
 def _similar_fields(schema: Any, key: str) -> list[str]:
     """The paths of the outermost fields whose name resembles `key`, wherever they are."""
     paths = [path for path in field_paths(schema) if _resembles(key, path[-1])]
+    # Shorter paths come first, and among those, exact matches.
     paths.sort(key=lambda path: (len(path), path[-1] != key))
     return [".".join(path) for path in paths[:_SUGGESTIONS]]
 
@@ -83,11 +84,12 @@ def _step(target: Any, key: str, override: str) -> str | int:
         return int(key)
 
     names = [str(entry["name"]) for entry in target if isinstance(entry, dict) and "name" in entry]
-    known = f"; there are: {', '.join(names)}" if names else ""
-    raise SpecError([f"--set {override}: the list of {len(target)} has no entry '{key}'{known}"])
+    advice = f"; there are: {', '.join(names)}" if names else ""
+    raise SpecError([f"--set {override}: the list of {len(target)} has no entry '{key}'{advice}"])
 
 
-def _value(text: str, override: str) -> Any:
+def _parse_value(text: str, override: str) -> Any:
+    """Parse the value of an override as YAML. An empty text stays an empty string. Raises SpecError."""
     try:
         documents = list(parse_documents(text))
     except SpecError as error:

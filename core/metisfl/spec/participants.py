@@ -12,9 +12,11 @@ _COUNTED = ("roundRobin", "powerOfChoice", "custom")
 def suffice(spec: Json, needed: int) -> bool:
     """Whether `needed` learners can be selected for a round."""
     selection = spec.get("selection", {})
-    share = float(selection["random"]["fraction"]) if "random" in selection else 1.0
-    counts = [selection[member]["learners"] for member in _COUNTED if member in selection]
-    return share * groups.total_size(spec) > needed - 1 and all(count >= needed for count in counts)
+    fraction = float(selection["random"]["fraction"]) if "random" in selection else 1.0
+    fixed_counts = [selection[member]["learners"] for member in _COUNTED if member in selection]
+    # A random selection rounds its number of learners up, so anything above `needed - 1` is enough.
+    fraction_suffices = fraction * groups.total_size(spec) > needed - 1
+    return fraction_suffices and all(count >= needed for count in fixed_counts)
 
 
 SUFFICE = " && ".join(

@@ -13,7 +13,7 @@ def type_at(root: Any, path: Iterable[str | int]) -> Any | None:
     """The type at `path` under `root`, without Annotated and Optional; None if nothing is declared there."""
     current = _unwrapped(root)
     for part in path:
-        current = _unwrapped(_step(current, part))
+        current = _unwrapped(_child_type(current, part))
         if current is None:
             return None
     return current
@@ -21,8 +21,8 @@ def type_at(root: Any, path: Iterable[str | int]) -> Any | None:
 
 def model_at(root: Any, path: Iterable[str | int]) -> type[BaseModel] | None:
     """The model at `path`; None if there is none."""
-    found = type_at(root, path)
-    return found if _is_model(found) else None
+    declared_type = type_at(root, path)
+    return declared_type if _is_model(declared_type) else None
 
 
 def keys_of(model: type[BaseModel]) -> list[str]:
@@ -39,11 +39,11 @@ def field_paths(root: Any) -> Iterator[tuple[str, ...]]:
     elif current is not None and _is_model(current):
         for key in keys_of(current):
             yield (key,)
-            for path in field_paths(_step(current, key)):
+            for path in field_paths(_child_type(current, key)):
                 yield (key, *path)
 
 
-def _step(current: Any, part: str | int) -> Any | None:
+def _child_type(current: Any, part: str | int) -> Any | None:
     """Return the type of the field, item or value `part` within the type `current`, or None if there is none."""
     if _is_model(current):
         for name, field in current.model_fields.items():

@@ -123,15 +123,15 @@ def _variables(spec: Json) -> list[Json]:
     return [variable for pod in pods_of(spec) for variable in pod.get("env", ())]
 
 
-def _no_own_variables(spec: Json) -> bool:
+def _no_reserved_variables(spec: Json) -> bool:
     return not any(variable["name"].startswith(PREFIX) for variable in _variables(spec))
 
 
-def _no_own_labels(spec: Json) -> bool:
+def _no_reserved_labels(spec: Json) -> bool:
     return not any(key.startswith(OWN_LABELS) for pod in pods_of(spec) for key in pod.get("podLabels", ()))
 
 
-def _label_keys(spec: Json) -> bool:
+def _label_keys_are_valid(spec: Json) -> bool:
     keys = [key for pod in pods_of(spec) for field in KEYED for key in pod.get(field, ())]
     return all(re.match(LABEL_KEY_PATTERN, key) for key in keys)
 
@@ -140,7 +140,7 @@ def _one_value_each(spec: Json) -> bool:
     return not any("value" in variable and "valueFrom" in variable for variable in _variables(spec))
 
 
-def _names_differ(spec: Json) -> bool:
+def _variable_names_differ(spec: Json) -> bool:
     for pod in pods_of(spec):
         names = [variable["name"] for variable in pod.get("env", ())]
         if len(names) != len(set(names)):
@@ -168,7 +168,7 @@ CONSTRAINTS: tuple[Constraint, ...] = (
     Constraint(
         path=("spec",),
         message=f"env must not set variables that begin with {PREFIX}: these names are reserved",
-        holds=_no_own_variables,
+        holds=_no_reserved_variables,
         cel=_for_all_pods("env", f"{{}}.all(e, !e.name.startsWith('{PREFIX}'))"),
     ),
     Constraint(
@@ -180,14 +180,14 @@ CONSTRAINTS: tuple[Constraint, ...] = (
     Constraint(
         path=("spec",),
         message="env must not set a variable twice",
-        holds=_names_differ,
+        holds=_variable_names_differ,
         # The API server refuses duplicates itself: the list's type is map, keyed by name.
         cel="",
     ),
     Constraint(
         path=("spec",),
         message=f"podLabels must not begin with {' or '.join(OWN_LABELS)}: these labels are reserved",
-        holds=_no_own_labels,
+        holds=_no_reserved_labels,
         cel=_for_all_pods(
             "podLabels", "{}.all(k, " + " && ".join(f"!k.startsWith('{prefix}')" for prefix in OWN_LABELS) + ")"
         ),
@@ -195,7 +195,7 @@ CONSTRAINTS: tuple[Constraint, ...] = (
     Constraint(
         path=("spec",),
         message=f"{', '.join(KEYED)} must have keys such as 'team' or 'example.org/team'",
-        holds=_label_keys,
+        holds=_label_keys_are_valid,
         cel=" && ".join(f"({_for_all_pods(field, _KEYS_MATCH)})" for field in KEYED),
     ),
 )

@@ -142,8 +142,12 @@ def _selection_suffices(spec: Json) -> bool:
 
 def _groups_suffice(spec: Json) -> bool:
     """Whether each group that trains has an aggregator with enough learners. Updates are masked within groups."""
-    training = (group for group in spec["learnerGroups"] if group.get("role", "Learner") == "Learner")
-    return all(group.get("aggregator", {"learners": 0})["learners"] >= _min_contributors(spec) for group in training)
+    training_groups = (group for group in spec["learnerGroups"] if group.get("role", "Learner") == "Learner")
+    for group in training_groups:
+        learners = group["aggregator"]["learners"] if "aggregator" in group else 0
+        if learners < _min_contributors(spec):
+            return False
+    return True
 
 
 _GROUPS_SUFFICE = twins(

@@ -81,7 +81,7 @@ def path_text(location: Iterable[str | int]) -> str:
 
 
 def shown(value: object) -> str:
-    """A value for use in a sentence: on one line, and shortened if necessary."""
+    """Format a value for an error message: on one line, shortened if necessary, and without the secrets in URLs."""
     if isinstance(value, Mapping):
         return "a mapping"
     if isinstance(value, (list, tuple)):
@@ -89,18 +89,18 @@ def shown(value: object) -> str:
     if value is None:
         return "an empty value"
     text = str(value).lower() if isinstance(value, bool) else repr(value)
-    return _cut(redacted(text))
+    return _truncated(redacted(text))
 
 
-def _cut(text: str) -> str:
+def _truncated(text: str) -> str:
     return text if len(text) <= _MAX_SHOWN else f"{text[:_MAX_SHOWN]}…"
 
 
 def closest(word: str, candidates: Iterable[str]) -> str | None:
-    """The candidate that the user probably meant."""
-    by_folded = {candidate.lower().replace("_", ""): candidate for candidate in candidates}
-    found = difflib.get_close_matches(word.lower().replace("_", ""), by_folded, n=1, cutoff=0.7)
-    return by_folded[found[0]] if found else None
+    """Return the candidate that is most similar to `word`, ignoring case and underscores, or None if none is close."""
+    by_normalised_name = {candidate.lower().replace("_", ""): candidate for candidate in candidates}
+    matches = difflib.get_close_matches(word.lower().replace("_", ""), by_normalised_name, n=1, cutoff=0.7)
+    return by_normalised_name[matches[0]] if matches else None
 
 
 def _lines(detail: ErrorDetails, root: type[Any], document: object) -> list[str]:
@@ -118,16 +118,16 @@ def _lines(detail: ErrorDetails, root: type[Any], document: object) -> list[str]
     if kind == "json_invalid":
         return [f"{path}: cannot be read: {context.get('error', detail['msg'])}"]
     if kind == "extra_forbidden":
-        return [f"{path}: unknown field; {_known_fields(location, root)}"]
+        return [f"{path}: unknown field; {_unknown_field_advice(location, root)}"]
     if kind == "missing":
-        return [f"{path}: required, but missing{_written_wrongly(str(location[-1]), value)}"]
+        return [f"{path}: required, but missing{_misspelling_advice(str(location[-1]), value)}"]
     if kind in ("enum", "literal_error"):
         return [f"{path}: {shown(value)} is not supported; allowed: {context['expected']}"]
     if kind == "string_pattern_mismatch":
         return [f"{path}: {shown(value)} is not allowed; it must be {_wanted_text(context['pattern'], value)}"]
     if kind in _WANTED_TYPES:
         return [f"{path}: {_wrong_type(kind, value, typed_at(document, location))}"]
-    return [f"{path}: {_out_of_bounds(kind, context, value) or _other(detail)}"]
+    return [f"{path}: {_out_of_bounds(kind, context, value) or _generic_problem(detail)}"]
 
 
 def _wanted_text(pattern: str, value: str) -> str:
@@ -137,7 +137,7 @@ def _wanted_text(pattern: str, value: str) -> str:
     return _PATTERNS.get(pattern, f"text that matches {pattern}")
 
 
-def _known_fields(location: tuple[int | str, ...], root: type[Any]) -> str:
+def _unknown_field_advice(location: tuple[int | str, ...], root: type[Any]) -> str:
     """Return advice on an unknown field: where it would be valid, and a similar field or else all allowed ones."""
     model = model_at(root, location[:-1])
     known = keys_of(model) if model else []
@@ -152,6 +152,7 @@ def _other_parents(location: tuple[int | str, ...], root: type[Any], siblings: I
     """Return the paths of the objects that would accept an unknown field if it were indented more or less."""
     *parent, key = location
     less_indented = [parent[:length] for length in range(len(parent))]
+    # The field could belong to a sibling, or to an entry of a sibling that is a list.
     more_indented = [[*parent, sibling, *index] for sibling in siblings for index in ((), (0,))]
     parents = []
     for path in (*less_indented, *more_indented):
@@ -161,7 +162,8 @@ def _other_parents(location: tuple[int | str, ...], root: type[Any], siblings: I
     return parents
 
 
-def _written_wrongly(wanted: str, found: object) -> str:
+def _misspelling_advice(wanted: str, found: object) -> str:
+    """Return advice if the mapping `found` has a key that resembles the missing key `wanted`, and otherwise ""."""
     if not isinstance(found, Mapping):
         return ""
     meant = closest(wanted, (str(key) for key in found))
@@ -174,12 +176,12 @@ def _wrong_type(kind: str, value: object, typed: str | None) -> str:
     if isinstance(value, (Mapping, list)) or (value is None and not typed):
         problem = f"{shown(value)} where {wanted} is needed"
     else:
-        written = shown(value) if typed is None or isinstance(value, str) else _cut(typed)
+        written = shown(value) if typed is None or isinstance(value, str) else _truncated(typed)
         problem = f"{written} is {_type_name(value)} where {wanted} is needed"
 
     # Add advice if another way to write the value would give the right type.
     if kind == "string_type" and typed is not None:
-        return f'{problem}; write it in quotes: "{_cut(typed)}"'
+        return f'{problem}; write it in quotes: "{_truncated(typed)}"'
     if kind == "string_type" and isinstance(value, (bool, int, float)):
         return f'{problem}; write it in quotes: "{_as_text(value)}"'
     if kind == "int_type" and isinstance(value, str) and type(number := kubectl_value(value)) is int:
@@ -197,12 +199,14 @@ def _type_name(value: object) -> str:
 
 
 def _as_text(value: bool | int | float) -> str:
+    """Write a boolean or a number as it would be written in YAML, without an exponent."""
     if isinstance(value, bool):
         return str(value).lower()
     return format(Decimal(repr(value)), "f")
 
 
 def _out_of_bounds(kind: str, context: Mapping[str, Any], value: object) -> str | None:
+    """Describe a value that is too small, too large, too short or too long. Returns None for other kinds of error."""
     match kind:
         case "greater_than_equal":
             return f"{shown(value)} is not allowed; it must be at least {context['ge']}"
@@ -224,6 +228,7 @@ def _length(value: object) -> int:
     return len(value) if isinstance(value, Sized) else 0
 
 
-def _other(detail: ErrorDetails) -> str:
+def _generic_problem(detail: ErrorDetails) -> str:
+    """Reword pydantic's own message, for an error that has no specific one here."""
     message = detail["msg"].removeprefix("Input should be ").removeprefix("Value should ")
     return f"{shown(detail['input'])} is not allowed; it must be {message}"

@@ -101,11 +101,13 @@ def _participants_suffice(spec: Json) -> bool:
 
 def _learners_needed() -> str:
     """Return the sentence that says how many learners the robust rules need in each round, for an error message."""
-    by_factor: dict[int, list[str]] = {}
+    rules_by_factor: dict[int, list[str]] = {}
     for rule, (_, factor) in _PER_ATTACKER.items():
-        by_factor.setdefault(factor, []).append(rule)
-    (factor, rules), *others = by_factor.items()
-    parts = [f"{' and '.join(rules)} need {factor}·byzantine + 3 learners in each round"]
+        rules_by_factor.setdefault(factor, []).append(rule)
+
+    # Only the first part is a full clause.
+    (first_factor, first_rules), *others = rules_by_factor.items()
+    parts = [f"{' and '.join(first_rules)} need {first_factor}·byzantine + 3 learners in each round"]
     parts += [f"{' and '.join(rules)} {factor}·byzantine + 3" for factor, rules in others]
     return ", and ".join(parts)
 

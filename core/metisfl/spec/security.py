@@ -98,8 +98,8 @@ class TlsSpec(SpecModel):
 
     def server_name(self, uid: str) -> str:
         """The DNS name of the controller of the federation with this UID. Raises IdentityError."""
-        given = self.secret.server_name if self.secret else self.host_name
-        return given or server_name(uid)
+        configured_name = self.secret.server_name if self.secret else self.host_name
+        return configured_name or server_name(uid)
 
     def server_names(self, uid: str) -> list[str]:
         """Return all DNS names in the controller's certificate.

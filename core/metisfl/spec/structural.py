@@ -60,6 +60,7 @@ class _Described(GenerateJsonSchema):
 
 
 def _attribute_docstrings(model: type) -> Iterator[tuple[str, str]]:
+    """Yield the name and the docstring of each annotated attribute that has one, from the source of the class."""
     try:
         source = inspect.getsource(model)
     except OSError:
@@ -76,23 +77,24 @@ def _attribute_docstrings(model: type) -> Iterator[tuple[str, str]]:
 class _Rewriter:
     def __init__(self, definitions: Mapping[str, Schema]) -> None:
         self._definitions = definitions
-        self._open: list[str] = []
+        self._definitions_being_inlined: list[str] = []
 
     def rewrite(self, node: Schema, where: str) -> Schema:
+        """Return the structural form of a JSON schema. `where` is the path of its field, for error messages."""
         if "$ref" in node:
-            return self._inline(node, where)
+            return self._inline_reference(node, where)
         if "anyOf" in node:
-            return self._optional(node, where)
+            return self._rewrite_optional(node, where)
         if node.get("type") == "object" and not node.get("properties"):
-            return self._map(node, where)
+            return self._rewrite_map(node, where)
         result: Schema = {}
         for keyword, value in node.items():
-            self._keyword(result, keyword, value, where)
+            self._rewrite_keyword(result, keyword, value, where)
         if node.get("type") == "object":
             _strip_defaults_of_union_members(result)
         return result
 
-    def _keyword(self, result: Schema, keyword: str, value: Any, where: str) -> None:
+    def _rewrite_keyword(self, result: Schema, keyword: str, value: Any, where: str) -> None:
         """Write the structural equivalent of one JSON Schema keyword into `result`.
 
         Raises UnsupportedSchemaError if there is none.
@@ -125,25 +127,27 @@ class _Rewriter:
             case _ if keyword not in _DROPPED:
                 raise UnsupportedSchemaError(f"{where}: a structural schema has no place for '{keyword}'")
 
-    def _inline(self, node: Schema, where: str) -> Schema:
+    def _inline_reference(self, node: Schema, where: str) -> Schema:
+        """Rewrite a schema with `$ref`, by putting the definition that it refers to in its place."""
         name = node["$ref"].removeprefix("#/$defs/")
-        if name in self._open:
+        if name in self._definitions_being_inlined:
             raise UnsupportedSchemaError(f"{where}: {name} contains itself, and a structural schema must be finite")
-        self._open.append(name)
+        self._definitions_being_inlined.append(name)
         try:
-            beside = {keyword: value for keyword, value in node.items() if keyword != "$ref"}
-            return self.rewrite({**self._definitions[name], **beside}, where)
+            other_keywords = {keyword: value for keyword, value in node.items() if keyword != "$ref"}
+            return self.rewrite({**self._definitions[name], **other_keywords}, where)
         finally:
-            self._open.pop()
+            self._definitions_being_inlined.pop()
 
-    def _optional(self, node: Schema, where: str) -> Schema:
+    def _rewrite_optional(self, node: Schema, where: str) -> Schema:
+        """Rewrite the union of one type with null as that type alone."""
         members = [member for member in node["anyOf"] if member != {"type": "null"}]
         if len(members) != 1:
             raise UnsupportedSchemaError(f"{where}: one field may have one type, and this has {len(members)}")
-        beside = {keyword: value for keyword, value in node.items() if keyword != "anyOf"}
-        return self.rewrite({**members[0], **beside}, where)
+        other_keywords = {keyword: value for keyword, value in node.items() if keyword != "anyOf"}
+        return self.rewrite({**members[0], **other_keywords}, where)
 
-    def _map(self, node: Schema, where: str) -> Schema:
+    def _rewrite_map(self, node: Schema, where: str) -> Schema:
         """Rewrite the schema of an object without fixed keys, which maps strings to values of one type, or to
         anything.
         """
@@ -153,6 +157,8 @@ class _Rewriter:
         if patterns:
             # A structural schema cannot describe keys. The models validate them.
             (values,) = patterns.values()
+
+        # A placeholder property keeps `rewrite` from treating the node as a map again.
         result = self.rewrite({**node, "properties": {"": {}}}, where)
         del result["properties"]
         if values in (True, {}):
@@ -165,8 +171,8 @@ def _without_empty_values(value: Any) -> Any:
     left."""
     if isinstance(value, dict):
         cleaned = {key: _without_empty_values(child) for key, child in value.items()}
-        kept = {key: child for key, child in cleaned.items() if child is not None}
-        return kept or None
+        non_empty = {key: child for key, child in cleaned.items() if child is not None}
+        return non_empty or None
     if isinstance(value, list):
         return [_without_empty_values(child) for child in value] or None
     return value
@@ -182,11 +188,13 @@ def _strip_defaults_of_union_members(node: Schema) -> None:
     if "enum" not in properties.get("type", {}):
         return
     for name, member in properties.items():
-        if name not in node.get("required", []) and "properties" in member and "default" not in member:
+        is_optional_object = name not in node.get("required", []) and "properties" in member
+        if is_optional_object and "default" not in member:
             _defaults_to_descriptions(member)
 
 
 def _defaults_to_descriptions(node: Schema) -> None:
+    """Remove the defaults of all fields below `node`, in place, and mention them in their descriptions instead."""
     for child in node.get("properties", {}).values():
         if "default" in child:
             default = json.dumps(child.pop("default")).strip('"')

@@ -59,7 +59,7 @@ def problems(analyses: Sequence[AnalysisSpec], table: TableSpec, *, masked: bool
 
 
 def propensity_model(entry: AnalysisSpec, analyses: Sequence[AnalysisSpec]) -> AnalysisSpec | None:
-    """The earlier analysis that the entry's weights name."""
+    """Return the earlier analysis that `entry.weights.from` names, or None if there is no such analysis."""
     if entry.weights is None:
         return None
     for earlier in analyses:
@@ -94,10 +94,10 @@ def unequal_times(analyses: Sequence[AnalysisSpec], table: TableSpec) -> Iterato
 
     Each result keeps `minCount` events between its own times, but comparing two results could reveal fewer.
     """
-    first_by_time: dict[str | None, AnalysisSpec] = {}
+    first_by_time_column: dict[str | None, AnalysisSpec] = {}
     for entry in analyses:
         if entry.type is AnalysisType.KAPLAN_MEIER and table.min_count > 1:
-            other = first_by_time.setdefault(entry.time, entry)
+            other = first_by_time_column.setdefault(entry.time, entry)
             if set(map(Decimal, entry.times or ())) != set(map(Decimal, other.times or ())):
                 yield (
                     f"analyses '{other.name}' and '{entry.name}' have different times of '{entry.time}', so their "

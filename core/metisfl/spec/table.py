@@ -114,9 +114,9 @@ class ColumnSpec(SpecModel):
     def _is_consistent(self) -> Self:
         if self.min is not None and self.max is not None and Decimal(self.min) >= Decimal(self.max):
             raise ValueError(f"column '{self.name}': min must be less than max")
-        twice = _repeated([value.strip() for value in self.values or ()])
-        if twice:
-            raise ValueError(f"column '{self.name}' has the value '{twice[0]}' twice")
+        duplicates = _repeated([value.strip() for value in self.values or ()])
+        if duplicates:
+            raise ValueError(f"column '{self.name}' has the value '{duplicates[0]}' twice")
         unknown = [value for value in self.value_labels or () if value not in (self.values or ())]
         if unknown:
             raise ValueError(f"column '{self.name}': valueLabels has '{unknown[0]}', which is not one of its values")
@@ -203,13 +203,15 @@ class TableSpec(SpecModel):
     def _is_consistent(self) -> Self:
         # As CEL rules, these would exceed the API server's cost limit. The operator reports them instead.
         names = [comparable(column.name) for column in self.columns]
-        if twice := _repeated(names):
-            raise ValueError(f"two columns are named '{twice[0]}'; case and surrounding spaces do not matter")
+        if duplicates := _repeated(names):
+            raise ValueError(f"two columns are named '{duplicates[0]}'; case and surrounding spaces do not matter")
         if self.person is not None and comparable(self.person) in names:
             raise ValueError(f"person '{self.person}' is one of the columns, whose values leave the site")
-        count = sum(len(column.values or ()) for column in self.columns)
-        if count > MAX_VALUES_IN_ALL:
-            raise ValueError(f"the columns have {count} values in all, and at most {MAX_VALUES_IN_ALL} are allowed")
+        value_count = sum(len(column.values or ()) for column in self.columns)
+        if value_count > MAX_VALUES_IN_ALL:
+            raise ValueError(
+                f"the columns have {value_count} values in all, and at most {MAX_VALUES_IN_ALL} are allowed"
+            )
         return self
 
 
@@ -218,6 +220,7 @@ def _repeated(names: list[str]) -> list[str]:
 
 
 def _fields_fit_type(column: Json) -> bool:
+    """Return whether a column has `values` exactly if it is a Category, and `min` or `max` only if it is a Number."""
     if column["type"] == ColumnType.NUMBER:
         return "values" not in column
     if "min" in column or "max" in column:
@@ -227,7 +230,7 @@ def _fields_fit_type(column: Json) -> bool:
     return "values" not in column
 
 
-def _has_target(table: Json) -> bool:
+def _target_is_declared(table: Json) -> bool:
     return "target" not in table or any(column["name"] == table["target"] for column in table["columns"])
 
 
@@ -246,7 +249,8 @@ def _has_bounds(table: Json) -> bool:
     outcomes = (table.get("target"), table.get("event"))
     for column in table["columns"]:
         is_input = column["name"] not in outcomes and not column.get("auxiliary")
-        if is_input and column["type"] == ColumnType.NUMBER and not ("min" in column and "max" in column):
+        is_bounded = "min" in column and "max" in column
+        if is_input and column["type"] == ColumnType.NUMBER and not is_bounded:
             return False
     return True
 
@@ -270,7 +274,7 @@ CONSTRAINTS: tuple[Constraint, ...] = (
     Constraint(
         path=("spec",),
         message="table.target must be the name of one of the columns",
-        holds=lambda spec: "derived" in spec or _has_target(spec.get("table", {})),
+        holds=lambda spec: "derived" in spec or _target_is_declared(spec.get("table", {})),
         cel="has(self.derived) || !has(self.table) || !has(self.table.target) || "
         "self.table.columns.exists(c, c.name == self.table.target)",
     ),

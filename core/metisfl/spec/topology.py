@@ -54,8 +54,9 @@ class TopologySpec(SpecModel):
 
 
 def _merge_groups_train(spec: Json) -> bool:
-    training = {group["name"] for group in spec["learnerGroups"] if group.get("role", "Learner") == "Learner"}
-    return training.issuperset(spec["topology"].get("swarm", {}).get("mergeGroups", ()))
+    """Return whether every name in `topology.swarm.mergeGroups` is that of a group that trains."""
+    training_groups = {group["name"] for group in spec["learnerGroups"] if group.get("role", "Learner") == "Learner"}
+    return training_groups.issuperset(spec["topology"].get("swarm", {}).get("mergeGroups", ()))
 
 
 SWARM = equals("topology.type", TopologyType.SWARM)

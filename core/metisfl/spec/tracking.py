@@ -52,4 +52,4 @@ class TrackingSpec(SpecModel):
 
     @property
     def trackers(self) -> list[MlflowSpec | TensorBoardSpec]:
-        return [each for each in (self.mlflow, self.tensor_board) if each]
+        return [tracker for tracker in (self.mlflow, self.tensor_board) if tracker]

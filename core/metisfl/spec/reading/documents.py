@@ -68,7 +68,7 @@ def plain(value: Any, path: tuple[str | int, ...] = ()) -> Any:
     if len(path) > MAX_DEPTH:
         raise SpecError([TOO_DEEP])
     if isinstance(value, Mapping):
-        return {_key(key): plain(entry, (*path, _key(key))) for key, entry in value.items()}
+        return {_key_text(key): plain(entry, (*path, _key_text(key))) for key, entry in value.items()}
     if isinstance(value, (list, tuple)):
         return [plain(entry, (*path, index)) for index, entry in enumerate(value)]
     if isinstance(value, int) and not isinstance(value, bool) and not -(2**63) <= value < 2**63:
@@ -83,19 +83,22 @@ def plain(value: Any, path: tuple[str | int, ...] = ()) -> Any:
 def misread_keys(value: Any, path: tuple[str | int, ...] = ()) -> Iterator[str]:
     """One problem for each key in a file that YAML does not read as text, such as `no`, which it reads as false."""
     if isinstance(value, TypedMapping):
-        for key, typed in value.typed_keys:
-            if typed != _key(key):
-                yield f'{path_text(path)}: the key {typed} is read as {_key(key)}; write it in quotes: "{typed}"'
+        for key, as_typed in value.typed_keys:
+            as_read = _key_text(key)
+            if as_typed != as_read:
+                yield f'{path_text(path)}: the key {as_typed} is read as {as_read}; write it in quotes: "{as_typed}"'
+
     entries: Iterable[tuple[Any, Any]] = ()
     if isinstance(value, dict):
         entries = value.items()
     elif isinstance(value, list):
         entries = enumerate(value)
     for key, entry in entries:
-        yield from misread_keys(entry, (*path, key if isinstance(key, int) else _key(key)))
+        yield from misread_keys(entry, (*path, key if isinstance(key, int) else _key_text(key)))
 
 
-def _key(key: object) -> str:
+def _key_text(key: object) -> str:
+    """Convert a key that YAML has read as any type to the string that it becomes in JSON."""
     if isinstance(key, bool):
         return str(key).lower()
     return "null" if key is None else str(key)
@@ -106,17 +109,18 @@ class _Inspection:
 
     def __init__(self, loader: yaml.SafeLoader) -> None:
         self._loader = loader
-        self._open: set[int] = set()
+        self._ancestor_ids: set[int] = set()
 
     def check(self, node: yaml.Node) -> None:
-        if id(node) in self._open:
+        """Check a node and all nodes below it. Raises SpecError."""
+        if id(node) in self._ancestor_ids:
             raise SpecError([f"{line_of(node)}: the alias refers to what it is part of"])
-        if len(self._open) > MAX_DEPTH:
+        if len(self._ancestor_ids) > MAX_DEPTH:
             raise SpecError([TOO_DEEP])
-        self._open.add(id(node))
+        self._ancestor_ids.add(id(node))
         for child in self._children(node):
             self.check(child)
-        self._open.remove(id(node))
+        self._ancestor_ids.remove(id(node))
 
     def _children(self, node: yaml.Node) -> list[yaml.Node]:
         """Check a node's tag and, for a mapping, its keys. Returns the nodes directly below it."""
@@ -147,10 +151,11 @@ class _Inspection:
 
 
 def _syntax_problem(error: yaml.MarkedYAMLError, text: str) -> str:
+    """Describe a YAML syntax error in `text`, with its position and, if the cause is a common one, advice."""
     mark = error.problem_mark or error.context_mark
     where = f"line {mark.line + 1}, column {mark.column + 1}: " if mark else ""
     problem = str(error.problem or error.context)
-    return f"{where}not YAML: {problem}{_advice(problem, text) or _indentation_advice(error, text)}"
+    return f"{where}not YAML: {problem}{_character_advice(problem, text) or _indentation_advice(error, text)}"
 
 
 def _indentation_advice(error: yaml.MarkedYAMLError, text: str) -> str:
@@ -161,23 +166,23 @@ def _indentation_advice(error: yaml.MarkedYAMLError, text: str) -> str:
         return ""
     lines = text.splitlines()
     line = lines[mark.line] if mark.line < len(lines) else ""
-    found = re.match(r"(?P<indent> *)(?P<key>(- +)?[\w.-]+:)", line)
-    if found is None or mark.column >= found.end():
+    match = re.match(r"(?P<indent> *)(?P<key>(- +)?[\w.-]+:)", line)
+    if match is None or mark.column >= match.end():
         return ""
-    spaces = plural(len(found["indent"]), "space")
+    spaces = plural(len(match["indent"]), "space")
     return (
-        f"; check the indentation of `{found['key']}` ({spaces}) and of the line above it: "
+        f"; check the indentation of `{match['key']}` ({spaces}) and of the line above it: "
         "fields of the same parent must begin in the same column"
     )
 
 
-def _advice(problem: str, text: str) -> str:
+def _character_advice(problem: str, text: str) -> str:
     """Advice on characters that editors, chats and web pages insert into files; empty if the problem is another one."""
     if r"'\t'" in problem:
         return "; indent with spaces instead of tabs"
     if "'`'" in problem:
         return "; leave out the lines with ``` around the text"
-    if found := _SPECIAL_SPACE.search(text):
-        line = text.count("\n", 0, found.end()) + 1
+    if special_space := _SPECIAL_SPACE.search(text):
+        line = text.count("\n", 0, special_space.end()) + 1
         return f"; line {line} has a non-breaking or other special space, which YAML takes for a letter: type it anew"
     return ""

@@ -24,12 +24,12 @@ def typed_at(document: object, path: Iterable[str | int]) -> str | None:
     """Return the value at `path` as it was typed in the file, or None if it has quotes or the document is not from a
     file.
     """
-    holder = None
+    container = None
     value = document
     for part in path:
-        holder = value
+        container = value
         try:
-            value = holder[part]  # type: ignore[index]
+            value = container[part]  # type: ignore[index]
         except (KeyError, IndexError, TypeError):
             return None
-    return holder.typed.get(part) if isinstance(holder, (TypedMapping, TypedList)) else None
+    return container.typed.get(part) if isinstance(container, (TypedMapping, TypedList)) else None

@@ -32,23 +32,24 @@ class KubectlLoader(Loader):
     """Reads values like kubectl."""
 
     def resolve(self, kind: type[yaml.Node], value: Any, implicit: Any) -> str:
-        found: str = super().resolve(kind, value, implicit)  # type: ignore[no-untyped-call]
-        if _is_typed(kind, implicit) and found != f"{STANDARD_TAG}merge":
+        tag: str = super().resolve(kind, value, implicit)  # type: ignore[no-untyped-call]
+        if _is_typed(kind, implicit) and tag != f"{STANDARD_TAG}merge":
             return _kubectl_tag(value)
-        return found
+        return tag
 
 
 class Dumper(yaml.SafeDumper):
     """Adds quotes to strings that Python or kubectl would read as another type."""
 
     def resolve(self, kind: type[yaml.Node], value: Any, implicit: Any) -> str:
-        found: str = super().resolve(kind, value, implicit)  # type: ignore[no-untyped-call]
-        if _is_typed(kind, implicit) and found == f"{STANDARD_TAG}str":
+        tag: str = super().resolve(kind, value, implicit)  # type: ignore[no-untyped-call]
+        if _is_typed(kind, implicit) and tag == f"{STANDARD_TAG}str":
             return _kubectl_tag(value)
-        return found
+        return tag
 
 
 def _kubectl_tag(text: str) -> str:
+    """Return the YAML tag of the type that kubectl reads for this text without quotes."""
     return f"{STANDARD_TAG}{_TAGS[type(kubectl_value(text))]}"
 
 
@@ -57,7 +58,7 @@ def _is_typed(kind: type[yaml.Node], implicit: tuple[bool, bool]) -> bool:
     return kind is yaml.ScalarNode and implicit[0]
 
 
-def _mapping(loader: Loader, node: yaml.MappingNode) -> Iterator[TypedMapping]:
+def _construct_mapping(loader: Loader, node: yaml.MappingNode) -> Iterator[TypedMapping]:
     """Construct a mapping that remembers how its unquoted keys and values were typed.
 
     As PyYAML expects, the mapping is yielded empty and filled afterwards.
@@ -66,19 +67,20 @@ def _mapping(loader: Loader, node: yaml.MappingNode) -> Iterator[TypedMapping]:
     yield mapping
     mapping.update(loader.construct_mapping(node))
     # Merge keys have already been resolved.
-    entries = [(loader.construct_object(key), key, value) for key, value in node.value]
-    mapping.typed = {key: value.value for key, _, value in entries if _is_plain(value)}
-    mapping.typed_keys = [(key, name.value) for key, name, _ in entries if _is_plain(name)]
+    entries = [(loader.construct_object(key_node), key_node, value_node) for key_node, value_node in node.value]
+    mapping.typed = {key: value_node.value for key, _, value_node in entries if _is_unquoted_scalar(value_node)}
+    mapping.typed_keys = [(key, key_node.value) for key, key_node, _ in entries if _is_unquoted_scalar(key_node)]
 
 
-def _list(loader: Loader, node: yaml.SequenceNode) -> Iterator[TypedList]:
-    found = TypedList()
-    yield found
-    found.extend(loader.construct_sequence(node))
-    found.typed = {index: value.value for index, value in enumerate(node.value) if _is_plain(value)}
+def _construct_list(loader: Loader, node: yaml.SequenceNode) -> Iterator[TypedList]:
+    """Construct a list that remembers how its unquoted values were typed. It is yielded empty and filled afterwards."""
+    items = TypedList()
+    yield items
+    items.extend(loader.construct_sequence(node))
+    items.typed = {index: value.value for index, value in enumerate(node.value) if _is_unquoted_scalar(value)}
 
 
-def _is_plain(node: yaml.Node) -> bool:
+def _is_unquoted_scalar(node: yaml.Node) -> bool:
     return isinstance(node, yaml.ScalarNode) and not node.style
 
 
@@ -86,7 +88,7 @@ def _kubectl_scalar(_: KubectlLoader, node: yaml.ScalarNode) -> Any:
     return kubectl_value(node.value)
 
 
-Loader.add_constructor(f"{STANDARD_TAG}map", _mapping)
-Loader.add_constructor(f"{STANDARD_TAG}seq", _list)
+Loader.add_constructor(f"{STANDARD_TAG}map", _construct_mapping)
+Loader.add_constructor(f"{STANDARD_TAG}seq", _construct_list)
 for _name in ("bool", "int", "float", "null"):
     KubectlLoader.add_constructor(f"{STANDARD_TAG}{_name}", _kubectl_scalar)
