@@ -48,7 +48,7 @@ def make_root(federation: str, lifetime: timedelta, now: datetime) -> Authority:
     key = new_key()
     name = _name(f"metisfl root {federation}")
     builder = _builder(name, key.public_key(), lifetime, now)
-    builder = _authority(builder, path_length=1).issuer_name(name)
+    builder = _add_authority_extensions(builder, path_length=1).issuer_name(name)
     return Authority(builder.sign(key, hashes.SHA256()), key)
 
 
@@ -56,9 +56,10 @@ def make_client_issuer(root: Authority, federation: str, lifetime: timedelta, no
     """Create an authority that can sign only client certificates, and neither servers nor other authorities."""
     key = new_key()
     builder = _builder(_name(f"metisfl clients {federation}"), key.public_key(), lifetime, now, root)
-    builder = _authority(builder, path_length=0)
+    builder = _add_authority_extensions(builder, path_length=0)
     builder = builder.add_extension(x509.ExtendedKeyUsage([ExtendedKeyUsageOID.CLIENT_AUTH]), critical=False)
-    above = () if root.certificate.issuer == root.certificate.subject else root.chain
+    is_self_signed = root.certificate.issuer == root.certificate.subject
+    above = () if is_self_signed else root.chain
     return Authority(_signed(builder, root), key, above)
 
 
@@ -76,7 +77,7 @@ def issue_server(
     """
     names = dict.fromkeys([server_name(federation), *further_names])
     builder = _builder(_name("metisfl controller"), key, lifetime, now, root)
-    builder = _leaf(builder, ExtendedKeyUsageOID.SERVER_AUTH)
+    builder = _add_leaf_extensions(builder, ExtendedKeyUsageOID.SERVER_AUTH)
     builder = builder.add_extension(x509.SubjectAlternativeName([x509.DNSName(name) for name in names]), critical=False)
     return _signed(builder, root)
 
@@ -87,7 +88,7 @@ def issue_client(
     """Issue the certificate of a learner, or the bootstrap certificate of a group."""
     name = identity.learner if isinstance(identity, LearnerIdentity) else f"{identity.group} bootstrap"
     builder = _builder(_name(name), key, lifetime, now, issuer)
-    builder = _leaf(builder, ExtendedKeyUsageOID.CLIENT_AUTH)
+    builder = _add_leaf_extensions(builder, ExtendedKeyUsageOID.CLIENT_AUTH)
     uri = x509.UniformResourceIdentifier(identity.uri)
     builder = builder.add_extension(x509.SubjectAlternativeName([uri]), critical=False)
     return _signed(builder, issuer)
@@ -96,26 +97,27 @@ def issue_client(
 def _builder(
     subject: x509.Name, key: PublicKey, lifetime: timedelta, now: datetime, issuer: Authority | None = None
 ) -> x509.CertificateBuilder:
-    ends = now + lifetime
+    """Start a certificate with the fields that all kinds have. It expires no later than its issuer."""
+    expires_at = now + lifetime
     if issuer is not None:
-        ends = min(ends, issuer.certificate.not_valid_after_utc)
+        expires_at = min(expires_at, issuer.certificate.not_valid_after_utc)
     return (
         x509.CertificateBuilder()
         .subject_name(subject)
         .public_key(key)
         .serial_number(x509.random_serial_number())
         .not_valid_before(now - BACKDATED)
-        .not_valid_after(ends)
+        .not_valid_after(expires_at)
         .add_extension(x509.SubjectKeyIdentifier.from_public_key(key), critical=False)
     )
 
 
-def _authority(builder: x509.CertificateBuilder, path_length: int) -> x509.CertificateBuilder:
+def _add_authority_extensions(builder: x509.CertificateBuilder, path_length: int) -> x509.CertificateBuilder:
     builder = builder.add_extension(x509.BasicConstraints(ca=True, path_length=path_length), critical=True)
     return builder.add_extension(_key_usage(authority=True), critical=True)
 
 
-def _leaf(builder: x509.CertificateBuilder, usage: x509.ObjectIdentifier) -> x509.CertificateBuilder:
+def _add_leaf_extensions(builder: x509.CertificateBuilder, usage: x509.ObjectIdentifier) -> x509.CertificateBuilder:
     return (
         builder.add_extension(x509.BasicConstraints(ca=False, path_length=None), critical=True)
         .add_extension(_key_usage(authority=False), critical=True)
@@ -135,12 +137,12 @@ def _authority_key_identifier(issuer: x509.Certificate) -> x509.AuthorityKeyIden
     """The issuer's subject key identifier, or one computed from its key, because certificates that users provide may
     have none."""
     try:
-        named = issuer.extensions.get_extension_for_class(x509.SubjectKeyIdentifier).value
+        subject_key_identifier = issuer.extensions.get_extension_for_class(x509.SubjectKeyIdentifier).value
     except x509.ExtensionNotFound:
         key = issuer.public_key()
         assert isinstance(key, PublicKey | rsa.RSAPublicKey)
         return x509.AuthorityKeyIdentifier.from_issuer_public_key(key)
-    return x509.AuthorityKeyIdentifier.from_issuer_subject_key_identifier(named)
+    return x509.AuthorityKeyIdentifier.from_issuer_subject_key_identifier(subject_key_identifier)
 
 
 def _name(common: str) -> x509.Name:

@@ -77,12 +77,18 @@ def renewed(
 
     server = held.server
     names = list(server_names)
-    if server is None or not _can_be_kept(server, root, now) or not _is_for(server, names):
+    if server is None or not _can_be_kept(server, root, now) or not _is_valid_for_hosts(server, names):
         key = new_key()
-        server = pair([issue_server(root, federation, key.public_key(), lifetimes.server, now, names)], key)
+        certificate = issue_server(root, federation, key.public_key(), lifetimes.server, now, further_names=names)
+        server = pair([certificate], key)
 
     bootstraps = renewed_bootstraps(
-        held.bootstraps, issuer_pair.authority(), federation, groups, lifetimes.bootstrap, now
+        held=held.bootstraps,
+        issuer=issuer_pair.authority(),
+        federation=federation,
+        groups=groups,
+        lifetime=lifetimes.bootstrap,
+        now=now,
     )
     return CompleteCertificateSet(root_pair, issuer_pair, server, bootstraps)
 
@@ -95,7 +101,7 @@ def renewed_bootstraps(
     lifetime: timedelta,
     now: datetime,
 ) -> dict[str, KeyPair]:
-    """A valid bootstrap certificate for each group."""
+    """Return a bootstrap certificate for each group: the one in `held` if it can be kept, and otherwise a new one."""
     bootstraps = {}
     for group in groups:
         if group in held and _can_be_kept(held[group], issuer, now):
@@ -113,7 +119,7 @@ def new_bootstrap(issuer: Authority, federation: str, group: str, lifetime: time
     return pair([certificate, *issuer.chain], key)
 
 
-def _is_for(server: KeyPair, names: Iterable[str]) -> bool:
+def _is_valid_for_hosts(server: KeyPair, names: Iterable[str]) -> bool:
     return all(is_for_host(server.certificates[0], name) for name in names)
 
 
@@ -121,7 +127,7 @@ def _can_be_kept(held: KeyPair, by: Authority, now: datetime) -> bool:
     """Whether a certificate can be kept: it is readable, signed by `by`, and not due for renewal."""
     try:
         leaf = held.certificates[0]
-        matching = read_key(held.key).public_key() == leaf.public_key()
+        key_matches = read_key(held.key).public_key() == leaf.public_key()
     except PemError:
         return False
-    return matching and issued_by(leaf, by.certificate) and now < renewal_time(leaf)
+    return key_matches and issued_by(leaf, by.certificate) and now < renewal_time(leaf)

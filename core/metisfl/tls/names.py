@@ -56,10 +56,10 @@ Identity = LearnerIdentity | BootstrapIdentity
 
 def parse_identity(uri: str) -> Identity:
     """The identity in a URI. Raises IdentityError."""
-    if found := _LEARNER.fullmatch(uri):
-        return LearnerIdentity(found[1], found[2], int(found[3]))
-    if found := _BOOTSTRAP.fullmatch(uri):
-        return BootstrapIdentity(found[1], found[2])
+    if match := _LEARNER.fullmatch(uri):
+        return LearnerIdentity(federation=match[1], group=match[2], ordinal=int(match[3]))
+    if match := _BOOTSTRAP.fullmatch(uri):
+        return BootstrapIdentity(federation=match[1], group=match[2])
     raise IdentityError(f"'{uri[:200]}' names neither a learner nor a bootstrap certificate of a federation")
 
 

@@ -48,11 +48,12 @@ class KeyPair:
         key = read_key(self.key)
         if key.public_key() != leaf.public_key():
             raise PemError("the key does not match the certificate")
-        without_roots = tuple(each for each in above if each.issuer != each.subject)
-        return Authority(leaf, key, without_roots)
+        intermediates = tuple(certificate for certificate in above if certificate.issuer != certificate.subject)
+        return Authority(leaf, key, intermediates)
 
 
 def pair(certificates: Sequence[x509.Certificate], key: PrivateKey) -> KeyPair:
+    """Encode a chain of certificates, leaf first, and the leaf's private key as PEM."""
     return KeyPair(certificates_pem(certificates), key_pem(key))
 
 
@@ -113,9 +114,9 @@ def is_for_host(certificate: x509.Certificate, host: str) -> bool:
 
 def renewal_time(certificate: x509.Certificate) -> datetime:
     """The time at which two thirds of the lifetime have passed."""
-    made = certificate.not_valid_before_utc + BACKDATED
-    end = certificate.not_valid_after_utc
-    return made + (end - made) * 2 / 3
+    created_at = certificate.not_valid_before_utc + BACKDATED
+    expires_at = certificate.not_valid_after_utc
+    return created_at + (expires_at - created_at) * 2 / 3
 
 
 def time_flaw(certificate: x509.Certificate, now: datetime) -> str | None:

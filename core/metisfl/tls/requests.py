@@ -23,6 +23,7 @@ class RequestError(ValueError):
 
 
 def make_request(key: ec.EllipticCurvePrivateKey) -> bytes:
+    """Create a certificate signing request for this key, in DER form and with an empty subject."""
     builder = x509.CertificateSigningRequestBuilder().subject_name(x509.Name([]))
     return builder.sign(key, hashes.SHA256()).public_bytes(serialization.Encoding.DER)
 
@@ -33,11 +34,11 @@ def requested_key(request: bytes) -> PublicKey:
         raise RequestError(f"a certificate request of {len(request)} bytes; at most {MAX_REQUEST_BYTES} are read")
     try:
         parsed = x509.load_der_x509_csr(request)
-        signed = parsed.is_signature_valid
+        is_signed = parsed.is_signature_valid
         key = parsed.public_key()
     except (ValueError, TypeError) as error:
         raise RequestError(f"not a certificate request: {error}") from error
-    if not signed:
+    if not is_signed:
         raise RequestError("the certificate request is not signed with its own key")
     if not isinstance(key, ec.EllipticCurvePublicKey) or not isinstance(key.curve, ec.SECP256R1):
         raise RequestError("a learner's key must be of curve P-256")

@@ -24,7 +24,7 @@ _NO_CHECK_TIME = 0x200000
 """OpenSSL's X509_V_FLAG_NO_CHECK_TIME, because the caller provides the time."""
 
 _ANOTHER_AUTHORITY = "it is not signed by an authority in ca.crt"
-_WORDS = {
+_EXPLANATIONS = {
     "unable to get local issuer certificate": _ANOTHER_AUTHORITY,
     "unable to get issuer certificate": _ANOTHER_AUTHORITY,
     "self-signed certificate in certificate chain": _ANOTHER_AUTHORITY,
@@ -42,9 +42,11 @@ def server_flaw(server: KeyPair, roots: Sequence[x509.Certificate], now: datetim
 
 
 def issuer_flaw(issuer: Authority, roots: Sequence[x509.Certificate], federation: str, now: datetime) -> str | None:
-    """Why a controller that trusts `roots` will refuse learners with certificates that `issuer` has signed; None if it
-    accepts them. `federation`: its UID."""
-    if flaw := _time_flaw(issuer.chain, now):
+    """Return why a controller that trusts `roots` would refuse the certificates that `issuer` signs, or None.
+
+    This is tested with a trial certificate for the federation whose UID is `federation`.
+    """
+    if flaw := _chain_time_flaw(issuer.chain, now):
         return flaw
     key = new_key()
     identity = BootstrapIdentity(federation, "trial")
@@ -54,7 +56,7 @@ def issuer_flaw(issuer: Authority, roots: Sequence[x509.Certificate], federation
 
 def _flaw(shown: KeyPair, roots: Sequence[x509.Certificate], now: datetime, *, client: bool) -> str | None:
     """Why a peer will refuse this certificate; None if it accepts it. `client`: whether it is that of a client."""
-    if flaw := _time_flaw(shown.certificates, now):
+    if flaw := _chain_time_flaw(shown.certificates, now):
         return flaw
     trusted = [root for root in roots if time_flaw(root, now) is None]
     if not trusted:
@@ -62,23 +64,23 @@ def _flaw(shown: KeyPair, roots: Sequence[x509.Certificate], now: datetime, *, c
 
     # Let OpenSSL decide, in a trial handshake. The verifying side shows a throwaway certificate.
     throwaway = make_root("trial", timedelta(days=1), now)
+    presenter_protocol = ssl.PROTOCOL_TLS_CLIENT if client else ssl.PROTOCOL_TLS_SERVER
+    verifier_protocol = ssl.PROTOCOL_TLS_SERVER if client else ssl.PROTOCOL_TLS_CLIENT
     try:
-        presenter = _context(ssl.PROTOCOL_TLS_CLIENT if client else ssl.PROTOCOL_TLS_SERVER, shown)
-        verifier = _context(
-            ssl.PROTOCOL_TLS_SERVER if client else ssl.PROTOCOL_TLS_CLIENT, pair([throwaway.certificate], throwaway.key)
-        )
+        presenter = _context(presenter_protocol, shown)
+        verifier = _context(verifier_protocol, pair([throwaway.certificate], throwaway.key))
         verifier.load_verify_locations(cadata=b"".join(root.public_bytes(Encoding.DER) for root in trusted))
         verifier.verify_mode = ssl.CERT_REQUIRED
         verifier.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN | _NO_CHECK_TIME
         _handshake(verifier, presenter, verifier_is_server=client)
     except ssl.SSLCertVerificationError as error:
-        return _WORDS.get(error.verify_message, error.verify_message)
+        return _EXPLANATIONS.get(error.verify_message, error.verify_message)
     except ssl.SSLError as error:
         return f"OpenSSL rejects it: {error.reason or error}"
     return None
 
 
-def _time_flaw(chain: Sequence[x509.Certificate], now: datetime) -> str | None:
+def _chain_time_flaw(chain: Sequence[x509.Certificate], now: datetime) -> str | None:
     for certificate in chain:
         if flaw := time_flaw(certificate, now):
             return flaw
@@ -99,15 +101,15 @@ def _handshake(verifier: ssl.SSLContext, presenter: ssl.SSLContext, *, verifier_
     """Let both sides take turns until their handshake is complete. Raises SSLError."""
     to_verifier = ssl.MemoryBIO()
     to_presenter = ssl.MemoryBIO()
-    sides = [
+    unfinished_sides = [
         verifier.wrap_bio(to_verifier, to_presenter, server_side=verifier_is_server),
         presenter.wrap_bio(to_presenter, to_verifier, server_side=not verifier_is_server),
     ]
-    while sides:
-        for side in list(sides):
+    while unfinished_sides:
+        for side in list(unfinished_sides):
             try:
                 side.do_handshake()
-                sides.remove(side)
+                unfinished_sides.remove(side)
             except ssl.SSLWantReadError:
                 pass
 
