@@ -16,7 +16,9 @@ new table that older releases can ignore needs no new format: add it to the cont
 
 An archive contains a state directory and has the same format. The controller that continues from it migrates it.
 `metisfl.archive.manifest` and `metisfl.archive.history` define which files an archive may contain. Readers refuse
-unknown fields in its manifest, so a new field needs a new format, and is left out if it has its default value.
+unknown fields in its manifest, so a new field needs a new format. Only fields that are None are left out of a manifest,
+and any other default value is written. So make None the default of a new field, or older releases will also refuse the
+archives that do not use it.
 
 To add a format of bundles, do the same in `BUNDLE`, and let `make_bundle` use it where it is needed.
 
@@ -87,22 +89,23 @@ class NewerFormatError(Exception):
         `release` is the release that wrote the data, if known. It comes from the data and is not trusted, so it is only
         shown if it looks like a version.
         """
-        by = f"MetisFL {release}" if _RELEASE.fullmatch(release) else "a newer release of MetisFL"
+        writer = f"MetisFL {release}" if _RELEASE.fullmatch(release) else "a newer release of MetisFL"
         super().__init__(
             f"its format is {found}, and this release, {metisfl.__version__}, reads formats up to {newest}: "
-            f"use {by}, which wrote it"
+            f"use {writer}, which wrote it"
         )
 
 
 def newest_state() -> int:
+    """Return the newest format of a state directory that this release can read."""
     return max(STATE, default=FIRST_STATE)
 
 
 def check_state(database: sqlite3.Connection) -> None:
     """Raise NewerFormatError if this release cannot read the state's format."""
-    found = state_format(database)
-    if found > newest_state():
-        raise NewerFormatError(found, newest_state(), _release(database))
+    stored_format = state_format(database)
+    if stored_format > newest_state():
+        raise NewerFormatError(stored_format, newest_state(), _stored_release(database))
 
 
 def state_format(database: sqlite3.Connection) -> int:
@@ -114,13 +117,14 @@ def state_format(database: sqlite3.Connection) -> int:
 def migrate_state(database: sqlite3.Connection, wanted: int) -> None:
     """Migrate to the given format, unless the format is already as new. Runs in the caller's transaction, so it takes
     effect completely or not at all."""
-    found = state_format(database)
-    for number in range(found + 1, wanted + 1):
+    stored_format = state_format(database)
+    for number in range(stored_format + 1, wanted + 1):
         STATE[number](database)
-    database.execute(f"PRAGMA user_version = {max(found, wanted)}")
+    database.execute(f"PRAGMA user_version = {max(stored_format, wanted)}")
 
 
-def _release(database: sqlite3.Connection) -> str:
+def _stored_release(database: sqlite3.Connection) -> str:
+    """Return the release of MetisFL that wrote the database, or an empty string if that table cannot be read."""
     with suppress(sqlite3.Error):
         return str(database.execute("SELECT name FROM release").fetchone()[0])
     return ""
@@ -128,12 +132,14 @@ def _release(database: sqlite3.Connection) -> str:
 
 def migrate_bundle(document: Document) -> None:
     """Migrate a bundle to the newest format, in place. Other documents stay unchanged. Raises NewerFormatError."""
-    known = [FIRST_BUNDLE, *BUNDLE]
-    found = document.setdefault("apiVersion", FIRST_BUNDLE)
-    if found not in known:
-        if str(found).startswith("metisfl.dev/"):
-            raise NewerFormatError(found, known[-1])
+    known_versions = [FIRST_BUNDLE, *BUNDLE]
+    stored_version = document.setdefault("apiVersion", FIRST_BUNDLE)
+    if stored_version not in known_versions:
+        if str(stored_version).startswith("metisfl.dev/"):
+            raise NewerFormatError(stored_version, known_versions[-1])
         return
-    for version in known[known.index(found) + 1 :]:
+
+    later_versions = known_versions[known_versions.index(stored_version) + 1 :]
+    for version in later_versions:
         BUNDLE[version](document)
         document["apiVersion"] = version
