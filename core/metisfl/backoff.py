@@ -29,7 +29,9 @@ class Backoff:
             return self.longest
 
     def jittered(self, retries: int, uniform: Callable[[float, float], float] = random.uniform) -> float:
-        """A random time between half of `delay` and all of it, so that clients that fail together do not retry
-        together."""
+        """Return a random time between half of `delay` and all of it.
+
+        This keeps clients that fail together from retrying together.
+        """
         delay = self.delay(retries)
         return uniform(delay / 2, delay)

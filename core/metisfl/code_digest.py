@@ -34,26 +34,27 @@ def code_of(entrypoint: str, folders: Iterable[str | Path]) -> Code:
     """
     module = entrypoint.partition(":")[0]
     try:
-        root = next((Path(folder) for folder in folders if _file_of(Path(folder), module)), None)
-        sources = {} if root is None else _sources(root, module)
+        root = next((Path(folder) for folder in folders if _module_file(Path(folder), module)), None)
+        sources = {} if root is None else _read_sources(root, module)
     except OSError:
         return Code("", {})
     if root is None:
         return Code("", {})
+
     digest = hashlib.sha256(entrypoint.encode())
     for name, source in sorted(sources.items()):
         digest.update(f"\0{name}\0{len(source)}\0".encode() + source)
     return Code(digest.hexdigest(), {name: root.absolute() / name for name in sources})
 
 
-def _sources(root: Path, first: str) -> dict[str, bytes]:
+def _read_sources(root: Path, first: str) -> dict[str, bytes]:
     """Read the module `first` and all modules below `root` that it imports, and return their content by file name."""
     package = first.partition(".")[0]
     if package in _OWN_PACKAGES:
         # For one of MetisFL's own examples, only its file counts. The rest of the package differs between releases,
         # which may take part together.
-        name = str(_file_of(root, first))
-        return {name: _read(root / name)}
+        name = str(_module_file(root, first))
+        return {name: _read_normalised(root / name)}
 
     sources: dict[str, bytes] = {}
     pending = [first]
@@ -65,23 +66,27 @@ def _sources(root: Path, first: str) -> dict[str, bytes]:
         if not module or module in seen or is_library:
             continue
         seen.add(module)
+
+        # Importing a module also imports the package that contains it.
         pending.append(module.rpartition(".")[0])
-        if file := _file_of(root, module):
-            sources[file] = _read(root / file)
-            pending += _imported(sources[file], file.split("/")[:-1])
+        if file := _module_file(root, module):
+            sources[file] = _read_normalised(root / file)
+            pending += _imported_names(sources[file], package=file.split("/")[:-1])
     return sources
 
 
-def _file_of(root: Path, module: str) -> str | None:
+def _module_file(root: Path, module: str) -> str | None:
+    """Return the path of a module's file relative to `root`, or None if the module is not in that folder."""
     stem = module.replace(".", "/")
     return next((name for name in (f"{stem}/__init__.py", f"{stem}.py") if (root / name).is_file()), None)
 
 
-def _read(file: Path) -> bytes:
+def _read_normalised(file: Path) -> bytes:
+    """Read a file without its byte-order mark, and with Windows line endings converted to line feeds."""
     return file.read_bytes().removeprefix(codecs.BOM_UTF8).replace(b"\r\n", b"\n")
 
 
-def _imported(source: bytes, package: list[str]) -> Iterator[str]:
+def _imported_names(source: bytes, package: list[str]) -> Iterator[str]:
     """Yield the names that the source imports and that may be modules. Code that cannot be parsed yields nothing."""
     try:
         tree = ast.parse(source)

@@ -53,20 +53,20 @@ class ClassKind(Generic[T]):
         be. Raises CodeError."""
         module_name, _, class_name = entrypoint.partition(":")
         module = self._import(entrypoint, module_name, where)
-        found = getattr(module, class_name, None)
-        if found is None:
+        candidate = getattr(module, class_name, None)
+        if candidate is None:
             raise CodeError(f"entrypoint {entrypoint}: {self._no_such_class(module, class_name)}")
-        if not self._includes(found):
+        if not self._is_subclass(candidate):
             raise CodeError(
                 f"entrypoint {entrypoint}: {class_name} is not a {self.noun}; it must be a subclass of {self.path}"
             )
-        if inspect.isabstract(found):
-            missing = ", ".join(sorted(found.__abstractmethods__))
+        if inspect.isabstract(candidate):
+            missing = ", ".join(sorted(candidate.__abstractmethods__))
             raise CodeError(f"entrypoint {entrypoint}: {class_name} does not define {missing}")
-        subclass: type[T] = found
+        subclass: type[T] = candidate
         return subclass
 
-    def _includes(self, value: object) -> bool:
+    def _is_subclass(self, value: object) -> bool:
         return inspect.isclass(value) and issubclass(value, self.base)
 
     def _import(self, entrypoint: str, module_name: str, where: str) -> ModuleType:
@@ -77,7 +77,8 @@ class ClassKind(Generic[T]):
         try:
             return importlib.import_module(module_name)
         except ModuleNotFoundError as error:
-            if error.name is not None and (module_name == error.name or module_name.startswith(f"{error.name}.")):
+            is_module_or_parent = module_name == error.name or module_name.startswith(f"{error.name}.")
+            if error.name is not None and is_module_or_parent:
                 if meant := suggest_entrypoint(entrypoint):
                     raise CodeError(f"entrypoint {entrypoint} names a file; did you mean {meant}?") from None
                 where = where or (
@@ -87,25 +88,32 @@ class ClassKind(Generic[T]):
                 raise CodeError(f"entrypoint {entrypoint}: there is no module '{error.name}'; {where}") from None
             raise CodeError(
                 f"entrypoint {entrypoint}: importing {module_name} needs the module '{error.name}', "
-                f"which is not installed (in a cluster: in the {self.component} image){_missing_backend(error)}"
+                f"which is not installed (in a cluster: in the {self.component} image){_keras_backend_advice(error)}"
             ) from error
         except BaseException as error:
             raise CodeError(f"entrypoint {entrypoint}: importing {module_name} raised {explain(error)}") from error
 
     def _no_such_class(self, module: ModuleType, class_name: str) -> str:
+        """Return a message that the module lacks `class_name`, with the suitable classes that it does define."""
         classes = [
             name
             for name, value in vars(module).items()
-            if self._includes(value) and value.__module__ == module.__name__
+            if self._is_subclass(value) and value.__module__ == module.__name__
         ]
-        there = f"the {self.noun}s in it are {', '.join(classes)}" if classes else f"there is no {self.noun} in it"
-        return f"module '{module.__name__}' has no class '{class_name}'; {there}"
+        contents = f"the {self.noun}s in it are {', '.join(classes)}" if classes else f"there is no {self.noun} in it"
+        return f"module '{module.__name__}' has no class '{class_name}'; {contents}"
 
 
 def suggest_entrypoint(written: str) -> str | None:
-    """`module:Class` for an entrypoint that was written as a file name, such as `learner.py:MyLearner`."""
-    found = _FILE_AND_CLASS.fullmatch(written)
-    return f"{found[1].replace('/', '.')}:{found[2]}" if found else None
+    """Convert an entrypoint that names a file, such as `learner.py:MyLearner`, to the form `module:Class`.
+
+    Returns None if the entrypoint does not name a file.
+    """
+    match = _FILE_AND_CLASS.fullmatch(written)
+    if match is None:
+        return None
+    path, class_name = match.groups()
+    return f"{path.replace('/', '.')}:{class_name}"
 
 
 def explain(error: BaseException) -> str:
@@ -114,25 +122,27 @@ def explain(error: BaseException) -> str:
     where = location(traceback.extract_tb(error.__traceback__))
     if where:
         text += f" ({where})"
-    return text + _missing_backend(error)
+    return text + _keras_backend_advice(error)
 
 
 def location(frames: Iterable[traceback.FrameSummary]) -> str:
     """The line of the user's code in these frames, such as `mine.py, line 3, in train`; empty if there is none."""
-    own = _outside_this_project(frames)
-    if not own:
+    outside_frames = _outside_this_project(frames)
+    if not outside_frames:
         return ""
-    last = (users_frames(own) or own)[-1]
+    innermost = (users_frames(outside_frames) or outside_frames)[-1]
     # The file name of code from notebooks in cloudpickle.
-    file = "notebook cell" if last.filename == "<dynamic-code>" else Path(last.filename).name
-    return f"{file}, line {last.lineno}, in {last.name}"
+    file = "notebook cell" if innermost.filename == "<dynamic-code>" else Path(innermost.filename).name
+    return f"{file}, line {innermost.lineno}, in {innermost.name}"
 
 
 def users_frames(frames: Iterable[traceback.FrameSummary]) -> list[traceback.FrameSummary]:
     """The frames that belong neither to this project nor to an installed library."""
-    own = _outside_this_project(frames)
+    outside_frames = _outside_this_project(frames)
     return [
-        frame for frame in own if "site-packages" not in frame.filename and not frame.filename.startswith(_LIBRARIES)
+        frame
+        for frame in outside_frames
+        if "site-packages" not in frame.filename and not frame.filename.startswith(_LIBRARIES)
     ]
 
 
@@ -147,8 +157,9 @@ def _outside_this_project(frames: Iterable[traceback.FrameSummary]) -> list[trac
     return outside
 
 
-def _missing_backend(error: BaseException) -> str:
+def _keras_backend_advice(error: BaseException) -> str:
     """Advice to append to a message, if Keras was imported without its default backend; otherwise empty."""
-    if not (isinstance(error, ModuleNotFoundError) and str(error.name).partition(".")[0] == "tensorflow"):
+    if not isinstance(error, ModuleNotFoundError):
         return ""
-    return f"; {KERAS_BACKEND}"
+    missing_package = str(error.name).partition(".")[0]
+    return f"; {KERAS_BACKEND}" if missing_package == "tensorflow" else ""

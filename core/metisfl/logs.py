@@ -38,12 +38,13 @@ class ContextLogger(logging.LoggerAdapter[logging.Logger]):
 
 class _TextFormatter(logging.Formatter):
     def format(self, record: logging.LogRecord) -> str:
-        line = super().format(record)
+        """Format a record, and append its context fields in brackets to its first line."""
+        text = super().format(record)
         context = getattr(record, "context", {})
         # Some values come from peers, which must not be able to write lines of their own.
         fields = " ".join(f"{key}={value}" for key, value in context.items()).replace("\n", "\\n").replace("\r", "\\r")
-        head, newline, rest = line.partition("\n")
-        return f"{head}  [{fields}]{newline}{rest}" if fields else line
+        first_line, newline, rest = text.partition("\n")
+        return f"{first_line}  [{fields}]{newline}{rest}" if fields else text
 
 
 class _JsonFormatter(JsonFormatter):

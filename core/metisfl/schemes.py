@@ -24,7 +24,7 @@ class Scheme(StrEnum):
 
     @classmethod
     def of_encryption(cls, name: object) -> Scheme:
-        """The scheme that a peer or a file names. Raises ValueError unless it is one that encrypts."""
+        """Return the encryption scheme with this name. Raises ValueError if it is unknown or does not encrypt."""
         known = [scheme for scheme in cls if scheme.facts.encrypted]
         if name not in known:
             raise ValueError(f"encryption {name!r} is unknown; known: {', '.join(known)}")

@@ -57,16 +57,21 @@ class Command:
             arguments = json.loads(text)
         except ValueError:
             arguments = None
-        if not (isinstance(arguments, list) and arguments and all(isinstance(each, str) for each in arguments)):
+        if not (isinstance(arguments, list) and arguments and all(isinstance(word, str) for word in arguments)):
             raise ValueError(f'{LearnerVariable.COMMAND} must be a JSON list of strings, as in ["python", "train.py"]')
         return cls(arguments, Path(environment.get(LearnerVariable.COMMAND_DIR, "")))
 
     def variables(self) -> dict[str, str]:
+        """Return the environment variables that pass this command to a learner's process."""
         # Kubernetes would expand $(NAME) and $$ in a variable.
         text = json.dumps(list(self.arguments)).replace("$", r"\u0024")
         return {LearnerVariable.COMMAND: text, LearnerVariable.COMMAND_DIR: str(self.folder)}
 
     def local_variables(self, around: Mapping[str, str]) -> dict[str, str]:
-        """The variables for a command in a Federation file. Its `python` is that of this process, as it is in a pod."""
+        """Return the environment variables that pass this command to a learner on this machine.
+
+        `around` is the environment that the learner inherits. The folder of this process's interpreter is put first in
+        its PATH, so that `python` in the command means the learner's own Python, as it does in a pod.
+        """
         path = os.pathsep.join([str(Path(sys.executable).parent), *os.get_exec_path(around)])
         return self.variables() | {"PATH": path}

@@ -57,17 +57,23 @@ class SettingsReader:
         return default
 
     def required(self, name: str, expected: str, pattern: str = r"(?s).+") -> str:
+        """Read a variable that must be set and match `pattern`. The result is empty if it has a problem."""
         if not self.text(name).strip():
             self.problems.append(f"{name} is not set; it must be {expected}")
             return ""
-        return self.parsed(name, "", lambda text: _matching(pattern, text), expected)
+        return self.parsed(name, "", lambda text: _require_match(pattern, text), expected)
 
     def path(self, name: str) -> Path | None:
         text = self.text(name)
         return Path(text) if text else None
 
     def one_of(self, name: str, default: str, *allowed: str) -> str:
-        return self.parsed(name, default, lambda text: allowed[allowed.index(text)], f"one of {', '.join(allowed)}")
+        """Read a variable that must have one of the `allowed` values."""
+
+        def parse(text: str) -> str:
+            return allowed[allowed.index(text)]  # Raises ValueError for any other text.
+
+        return self.parsed(name, default, parse, expected=f"one of {', '.join(allowed)}")
 
     def flag(self, name: str, *, default: bool = False) -> bool:
         return self.one_of(name, str(default).lower(), "true", "false") == "true"
@@ -79,7 +85,7 @@ class SettingsReader:
         return self.parsed(name, None, lambda text: parse_integer(text, minimum, maximum), expected)
 
     def seconds(self, name: str, default: float) -> float:
-        return self.parsed(name, default, _seconds, "a number of seconds above 0")
+        return self.parsed(name, default, _parse_seconds, "a number of seconds above 0")
 
     def log_format(self, name: str, default: LogFormat) -> LogFormat:
         return "json" if self.one_of(name, default, "json", "text") == "json" else "text"
@@ -87,25 +93,26 @@ class SettingsReader:
     def log_level(self, name: str) -> str:
         levels = "|".join(logging.getLevelNamesMapping())
         expected = "one of DEBUG, INFO, WARNING, ERROR, CRITICAL"
-        return self.parsed(name, "INFO", lambda text: _matching(levels, text.upper()), expected)
+        return self.parsed(name, "INFO", lambda text: _require_match(levels, text.upper()), expected)
 
 
 def parse_integer(text: str, minimum: int, maximum: int) -> int:
     """Parse a whole number. Raises ValueError unless the text consists of ASCII digits and is within the limits."""
-    number = int(_matching(r"[0-9]+", text))
+    number = int(_require_match(r"[0-9]+", text))
     if not minimum <= number <= maximum:
         raise ValueError(text)
     return number
 
 
-def _seconds(text: str) -> float:
-    seconds = float(_matching(r"[0-9]+(\.[0-9]+)?", text))
+def _parse_seconds(text: str) -> float:
+    seconds = float(_require_match(r"[0-9]+(\.[0-9]+)?", text))
     if seconds <= 0:
         raise ValueError(text)
     return seconds
 
 
-def _matching(pattern: str, text: str) -> str:
+def _require_match(pattern: str, text: str) -> str:
+    """Return `text` unchanged. Raises ValueError unless all of it matches the pattern."""
     if not re.fullmatch(pattern, text):
         raise ValueError(text)
     return text

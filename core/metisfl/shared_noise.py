@@ -78,10 +78,14 @@ class SharedStep:
         return self.learning_rate * clip_norm / (self.levels * self.sampling_rate)
 
     def deviation(self, needed: float) -> float:
-        """The standard deviation, in integers, for a learner that needs the noise multiplier `needed`. It cannot rely
-        on others to add more than their shares, so it adds all the variance that is missing."""
-        missing = max(0.0, (needed / self.noise_multiplier) ** 2 - 1)
-        return DEVIATION * math.sqrt(1 + self.shares * missing)
+        """Return the standard deviation, in integers, of the noise that one learner adds.
+
+        `needed` is the noise multiplier that this learner needs. If that is above the step's, the learner adds all of
+        the missing variance itself, because it cannot rely on others to add more than their shares.
+        """
+        # The missing variance is relative to that of the whole noise, which is `shares` times that of one share.
+        missing_variance = max(0.0, (needed / self.noise_multiplier) ** 2 - 1)
+        return DEVIATION * math.sqrt(1 + self.shares * missing_variance)
 
     def share(self, clipped: NDArray[np.floating], needed: float) -> NDArray[np.int32]:
         """Scale a learner's gradients, add its share of the noise, and return the integers to mask, modulo 2³².
@@ -91,7 +95,10 @@ class SharedStep:
         """
         values = PrivateRng().normal(scale=self.deviation(needed), size=clipped.size)
         values += np.multiply(clipped.ravel(), self.levels, dtype=np.float64)
-        np.fmod(np.rint(values, out=values), 2.0**32, out=values)
+
+        # Round in place, and wrap around to 32 bits. The detour through int64 keeps the conversion from overflowing.
+        np.rint(values, out=values)
+        np.fmod(values, 2.0**32, out=values)
         return values.astype(np.int64).astype(np.int32).reshape(clipped.shape)
 
     def fits(self, examples: int, learners: int, penalty: float = 0.0) -> bool:
@@ -100,9 +107,11 @@ class SharedStep:
         It does not depend on the data. `penalty`: the most that a learner adds to a value, in multiples of the clipping
         norm.
         """
-        expected = self.sampling_rate * examples
-        sampled = min(examples, expected + _TAIL * (math.sqrt(expected) + 1))
-        return learners * ((sampled + penalty) * self.levels + _TAIL * DEVIATION) < 1 << SUM_BITS
+        expected_batch_size = self.sampling_rate * examples
+        largest_batch_size = min(examples, expected_batch_size + _TAIL * (math.sqrt(expected_batch_size) + 1))
+        largest_noise = _TAIL * DEVIATION
+        largest_share = (largest_batch_size + penalty) * self.levels + largest_noise
+        return learners * largest_share < 1 << SUM_BITS
 
     @property
     def cost_without_masks(self) -> Divergences:
@@ -116,9 +125,10 @@ def planned_noise(budget: Budget, rate: float, rounds_left: int, rounds: int) ->
     If the budget is spent, the noise is planned for an unused budget, because some learners may have spent less than
     others. Each learner decides for itself whether it can afford the step.
     """
-    for each in (budget, Budget(budget.epsilon, budget.delta)):
+    unused_budget = Budget(budget.epsilon, budget.delta)
+    for candidate in (budget, unused_budget):
         with suppress(BudgetSpentError):
-            return each.noise_for(rate, 1, rounds_left, rounds)
+            return candidate.noise_for(rate, 1, rounds_left, rounds)
     return MAX_NOISE
 
 

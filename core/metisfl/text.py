@@ -20,6 +20,7 @@ def shortened(items: Iterable[str], most: int, ending: str = "") -> list[str]:
 def listed(names: Iterable[str], most: int = 10) -> str:
     """The first `most` names, and how many are left out: "a, b and 3 more". Empty without names."""
     shown = shortened(names, most)
+    # `shortened` puts "and N more" after the first `most` items, and no comma goes before it.
     parts = [", ".join(shown[:most]), *shown[most:]]
     return " ".join(part for part in parts if part)
 

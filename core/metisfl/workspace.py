@@ -92,15 +92,15 @@ def _install(python: Path, requirements: Path, pins: Mapping[str, str], folder: 
     options = ["--no-input", "--no-cache-dir", "--disable-pip-version-check", "--no-warn-script-location"]
     try:
         command = [*pip(str(python)), "install", *options, "-r", str(requirements), "-c", str(constraints)]
-        done = subprocess.run(command, cwd=folder, stderr=subprocess.PIPE, text=True, timeout=_INSTALL_SECONDS)
+        process = subprocess.run(command, cwd=folder, stderr=subprocess.PIPE, text=True, timeout=_INSTALL_SECONDS)
     except ModuleNotFoundError as error:
         return str(error)
     except subprocess.TimeoutExpired:
         return f"pip has not finished within {_INSTALL_SECONDS} seconds"
-    if done.returncode == 0:
-        print(done.stderr, end="", file=sys.stderr)
+    if process.returncode == 0:
+        print(process.stderr, end="", file=sys.stderr)
         return ""
-    return done.stderr.strip() or f"pip has ended with exit status {done.returncode}"
+    return process.stderr.strip() or f"pip has ended with exit status {process.returncode}"
 
 
 def _installed_version(name: str) -> str | None:
