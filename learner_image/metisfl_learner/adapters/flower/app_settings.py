@@ -33,7 +33,7 @@ class AppSettings:
         self._context = context
         self._values: dict[str, Any] = {}
         for file in _project_files(learner_class, client):
-            self._values = self._read(file)
+            self._values = self._read_app_config(file)
             if self._values:
                 break
         self._attributes = dict(_ATTRIBUTES)
@@ -42,7 +42,7 @@ class AppSettings:
                 self._attributes[name] = attribute
 
     def instead_of_placeholders(self, task: TrainingTask) -> TrainingTask:
-        """Return the task with its settings replaced by all that the app defines.
+        """Return a copy of the task with every setting that the app defines replaced by the app's value.
 
         This is for evaluations before the first training, when the task has only placeholder values.
         """
@@ -55,19 +55,24 @@ class AppSettings:
         The controller is told what is replaced, and warns if the Federation has asked for that value on purpose.
         """
         changes = {}
-        named = []
+        descriptions = []
         for name, attribute in self._attributes.items():
-            own = self._values.get(name)
+            app_value = self._values.get(name)
             default = _DEFAULTS[attribute]
-            if not isinstance(own, int | float) or is_same(own, default) or name in self._context.parameters:
+            if not isinstance(app_value, int | float) or is_same(app_value, default):
                 continue
-            if is_same(getattr(task, attribute), default) and not (attribute == "epochs" and task.steps):
+            if name in self._context.parameters:  # A learner parameter takes precedence over the app's value.
+                continue
+            task_has_default = is_same(getattr(task, attribute), default)
+            is_overridden_by_steps = attribute == "epochs" and bool(task.steps)
+            if task_has_default and not is_overridden_by_steps:
                 changes[attribute] = self._values[name]
-                named.append(f"{name} {own:g} instead of {default:g}")
-        if named:
+                descriptions.append(f"{name} {app_value:g} instead of {default:g}")
+
+        if descriptions:
             message = (
-                f"the app's pyproject.toml replaces default values of spec.training: {', '.join(named)}; to choose "
-                "values in the Federation, set learner.parameters with these names"
+                f"the app's pyproject.toml replaces default values of spec.training: {', '.join(descriptions)}; to "
+                "choose values in the Federation, set learner.parameters with these names"
             )
             if self._context.warnings.add("AppSettingsUsed", message, settings=tuple(changes)):
                 self._context.logger.info("%s", message)
@@ -75,10 +80,14 @@ class AppSettings:
 
     def config(self, task: TrainingTask) -> dict[str, Any]:
         """Return the app's settings, with the task's values for those that a task also has, such as the batch size."""
-        of_task = {name: getattr(task, attribute) for name, attribute in self._attributes.items()}
-        return self._values | of_task
+        task_values = {name: getattr(task, attribute) for name, attribute in self._attributes.items()}
+        return self._values | task_values
 
-    def _read(self, file: Path) -> dict[str, Any]:
+    def _read_app_config(self, file: Path) -> dict[str, Any]:
+        """Return the table `tool.flwr.app.config` of a pyproject.toml, flattened.
+
+        If the file cannot be read, this warns and returns an empty dictionary.
+        """
         try:
             table = tomllib.loads(read_text(file))
         except (OSError, TextError, tomllib.TOMLDecodeError) as error:
@@ -93,8 +102,9 @@ class AppSettings:
 def _project_files(learner_class: type, client: object) -> Iterator[Path]:
     """Yield the pyproject.toml files that may belong to the app.
 
-    Each is the nearest one above a module: that of the learner's class, that of the client's class, and any whose
-    variable `app` is the client.
+    The search starts at the module of the learner's class, the module of the client's class, and every module whose
+    variable `app` is the client. For each, it yields the nearest file in a parent folder, but does not look outside
+    site-packages for an installed module.
     """
     for name in (learner_class.__module__, type(client).__module__, *_modules_with_app(client)):
         source = getattr(sys.modules.get(name), "__file__", None)
@@ -107,9 +117,12 @@ def _project_files(learner_class: type, client: object) -> Iterator[Path]:
 
 
 def _modules_with_app(client: object) -> list[str]:
+    """Return the names of the imported modules whose variable `app` is `client`."""
     modules = sys.modules.copy()
     # Lazy modules have other types, and would be imported by a look at their attributes.
-    return [name for name, each in modules.items() if type(each) is ModuleType and vars(each).get("app") is client]
+    return [
+        name for name, module in modules.items() if type(module) is ModuleType and vars(module).get("app") is client
+    ]
 
 
 def _flattened(table: Mapping[str, Any], prefix: str = "") -> Iterator[tuple[str, Any]]:

@@ -18,13 +18,13 @@ class KeptState:
     def __init__(self, context: LearnerContext) -> None:
         # It may contain trained tensors, such as a personal head.
         self._store = Checkpoints(context, "client-state", essential=True)
-        self._loaded = b""
+        self._loaded_bytes = b""
 
     def load(self) -> RecordDict:
         """Return the state that the task in progress starts from."""
         stored = self._store.load(None)
-        self._loaded = b"" if stored is None else stored.tobytes()
-        return recorddict_from_proto(RecordDictMessage.FromString(self._loaded))
+        self._loaded_bytes = b"" if stored is None else stored.tobytes()
+        return recorddict_from_proto(RecordDictMessage.FromString(self._loaded_bytes))
 
     def save(self, state: RecordDict, *, trained: bool) -> None:
         """Save the client's state after a task.
@@ -33,5 +33,5 @@ class KeptState:
         is saved only if it has changed.
         """
         content = recorddict_to_proto(state).SerializeToString(deterministic=True)
-        if trained or content != self._loaded:
+        if trained or content != self._loaded_bytes:
             self._store.save(np.frombuffer(content, np.uint8))

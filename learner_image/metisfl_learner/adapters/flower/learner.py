@@ -82,18 +82,23 @@ class FlowerLearner(Learner):
         self._app = client if isinstance(client, ClientApp) else ClientApp(lambda context: _as_client(client))
         self._records = _records_of(self._app)
         self._app_settings = AppSettings(context, type(self), client)
+
         partition = context.partition
-        node = {"partition-id": partition.index, "num-partitions": partition.count}
-        self._context = Context(_NODE, _NODE, node, state=RecordDict(), run_config={})
-        self._kept = KeptState(context)
-        self._examples = 0
+        node_config = {"partition-id": partition.index, "num-partitions": partition.count}
+        self._flower_context = Context(
+            run_id=_NODE, node_id=_NODE, node_config=node_config, state=RecordDict(), run_config={}
+        )
+        self._kept_state = KeptState(context)
+        self._last_reported_examples = 0
+
         placeholders = TrainingTask(round=0, epochs=1, batch_size=_BATCH_WITHOUT_TASK, learning_rate=0.0, seed=0)
         self._task = self._app_settings.instead_of_placeholders(placeholders)
-        self._before_early: dict[int, TrainingTask] = {}
-        """The task that preceded a training which began early (overlap), by the model version that is still to be
-        evaluated.
+        self._task_before_overlap: dict[int, TrainingTask] = {}
+        """When a training begins early (overlap), this maps the model version that is still to be evaluated to the
+        task before that training.
         """
-        self._weights = by_name(self._own_weights() if weights is None else weights)
+
+        self._weights = by_name(self._call_get_parameters() if weights is None else weights)
         if not self._weights:
             raise ValueError("there is no model to begin with: give `weights`, such as the state_dict of a new model")
         self.not_trainable = buffers(self._weights, not_trainable)
@@ -107,43 +112,48 @@ class FlowerLearner(Learner):
         if context.all_trainable:
             # Earlier releases marked every array as trainable. Doing the same lets their learners take part.
             self.not_trainable = []
-        self.test_examples = self._evaluation(self._weights).examples
+
+        self.test_examples = self._evaluate_on_client(self._weights).examples
 
     def initial_weights(self) -> Weights:
         return self._weights
 
     def personal_weights(self) -> Weights:
         arrays: dict[str, Any] = {}
-        for record_name, record in self._kept.load().array_records.items():
+        for record_name, record in self._kept_state.load().array_records.items():
             arrays |= {f"{record_name}.{name}": array.numpy() for name, array in record.items()}
         return {name: array for name, array in arrays.items() if array.dtype.name in DTYPES}
 
     def train(self, weights: Weights, task: TrainingTask) -> TrainingResult:
         task.report(0.0)
         seed_generators(self.context, task.seed)
-        task = self._in_epochs(self._app_settings.instead_of_defaults(task))
-        self._begin(task)
+        task = self._rounded_to_epochs(self._app_settings.instead_of_defaults(task))
+        self._remember_task(task)
+
         with stepped_tensors() as stepped:
-            reply = self._ask(MessageType.TRAIN, weights, task)
+            reply = self._call_client(MessageType.TRAIN, weights, task)
         # A client returns copies of its tensors, so a trained tensor is known to be unsent only if no sent array has
         # its shape.
-        shapes = {array.shape for array in weights.values()}
-        warn_of_unsent([each for each in stepped.values() if tuple(each.shape) not in shapes], self.context.warn)
+        sent_shapes = {array.shape for array in weights.values()}
+        unsent = [tensor for tensor in stepped.values() if tuple(tensor.shape) not in sent_shapes]
+        warn_of_unsent(unsent, self.context.warn)
+
         trained = in_dtypes_of(weights, reply.weights)
-        self._kept.save(self._context.state, trained=True)
+        self._kept_state.save(self._flower_context.state, trained=True)
         check_steps(self, task, weights, trained)
-        self._examples = reply.examples
+        self._last_reported_examples = reply.examples
         batches = task.batch_count(reply.examples)
-        return TrainingResult(trained, reply.examples, batches, _numbers(reply.metrics, self.context), task.epochs)
+        metrics = _numeric_metrics(reply.metrics, self.context)
+        return TrainingResult(trained, examples=reply.examples, batches=batches, metrics=metrics, epochs=task.epochs)
 
     def evaluate_before_training(self, weights: Weights, task: TrainingTask) -> Evaluation:
         self._task = replace(self._task, batch_size=self._app_settings.instead_of_defaults(task).batch_size)
         return self.evaluate(weights)
 
     def evaluate(self, weights: Weights) -> Evaluation:
-        reply = self._evaluation(weights)
-        self._kept.save(self._context.state, trained=False)
-        return Evaluation(reply.examples, _numbers(reply.metrics, self.context))
+        reply = self._evaluate_on_client(weights)
+        self._kept_state.save(self._flower_context.state, trained=False)
+        return Evaluation(reply.examples, _numeric_metrics(reply.metrics, self.context))
 
     def config(self, task: TrainingTask) -> Config:
         """Return the dictionary of settings that the Flower client receives in `context.run_config` and with each
@@ -168,10 +178,10 @@ class FlowerLearner(Learner):
         return {
             **self._app_settings.config(task),
             "server-round": task.round,
-            **{name: _value(text) for name, text in self.context.parameters.items()},
+            **{name: _parse_parameter(text) for name, text in self.context.parameters.items()},
         }
 
-    def _begin(self, task: TrainingTask) -> None:
+    def _remember_task(self, task: TrainingTask) -> None:
         """Remember the task, so that later evaluations get its round and settings.
 
         The previous task is kept too, because an evaluation must not get the settings of a training that was discarded,
@@ -179,59 +189,70 @@ class FlowerLearner(Learner):
         """
         timeline = self.context.timeline
         if timeline.now is not None and timeline.now.overlaps:
-            self._before_early = {timeline.now.version: self._task}
-            timeline.unless_confirmed(partial(setattr, self, "_task", self._task))
+            self._task_before_overlap = {timeline.now.version: self._task}
+            restore_previous_task = partial(setattr, self, "_task", self._task)
+            timeline.unless_confirmed(restore_previous_task)
         self._task = task
 
-    def _last_task(self) -> TrainingTask:
+    def _task_for_evaluation(self) -> TrainingTask:
         """Return the task whose round and settings an evaluation gets."""
         now = self.context.timeline.now
         if now is not None and now.overlaps:
-            return self._before_early.get(now.version, self._task)
+            return self._task_before_overlap.get(now.version, self._task)
         return self._task
 
-    def _in_epochs(self, task: TrainingTask) -> TrainingTask:
+    def _rounded_to_epochs(self, task: TrainingTask) -> TrainingTask:
         """Return the task with its steps rounded to epochs. The first task has one epoch, as the client has not said
         yet how many examples it has."""
         if task.steps is None:
             return task
-        epochs = round(task.steps * task.batch_size / self._examples) if self._examples else 1
+        examples = self._last_reported_examples
+        epochs = round(task.steps * task.batch_size / examples) if examples else 1
         return replace(task, steps=None, epochs=max(epochs, 1))
 
-    def _evaluation(self, weights: Weights) -> Reply:
+    def _evaluate_on_client(self, weights: Weights) -> Reply:
         """Run the client's evaluation and return its reply.
 
         A client that drops incomplete batches evaluates nothing if it has less than one batch of examples. It is then
         asked again with a batch size of 1.
         """
-        task = self._last_task()
+        task = self._task_for_evaluation()
         with suppress(ZeroDivisionError):
-            reply = self._ask(MessageType.EVALUATE, weights, task)
+            reply = self._call_client(MessageType.EVALUATE, weights, task)
             if reply.examples:
                 return reply
-        return self._ask(MessageType.EVALUATE, weights, replace(task, batch_size=1))
+        return self._call_client(MessageType.EVALUATE, weights, replace(task, batch_size=1))
 
-    def _ask(self, kind: str, weights: Weights, task: TrainingTask) -> Reply:
+    def _call_client(self, kind: str, weights: Weights, task: TrainingTask) -> Reply:
+        """Send the client a training or evaluation request, and return its reply. `kind` is a MessageType.
+
+        The client starts from the saved `context.state`. This method does not save the state afterwards.
+        """
         config = self.config(task)
-        self._context.state = self._kept.load()
-        self._context.run_config = config
+        self._flower_context.state = self._kept_state.load()
+        self._flower_context.run_config = config
         content = self._send(kind, self._records.request(kind, weights, config), task.round)
-        if self._context.state.array_records:
+        if self._flower_context.state.array_records:
             self.has_personal_weights = True
         return self._records.reply(kind, content, weights)
 
-    def _own_weights(self) -> Sequence[Any]:
-        """Return the arrays of the client's `get_parameters`; none if it does not have that method."""
+    def _call_get_parameters(self) -> Sequence[Any]:
+        """Return the arrays of the client's `get_parameters`, or an empty list if it does not have that method."""
         if not isinstance(self._records, ClientRecords):
             return []
-        self._context.run_config = self.config(self._task)
-        content = self._send("get_parameters", RecordDict({"getparametersins.config": ConfigRecord()}), 0)
-        if content["getparametersres.status"]["code"]:
+        self._flower_context.run_config = self.config(self._task)
+        request = RecordDict({"getparametersins.config": ConfigRecord()})
+        content = self._send("get_parameters", request, server_round=0)
+        if content["getparametersres.status"]["code"]:  # Any code but 0 means that the call did not succeed.
             return []
-        found: Sequence[Any] = content["getparametersres.parameters"].to_numpy_ndarrays()
-        return found
+        arrays: Sequence[Any] = content["getparametersres.parameters"].to_numpy_ndarrays()
+        return arrays
 
     def _send(self, kind: str, content: RecordDict, server_round: int) -> RecordDict:
+        """Call the ClientApp with one message, and return the content of its reply.
+
+        Raises RuntimeError if the app replies with an error.
+        """
         metadata = Metadata(
             run_id=_NODE,
             message_id="",
@@ -243,7 +264,7 @@ class FlowerLearner(Learner):
             ttl=float("inf"),
             message_type=kind,
         )
-        reply = self._app(Message(content=content, metadata=metadata), self._context)
+        reply = self._app(Message(content=content, metadata=metadata), self._flower_context)
         if reply.has_error():
             raise RuntimeError(
                 f"the ClientApp's {kind} function returned error {reply.error.code}: {reply.error.reason}"
@@ -274,7 +295,7 @@ def _records_of(app: ClientApp) -> Records:
     return FunctionRecords()
 
 
-def _value(text: str) -> bool | int | float | str:
+def _parse_parameter(text: str) -> bool | int | float | str:
     """Return a parameter with the type that it would have in the app's pyproject.toml."""
     with suppress(ValueError):
         value = json.loads(text)
@@ -283,7 +304,7 @@ def _value(text: str) -> bool | int | float | str:
     return text
 
 
-def _numbers(metrics: Mapping[str, Any], context: LearnerContext) -> dict[str, float]:
+def _numeric_metrics(metrics: Mapping[str, Any], context: LearnerContext) -> dict[str, float]:
     """Return the metrics that are numbers. Clients may return texts and lists, too."""
     numbers = {name: value for name, value in metrics.items() if isinstance(value, bool | int | float)}
     return metric_names(numbers, context.warn)

@@ -48,6 +48,7 @@ class FunctionRecords:
         examples = int(metrics.pop("num-examples"))
         if kind == MessageType.EVALUATE:
             return Reply(examples, metrics, {})
+
         records = list(content.array_records.values())
         if len(records) != 1 or set(records[0]) != set(names):
             raise ValueError(f"the ClientApp's {kind} function did not return the model's arrays under their names")
@@ -60,18 +61,19 @@ class ClientRecords:
     _NAMES = {MessageType.TRAIN: "fit", MessageType.EVALUATE: "evaluate"}
 
     def request(self, kind: str, weights: Weights, config: Mapping[str, Any]) -> RecordDict:
-        name = self._NAMES[kind]
+        method = self._NAMES[kind]
         # These clients are written in Python's style: config["local_epochs"].
         settings = ConfigRecord({key.replace("-", "_"): value for key, value in config.items()})
-        return RecordDict({f"{name}ins.parameters": arrays_of(weights), f"{name}ins.config": settings})
+        return RecordDict({f"{method}ins.parameters": arrays_of(weights), f"{method}ins.config": settings})
 
     def reply(self, kind: str, content: RecordDict, names: Weights) -> Reply:
-        name = f"{self._NAMES[kind]}res"
-        examples = int(content[f"{name}.num_examples"]["num_examples"])
-        metrics = dict(content[f"{name}.metrics"])
+        prefix = f"{self._NAMES[kind]}res"
+        examples = int(content[f"{prefix}.num_examples"]["num_examples"])
+        metrics = dict(content[f"{prefix}.metrics"])
         if kind == MessageType.EVALUATE:
-            return Reply(examples, {"loss": content[f"{name}.loss"]["loss"], **metrics}, {})
-        arrays = content[f"{name}.parameters"].to_numpy_ndarrays()
+            return Reply(examples, {"loss": content[f"{prefix}.loss"]["loss"], **metrics}, {})
+
+        arrays = content[f"{prefix}.parameters"].to_numpy_ndarrays()
         if len(arrays) != len(names):
             raise ValueError(f"the client's fit returned {len(arrays)} arrays, and the model has {len(names)}")
         return Reply(examples, metrics, dict(zip(names, arrays, strict=True)))

@@ -30,11 +30,12 @@ def in_dtypes_of(model: Weights, trained: Weights) -> Weights:
 
     Raises ValueError if an array of integers has come back with other values.
     """
-    cast = {name: array.astype(model[name].dtype, copy=False) for name, array in trained.items()}
-    for name, array in cast.items():
-        if array.dtype.kind in "biu" and not np.array_equal(array, trained[name]):
+    converted = {name: array.astype(model[name].dtype, copy=False) for name, array in trained.items()}
+    for name, array in converted.items():
+        is_integer_or_bool = array.dtype.kind in "biu"
+        if is_integer_or_bool and not np.array_equal(array, trained[name]):
             raise ValueError(
                 f"the client returned values for array '{name}' that do not fit its dtype, {array.dtype}; give it a "
                 "floating-point dtype in the initial weights"
             )
-    return cast
+    return converted
