@@ -70,14 +70,17 @@ class TransformersLearner(TorchLearner):
     ) -> None:
         train, test = train_and_test(dataset, context.warn)
         defaults = {"optimizer": adam_w, "keep_optimizer": True, "send": "trainable", "micro_batch_size": 32}
-        inner = unwrapped(model)
-        base = inner.get_base_model() if hasattr(inner, "get_base_model") else inner
-        self._columns = {*inspect.signature(base.forward).parameters, *TARGETS}
-        self._base_model = base
-        collator = options.pop("collate", collator) or _default_collator(base, context)
+
+        unwrapped_model = unwrapped(model)
+        base_model = unwrapped_model.get_base_model() if hasattr(unwrapped_model, "get_base_model") else unwrapped_model
+        self._columns = {*inspect.signature(base_model.forward).parameters, *TARGETS}
+        self._base_model = base_model
+
+        collator = options.pop("collate", collator) or _default_collator(base_model, context)
         collate = without_unused_columns(collator, self._columns)
         super().__init__(context, model, train, test, collate=collate, **{**defaults, **options})
-        self._declare_names("classes", label_names(base))
+
+        self._declare_names("classes", label_names(base_model))
         self._tokenizer: Any = tokenizer or getattr(collator, "tokenizer", None)
         self._declare_names("vocabulary", vocabulary(self._tokenizer))
 
@@ -93,11 +96,11 @@ class TransformersLearner(TorchLearner):
         return {name: batch[name] for name in batch if name in self._columns}
 
     def outputs_and_targets(self, batch: Any) -> tuple[Any, Any]:
-        # Models pass on what they do not know to functions that refuse it.
+        # Drop other columns, because models forward unknown arguments to functions that reject them.
         return super().outputs_and_targets({name: batch[name] for name in batch if name in self._columns})
 
     def _batch_accuracy(self, loss: Loss, scores: Any, targets: Any) -> Mean | None:
-        match self._predicts(loss, scores, targets):
+        match self._prediction_kind(loss, scores, targets):
             case "tokens":
                 return label_accuracy(scores.argmax(dim=-1), targets)
             case "labels":
@@ -105,7 +108,7 @@ class TransformersLearner(TorchLearner):
         return super()._batch_accuracy(loss, scores, targets)
 
     def _pool_classes(self, pooled: PooledMetrics, loss: Loss, scores: Any, targets: Any) -> None:
-        match self._predicts(loss, scores, targets):
+        match self._prediction_kind(loss, scores, targets):
             case "tokens":
                 pooling.add_labels(pooled, scores, targets, IGNORED)
             case "labels":
@@ -113,7 +116,7 @@ class TransformersLearner(TorchLearner):
             case _:
                 super()._pool_classes(pooled, loss, scores, targets)
 
-    def _predicts(self, loss: Loss, scores: Any, targets: Any) -> Literal["tokens", "labels"] | None:
+    def _prediction_kind(self, loss: Loss, scores: Any, targets: Any) -> Literal["tokens", "labels"] | None:
         """Return "tokens" if the model predicts a class for each token, "labels" if it is multi-label, and otherwise
         None.
 
@@ -129,12 +132,19 @@ class TransformersLearner(TorchLearner):
 
 
 def _default_collator(model: Any, context: LearnerContext) -> Collator:
+    """Return a collator that pads texts with the model's padding token, or with 0 if it has none.
+
+    In private training, it also pads single texts, provided that padding does not change the model's result.
+    """
     pad_token = getattr(model.config, "pad_token_id", None)
-    # A classifier without a token for padding reads the last position.
-    allows_padding = MASK in inspect.signature(model.forward).parameters and (
-        pad_token is not None or getattr(model, "can_generate", bool)()
-    )
+    takes_mask = MASK in inspect.signature(model.forward).parameters
+    # A classifier without a padding token reads the last position, so padding would change its result.
+    allows_padding = takes_mask and (pad_token is not None or _can_generate(model))
     if context.private_training and allows_padding:
         limit = getattr(model.config, "max_position_embeddings", None)
         return partial(padded_alone, pad_token=pad_token or 0, limit=limit)
     return partial(padded, pad_token=pad_token or 0)
+
+
+def _can_generate(model: Any) -> bool:
+    return hasattr(model, "can_generate") and bool(model.can_generate())

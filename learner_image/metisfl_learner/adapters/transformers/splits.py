@@ -29,6 +29,7 @@ def train_and_test(dataset: Any, warn: Warn) -> tuple[Any, Any]:
     candidates = [name for name in _TEST_SPLITS if name in dataset]
     if "train" not in dataset or not candidates:
         raise ValueError(f"the data set has the parts {', '.join(dataset)}; it must have train and test")
+
     train = dataset["train"]
     # If the training examples have no labels either, the collator makes them.
     labelled = (name for name in candidates if not _is_unlabelled(dataset[name]) or _is_unlabelled(train))
@@ -43,6 +44,7 @@ def train_and_test(dataset: Any, warn: Warn) -> tuple[Any, Any]:
 
 
 def _hold_out(dataset: Any) -> tuple[Any, Any]:
+    """Split a data set into training and held-out examples. Every tenth example is held out."""
     indices = range(len(dataset))
     return (
         Subset(dataset, [index for index in indices if index % HELD_OUT]),
@@ -58,12 +60,16 @@ def _is_unlabelled(split: Any) -> bool:
         return not _has_label(split)
     if isinstance(split, IterableDataset) or not hasattr(split, "__len__") or not len(split):
         return False
+
     first = split[0]
     if not isinstance(first, Mapping):
         return False
-    return first.keys().isdisjoint(_LABELS) or not any(_has_label(split[index]) for index in range(len(split)))
+    if first.keys().isdisjoint(_LABELS):
+        return True
+    return not any(_has_label(split[index]) for index in range(len(split)))
 
 
 def _has_label(example: Mapping[str, Any]) -> bool:
+    """Return whether the example has at least one label that is neither withheld nor ignored."""
     labels = (example[name] for name in _LABELS if example.get(name) is not None)
     return any(not np.isin(value, (_WITHHELD, IGNORED)).all() for value in labels)
