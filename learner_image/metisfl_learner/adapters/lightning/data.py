@@ -39,15 +39,19 @@ def overrides(source: Any, hook: str) -> bool:
 
 
 def examples_of(given: Any, source: Any, hook: str) -> Any:
-    """Return the given data, or else those of a hook such as train_dataloader(). Raises TypeError for several
-    DataLoaders."""
+    """Return `given`, or if that is None, the result of `source`'s hook of this name, such as "train_dataloader".
+
+    Raises TypeError if the data consist of several DataLoaders.
+    """
     data = getattr(source, hook)() if given is None and overrides(source, hook) else given
+
     parts: Iterable[Any] = ()
     if isinstance(data, Mapping):
         parts = data.values()
     elif isinstance(data, list | tuple):
         parts = data
-    if hasattr(data, "flattened") or any(isinstance(part, DataLoader) for part in parts):
+    is_combined_loader = hasattr(data, "flattened")
+    if is_combined_loader or any(isinstance(part, DataLoader) for part in parts):
         raise TypeError(f"LightningLearner needs one DataLoader as its {hook}, not a {type(data).__name__} of them")
     return data
 
@@ -72,9 +76,13 @@ class Epochs:
 
 
 def without_last(batches: Iterable[Any], an_epoch: int, usage: Usage | None) -> Iterator[Any]:
-    """Yield all batches but the last of each epoch, which has `an_epoch` batches."""
+    """Yield all batches except the last one of each epoch. `an_epoch` is the number of batches in an epoch.
+
+    A batch that is skipped is also retracted from `usage`.
+    """
     for number, batch in enumerate(batches, start=1):
-        if number % an_epoch:
+        is_last_of_epoch = number % an_epoch == 0
+        if not is_last_of_epoch:
             yield batch
         elif usage is not None:
             usage.retract()

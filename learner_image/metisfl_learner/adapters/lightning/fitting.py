@@ -37,9 +37,9 @@ class Fitting:
         self._create_terms = terms
         self._terms: dict[Any, StepTerms] = {}
         self._correction = StepTerms(task.learning_rate)
-        self._with_terms: set[Any] = set()
+        self._stepped_optimizers: set[Any] = set()
         self._epochs_left = 1 if task.steps else task.epochs
-        self._last_step = 0
+        self._last_global_step = 0
         self.steps = 0
         """The number of batches after which at least one optimiser took a step."""
         self.means = Means()
@@ -49,7 +49,7 @@ class Fitting:
     def hooks(self) -> dict[str, Callable[..., None]]:
         return {
             "on_fit_start": self._start,
-            "on_before_optimizer_step": self._change_gradients,
+            "on_before_optimizer_step": self._add_proximal_term,
             "on_train_batch_end": self._finish_batch,
             "on_train_epoch_end": self._count_epoch,
         }
@@ -58,37 +58,51 @@ class Fitting:
         """Return the names of the parameters that got no FedProx or SCAFFOLD term, because Lightning saw no step of
         their optimisers.
         """
-        stepped = {id(parameter) for optimizer in self._with_terms for parameter in _parameters(optimizer)}
-        missed = {id(parameter) for optimizer in self._terms for parameter in _parameters(optimizer)} - stepped
-        return {name for name, each in parameters_in_state(module).items() if id(each) in missed or not stepped}
+        stepped_ids = _trainable_parameter_ids(self._stepped_optimizers)
+        missed_ids = _trainable_parameter_ids(self._terms.keys()) - stepped_ids
+        parameters = parameters_in_state(module)
+        if not stepped_ids:
+            return set(parameters)
+        return {name for name, parameter in parameters.items() if id(parameter) in missed_ids}
 
     def _start(self, trainer: Any, module: Any) -> None:
+        """Restore the last task's progress, and create the FedProx and SCAFFOLD terms.
+
+        Raises ValueError if earlier rounds have already used up the Trainer's `max_epochs` or `max_steps`.
+        """
         self.learning_rates = [rate for optimizer in trainer.optimizers for rate in learning_rates(optimizer)]
         self._progress.restore(trainer)
-        self._last_step = trainer.global_step
+        self._last_global_step = trainer.global_step
+
         for name, done in (("max_epochs", trainer.current_epoch), ("max_steps", trainer.global_step)):
             limit = getattr(trainer.fit_loop, name)
-            if 0 <= limit <= done:
+            if 0 <= limit <= done:  # -1 means no limit.
                 raise ValueError(
                     f"{name}={limit} was reached before round {self._task.round}; it must cover all rounds"
                 )
+
+        proximal_only = replace(self._task, correction=None)
         for optimizer in trainer.optimizers:
-            self._terms[optimizer] = self._create_terms(_parameters(optimizer), replace(self._task, correction=None))
+            self._terms[optimizer] = self._create_terms(_trainable_parameters(optimizer), proximal_only)
         # The control variate assumes one correction for each of `steps`, however many optimisers take part in it.
-        self._correction = self._create_terms(module.parameters(), replace(self._task, proximal_mu=0.0))
+        correction_only = replace(self._task, proximal_mu=0.0)
+        self._correction = self._create_terms(module.parameters(), correction_only)
+
         if not _needs_validation(trainer):
             trainer.limit_val_batches = 0
 
-    def _change_gradients(self, trainer: Any, module: Any, optimizer: Any) -> None:
+    def _add_proximal_term(self, trainer: Any, module: Any, optimizer: Any) -> None:
         if self._task.proximal_mu:  # Reading the loss scale waits for the GPU.
             self._terms[optimizer].before_step(_gradient_scale(trainer, optimizer))
-        self._with_terms.add(optimizer)
+        self._stepped_optimizers.add(optimizer)
 
     def _finish_batch(self, trainer: Any, module: Any, outputs: Any, batch: Any, index: int) -> None:
-        if trainer.global_step > self._last_step:
+        """Apply SCAFFOLD's correction if an optimiser took a step in this batch, and record the batch's loss."""
+        if trainer.global_step > self._last_global_step:
             self._correction.after_step(*trainer.optimizers)
             self.steps += 1
-        self._last_step = trainer.global_step
+        self._last_global_step = trainer.global_step
+
         if isinstance(outputs, Mapping) and outputs.get("loss") is not None:
             # Lightning has divided the loss by the number of accumulated batches.
             loss = outputs["loss"] * trainer.accumulate_grad_batches
@@ -100,8 +114,12 @@ class Fitting:
             trainer.should_stop = True
 
 
-def _parameters(optimizer: Any) -> list[nn.Parameter]:
+def _trainable_parameters(optimizer: Any) -> list[nn.Parameter]:
     return [p for group in optimizer.param_groups for p in group["params"] if p.requires_grad]
+
+
+def _trainable_parameter_ids(optimizers: Iterable[Any]) -> set[int]:
+    return {id(parameter) for optimizer in optimizers for parameter in _trainable_parameters(optimizer)}
 
 
 def _gradient_scale(trainer: Any, optimizer: Any) -> float:
@@ -115,7 +133,10 @@ def _gradient_scale(trainer: Any, optimizer: Any) -> float:
 
 
 def _needs_validation(trainer: Any) -> bool:
-    """Return whether training depends on metrics of the local model. The federation only evaluates the global one."""
+    """Return whether a scheduler or a callback monitors metrics, so that the Trainer must validate during training.
+
+    Otherwise validation is skipped, because the federation evaluates only the global model.
+    """
     configs = trainer.lr_scheduler_configs
     on_plateau = any(config.reduce_on_plateau or isinstance(config.scheduler, ReduceLROnPlateau) for config in configs)
     return on_plateau or any(getattr(callback, "monitor", None) for callback in trainer.callbacks)

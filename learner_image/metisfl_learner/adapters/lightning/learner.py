@@ -91,6 +91,7 @@ class LightningLearner(ModuleLearner):
         model = unwrapped(model)
         self._trainers = Trainers(model, datamodule, trainer_options)
         self._device = move_to_device(context, model)
+
         sources = [model] if datamodule is None else [datamodule, model]
         with self._trainers.new(self._device) as trainer:
             for source in sources:
@@ -98,13 +99,15 @@ class LightningLearner(ModuleLearner):
             # A precision such as "bf16-true" changes the dtypes, which must be final before the model is described.
             trainer.precision_plugin.convert_module(model)
             context.placement.mixed_precision = _MIXED_PRECISIONS.get(trainer.precision, "")
-            self._batches_a_step: int = trainer.accumulate_grad_batches
+            self._batches_per_trainer_step: int = trainer.accumulate_grad_batches
+
         if not context.evaluator:
             train = examples_of(train, sources[0], "train_dataloader")
         if overrides(model, "validation_step"):
             test = examples_of(test, sources[0], "val_dataloader")
         elif test is not None:
             raise TypeError(f"{type(model).__name__} has no validation_step() for the held-out examples: define it")
+
         super().__init__(context, model, send)
         self._begin_with(train, test, collate)
         self._progress = KeptProgress(context, keep_optimizer)
@@ -123,11 +126,11 @@ class LightningLearner(ModuleLearner):
 
         task = TrainingTask(round=1, epochs=1, batch_size=1, learning_rate=0.0, seed=0)
         with suppress(_CheckComplete), self._trainers.new(self._device, on_fit_start=check) as trainer:
-            trainer.fit(self.model, self._epochs(iter(()), task), self._held_out())
+            trainer.fit(self.model, self._train_data_for_trainer(iter(()), task), self._val_data_for_trainer())
 
     def train(self, weights: Weights, task: TrainingTask) -> TrainingResult:
         if task.steps:
-            task = replace(task, steps=task.steps * self._batches_a_step)
+            task = replace(task, steps=task.steps * self._batches_per_trainer_step)
         fitting = Fitting(task, self._progress, self._terms)
 
         def note_validation(trainer: Any, module: Any) -> None:
@@ -137,19 +140,23 @@ class LightningLearner(ModuleLearner):
             self._during_training(weights, task) as batches,
             self._trainers.new(self._device, on_validation_end=note_validation, **fitting.hooks()) as trainer,
         ):
-            trainer.fit(self.model, self._epochs(batches, task), self._held_out())
+            trainer.fit(self.model, self._train_data_for_trainer(batches, task), self._val_data_for_trainer())
             self._progress.keep(trainer, fitting.means.result())
             # Free the optimisers' state now. A Trainer has reference cycles, so it is itself freed late.
             trainer.optimizers = []
+
         warn_if_given(self.context, task, "learning_rate", "configure_optimizers() sets it", fitting.learning_rates)
         trained = self._weights()
         without_terms = {self._tensor_names.of(name) for name in fitting.without_terms(self.model)}
         check_steps(self, task, weights, trained, without_terms)
+
+        # Lightning does not count the steps of optimisers that the module uses without its wrapper. The planned number
+        # is then reported.
+        steps = fitting.steps or task.steps or task.epochs * self._train.an_epoch(task)
         return TrainingResult(
             trained,
             self.train_examples,
-            # Lightning does not count the steps of optimisers that the module uses without its wrapper.
-            batches=fitting.steps or task.steps or task.epochs * self._train.an_epoch(task),
+            batches=steps,
             metrics=fitting.means.result(),
             epochs=self._train.passes(task),
         )
@@ -158,31 +165,36 @@ class LightningLearner(ModuleLearner):
         pooled = PooledMetrics(self._pooled_metrics)
         with self._during_evaluation(weights), self._trainers.new(self._device, **pooling_hooks(pooled)) as trainer:
             self._progress.restore_counters(trainer)
-            (logged,) = trainer.validate(self.model, self._held_out(), verbose=False)
+            (logged,) = trainer.validate(self.model, self._val_data_for_trainer(), verbose=False)
         self._best_values.add_global(logged, self.context.warn)
         if not logged and not pooled.names:
             self.context.warn("NoMetricsLogged", "validation_step() logs no metrics: call self.log('val_loss', loss)")
         metrics = _without_prefix(metric_names(logged, self.context.warn))
         return Evaluation(self.test_examples, metrics, sums=pooled.sums)
 
-    def _epochs(self, batches: Iterator[Any], task: TrainingTask) -> Epochs:
-        an_epoch = self._train.an_epoch(task)
-        size = self._train.size(task)
-        length = task.steps or an_epoch
-        ends_with_one_example = isinstance(self._train, DatasetBatches) and self.train_examples % size == 1
-        # The last example is not alone if it was merged into the previous batch.
-        ends_with_one_example &= an_epoch * size > self.train_examples
-        if ends_with_one_example and normalises_batches(self.model):
-            batches = without_last(batches, an_epoch, task.usage)
-            length -= length // an_epoch
-        return Epochs(batches, length, self._train.dataset, size)
+    def _train_data_for_trainer(self, batches: Iterator[Any], task: TrainingTask) -> Epochs:
+        """Wrap a task's batches in an object that the Trainer accepts as its training DataLoader.
 
-    def _held_out(self) -> Any:
+        If the model has batch normalisation and an epoch ends with a batch of one example, that batch is skipped.
+        """
+        batches_per_epoch = self._train.an_epoch(task)
+        batch_size = self._train.size(task)
+        length = task.steps or batches_per_epoch
+
+        ends_with_one_example = isinstance(self._train, DatasetBatches) and self.train_examples % batch_size == 1
+        # The last example is not alone if it was merged into the previous batch.
+        ends_with_one_example &= batches_per_epoch * batch_size > self.train_examples
+        if ends_with_one_example and normalises_batches(self.model):
+            batches = without_last(batches, batches_per_epoch, task.usage)
+            length -= length // batches_per_epoch
+        return Epochs(batches, length, self._train.dataset, batch_size)
+
+    def _val_data_for_trainer(self) -> Any:
         return held_out(self._test, self._training_batch_size or _BATCH_WITHOUT_TRAINING)
 
 
 def _without_prefix(metrics: Mapping[str, float]) -> dict[str, float]:
-    """Renames "val_loss" to "loss", as with the other adapters, unless that name is taken."""
+    """Remove the prefix "val_" from the metrics' names, unless the shorter name is already taken."""
     renamed = {}
     for name, value in metrics.items():
         short = re.sub(r"^val_(?=[A-Za-z])", "", name)

@@ -13,7 +13,10 @@ from metisfl_learner.pooling import PooledMetrics
 
 
 def pooling_hooks(pooled: PooledMetrics) -> dict[str, Callable[..., None]]:
-    """Return the hooks of a callback that adds each batch to `pooled`. They raise ValueError."""
+    """Return the callback hooks that add the outputs and targets of each validation batch to `pooled`.
+
+    The hooks raise ValueError if validation_step() does not return suitable outputs and targets.
+    """
 
     def add(trainer: Any, module: Any, returned: Any, *batch: Any) -> None:
         if not (isinstance(returned, Mapping) and {"outputs", "targets"} <= returned.keys()):

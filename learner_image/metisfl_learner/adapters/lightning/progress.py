@@ -23,7 +23,7 @@ from metisfl_learner.state.checkpoints import Checkpoints
 _SCALER_SETTINGS = ("growth_factor", "backoff_factor", "growth_interval")
 
 _OPTIMIZER_DEFAULTS = 1
-"""The position of the optimisers' defaults in the list that `_kinds` returns."""
+"""The position of the optimisers' defaults in the list that `_describe_setup` returns."""
 
 
 class KeptProgress:
@@ -43,7 +43,9 @@ class KeptProgress:
 
     def restore_counters(self, trainer: Any) -> None:
         """Set `current_epoch`, `global_step` and the step of loggers, for which a Trainer has no setters."""
-        epoch, step, logged_step = self._counters.load([_counters(trainer)])[0].tolist()
+        counters = self._counters.load([_counters(trainer)])[0]
+        epoch, step, logged_step = counters.tolist()
+
         epochs = trainer.fit_loop.epoch_progress.current
         loop = trainer.fit_loop.epoch_loop
         epochs.ready = epochs.started = epochs.processed = epochs.completed = epoch
@@ -56,7 +58,7 @@ class KeptProgress:
 
         The Trainer must have created its optimisers.
         """
-        self._settings = [_settings(trainer, optimizer) for optimizer in trainer.optimizers]
+        self._settings = [_describe_settings(trainer, optimizer) for optimizer in trainer.optimizers]
         self.restore_counters(trainer)
         self._loss_scale = trainer.precision_plugin.state_dict()
         stored = self._store.load(None)
@@ -65,7 +67,7 @@ class KeptProgress:
 
         # The stored state only fits a Trainer with the same setup.
         saved = torch.load(io.BytesIO(stored.tobytes()), map_location="cpu", weights_only=True)
-        kinds = _kinds(trainer)
+        kinds = _describe_setup(trainer)
         if "settings" in saved:
             # Ignore the optimisers' defaults here. They are compared below, as part of the settings.
             kinds[_OPTIMIZER_DEFAULTS] = saved["kinds"][_OPTIMIZER_DEFAULTS]
@@ -73,7 +75,7 @@ class KeptProgress:
             self._warn("OptimizerChanged", "the optimisers, schedulers or precision have changed, and start anew")
             return
 
-        states = {id(part): state for part, state in zip(_stateful(trainer), saved["states"], strict=True)}
+        states = {id(part): state for part, state in zip(_stateful_parts(trainer), saved["states"], strict=True)}
         saved_settings = saved.get("settings", self._settings)
         for optimizer, before, now in zip(trainer.optimizers, saved_settings, self._settings, strict=True):
             self._restore_optimizer(optimizer, _schedulers(trainer, optimizer), states, changed=before != now)
@@ -106,9 +108,12 @@ class KeptProgress:
             self._warn("OptimizerChanged", f"the scheduler {name} starts anew, as it or its optimiser has new settings")
 
     def keep(self, trainer: Any, metrics: Mapping[str, float]) -> None:
-        """Keep the progress, unless training diverged: its NaN would spoil all later tasks."""
+        """Save the Trainer's progress for the next task.
+
+        Nothing is saved if an optimiser's state is not finite, because that would spoil all later tasks.
+        """
         state = self.state_of(trainer)
-        # The states are in the order of `_stateful`: optimisers, schedulers, and last the precision plug-in.
+        # The states are in the order of `_stateful_parts`: optimisers, schedulers, and last the precision plug-in.
         states = state["states"]
         if has_collapsed(states[-1].get("scale", 1), metrics):
             states[-1] = self._loss_scale
@@ -122,18 +127,20 @@ class KeptProgress:
 
     def state_of(self, trainer: Any) -> dict[str, Any]:
         """Return the Trainer's state in the form that is stored. Raises TypeError for a state that cannot be stored."""
-        states = [_plain(part.state_dict(), type(part).__name__) for part in _stateful(trainer)]
+        states = [_storable(part.state_dict(), type(part).__name__) for part in _stateful_parts(trainer)]
         if not self._keep_optimizer:
             for state in states[: len(trainer.optimizers)]:
                 state["state"] = {}
-        return {"kinds": _kinds(trainer), "settings": self._settings, "states": states}
+        return {"kinds": _describe_setup(trainer), "settings": self._settings, "states": states}
 
 
 def _counters(trainer: Any) -> Array:
+    """Return the Trainer's epoch, its global step, and the step that its loggers use."""
     return np.array([trainer.current_epoch, trainer.global_step, trainer.fit_loop.epoch_loop._batches_that_stepped])
 
 
-def _stateful(trainer: Any) -> list[Any]:
+def _stateful_parts(trainer: Any) -> list[Any]:
+    """Return the objects whose state is stored: the optimisers, the schedulers, and last the precision plug-in."""
     schedulers = [config.scheduler for config in trainer.lr_scheduler_configs]
     return [*trainer.optimizers, *schedulers, trainer.precision_plugin]
 
@@ -142,22 +149,29 @@ def _schedulers(trainer: Any, optimizer: Any) -> list[Any]:
     return [config.scheduler for config in trainer.lr_scheduler_configs if config.scheduler.optimizer is optimizer]
 
 
-def _settings(trainer: Any, optimizer: Any) -> str:
-    """Describe the settings of an optimiser and its schedulers. Before the first step, their state has nothing else."""
-    states = [_plain(each.state_dict(), type(each).__name__) for each in _schedulers(trainer, optimizer)]
-    return repr([_plain(optimizer.state_dict()["param_groups"], type(optimizer).__name__), states])
+def _describe_settings(trainer: Any, optimizer: Any) -> str:
+    """Return a string that describes the settings of an optimiser and its schedulers.
+
+    Call this before the first step, when their state dictionaries contain only settings.
+    """
+    scheduler_states = [
+        _storable(scheduler.state_dict(), type(scheduler).__name__) for scheduler in _schedulers(trainer, optimizer)
+    ]
+    param_groups = _storable(optimizer.state_dict()["param_groups"], type(optimizer).__name__)
+    return repr([param_groups, scheduler_states])
 
 
-def _kinds(trainer: Any) -> list[Any]:
+def _describe_setup(trainer: Any) -> list[Any]:
     """Describe the Trainer's setup, which must be unchanged for a stored state to be restored.
 
     The description has the classes of the stateful parts, the optimisers' defaults, the parameters' shapes and the
     precision.
     """
     groups = [group for optimizer in trainer.optimizers for group in optimizer.param_groups]
+    defaults = [value for optimizer in trainer.optimizers for value in optimizer.defaults.values()]
     return [
-        [type(part).__name__ for part in _stateful(trainer)],
-        [float(value) for each in trainer.optimizers for value in each.defaults.values() if isinstance(value, float)],
+        [type(part).__name__ for part in _stateful_parts(trainer)],
+        [float(value) for value in defaults if isinstance(value, float)],
         [_shapes(group) for group in groups],
         trainer.precision,
     ]
@@ -167,17 +181,20 @@ def _shapes(group: Mapping[str, Any]) -> list[list[int]]:
     return [list(parameter.shape) for parameter in group["params"]]
 
 
-def _plain(value: Any, owner: str) -> Any:
-    """Return a state that torch.load reads without running code. Functions are left out: the new object has them
-    already."""
+def _storable(value: Any, owner: str) -> Any:
+    """Convert a state to types that `torch.load` can read with `weights_only=True`.
+
+    Functions in dictionaries are dropped, because the object that loads the state already has them. Raises TypeError
+    for other types that cannot be stored; `owner` is the class name for that message.
+    """
     if isinstance(value, np.generic | np.ndarray):
         return value.tolist()
     if isinstance(value, torch.Tensor | Counter | int | float | str | None):
         return value
     if isinstance(value, Mapping):
-        return {key: _plain(item, owner) for key, item in value.items() if not callable(item)}
+        return {key: _storable(item, owner) for key, item in value.items() if not callable(item)}
     if isinstance(value, list | tuple):
-        items = [_plain(item, owner) for item in value]
+        items = [_storable(item, owner) for item in value]
         return items if isinstance(value, list) else tuple(items)
     raise TypeError(
         f"{owner}.state_dict() contains a {type(value).__name__}, which cannot be kept for the next round; it may "

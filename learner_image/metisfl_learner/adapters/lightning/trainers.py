@@ -56,17 +56,21 @@ class Trainers:
             for name in names:
                 if name in options:
                     raise ValueError(f"LightningLearner does not take the Trainer's option {name}: {reason}")
+
         self._module = module
         self._datamodule = datamodule
         self._lightning = _package_of(module)
         base = self._lightning.Trainer
-        self._class = type("Trainer", (base,), {name: _required_length(base, name) for name in _LENGTHS})
-        given = {name: value for name, value in options.items() if value is not None}
-        self._options: dict[str, Any] = _DEFAULTS | given
+        length_properties = {name: _guarded_length_property(base, name) for name in _LENGTHS}
+        self._trainer_class = type("Trainer", (base,), length_properties)
+
+        given_options = {name: value for name, value in options.items() if value is not None}
+        self._options: dict[str, Any] = _DEFAULTS | given_options
         self._callbacks = _as_list(self._options.pop("callbacks", []))
+
         plugins = _as_list(self._options.get("plugins", []))
         environments = importlib.import_module(f"{self._lightning.__name__}.plugins.environments")
-        # Lightning would take the other tasks of a job of Slurm or MPI for processes of this training.
+        # Without this plug-in, Lightning would mistake the other tasks of a Slurm or MPI job for ranks of this Trainer.
         if not any(isinstance(plugin, environments.ClusterEnvironment) for plugin in plugins):
             self._options["plugins"] = [*plugins, environments.LightningEnvironment()]
 
@@ -75,7 +79,7 @@ class Trainers:
         """Yield a new Trainer with a callback that has these hooks."""
         callback = self._lightning.callbacks.LambdaCallback(setup=self._set_up, **hooks)
         with _quiet(), _restored_on_error(self._module):
-            trainer = self._class(
+            trainer = self._trainer_class(
                 accelerator=device.type,
                 devices=[device.index] if device.type == "cuda" and device.index is not None else 1,
                 callbacks=[*self._callbacks, callback],
@@ -106,39 +110,47 @@ class Trainers:
 
 
 def unwrapped(module: Any) -> Any:
-    """Return the LightningModule in a result of torch.compile, with compiled steps, as `Trainer.fit` does."""
+    """Return the LightningModule that torch.compile has wrapped, or `module` itself if it is not compiled.
+
+    As in `Trainer.fit`, the steps of the returned module stay compiled.
+    """
     original = getattr(module, "_orig_mod", None)
     if original is None:
         return module
-    return importlib.import_module(f"{_package_of(original).__name__}.utilities.compile").from_compiled(module)
+    compile_utilities = importlib.import_module(f"{_package_of(original).__name__}.utilities.compile")
+    return compile_utilities.from_compiled(module)
 
 
 def _as_list(value: Any) -> list[Any]:
     return list(value) if isinstance(value, list | tuple) else [value]
 
 
-def _required_length(base: type, name: str) -> property:
-    """Return a Trainer's property that raises when users' code asks for the length of the training, and none was given.
+def _guarded_length_property(base: type, name: str) -> property:
+    """Return a replacement for the property `name` of the Trainer class `base`, such as `max_epochs`.
 
-    A learner does not know the number of rounds. Lightning would answer -1 or infinity, and a schedule that is computed
-    from these is wrong without an error. Lightning's own code expects these answers.
+    The replacement raises ValueError if the user's code reads it and the length of the training was not given. A
+    learner does not know the number of rounds, so Lightning would return -1 or infinity, and a schedule computed from
+    that would be silently wrong. Lightning's own code still gets these values.
     """
     package = base.__module__.partition(".")[0]
 
     def length(trainer: Any) -> Any:
         unlimited = trainer.fit_loop.max_epochs == trainer.fit_loop.max_steps == -1
-        if unlimited and not sys._getframe(1).f_globals.get("__name__", "").startswith(f"{package}."):
-            option = "max_steps" if name == "max_steps" else "max_epochs"
-            raise ValueError(
-                f"trainer.{name} needs the length of the whole training: pass {option}=… to LightningLearner, with "
-                "the total of all rounds"
-            )
+        if unlimited:
+            calling_module = sys._getframe(1).f_globals.get("__name__", "")
+            if not calling_module.startswith(f"{package}."):
+                option = "max_steps" if name == "max_steps" else "max_epochs"
+                raise ValueError(
+                    f"trainer.{name} needs the length of the whole training: pass {option}=… to LightningLearner, with "
+                    "the total of all rounds"
+                )
         return getattr(base, name).fget(trainer)
 
     return property(length)
 
 
 def _check_callbacks(trainer: Any) -> None:
+    """Raise ValueError if the Trainer has a callback that does not work across rounds."""
     for callback in trainer.callbacks:
         for base in type(callback).__mro__:
             if reason := _REFUSED_CALLBACKS.get(base.__name__):
@@ -175,15 +187,15 @@ def _quiet() -> Iterator[None]:
 @contextmanager
 def _restored_on_error(module: Any) -> Iterator[None]:
     """After an exception, undo what validation and toggle_optimizer() change temporarily, and reset torchmetrics."""
-    modes = [(layer, layer.training) for layer in module.modules()]
-    gradients = [(parameter, parameter.requires_grad) for parameter in module.parameters()]
+    training_flags = [(layer, layer.training) for layer in module.modules()]
+    requires_grad_flags = [(parameter, parameter.requires_grad) for parameter in module.parameters()]
     try:
         yield
     except BaseException:
-        for layer, training in modes:
+        for layer, training in training_flags:
             layer.training = training
             if isinstance(layer, torchmetrics.Metric):
                 layer.reset()
-        for parameter, required in gradients:
-            parameter.requires_grad_(required)
+        for parameter, requires_grad in requires_grad_flags:
+            parameter.requires_grad_(requires_grad)
         raise
