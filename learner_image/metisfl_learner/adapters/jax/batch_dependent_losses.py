@@ -35,14 +35,15 @@ def compares_examples(steps: Steps, start: TrainState, examples: Examples) -> bo
     batch that was tried has a gradient.
     """
     random = np.random.default_rng(0)
-    total = count("train", examples)
+    example_count = count("train", examples)
 
     def perturbed(leaf: Any) -> Any:
         """Add noise, because layers that begin at zero would hide the gradients of the layers before them."""
         return leaf + 0.02 * random.standard_normal(leaf.shape, np.float32).astype(leaf.dtype)
 
     @jax.jit
-    def some_values(current: TrainState, batch: Examples, seed: Any) -> Any:
+    def sampled_gradient(current: TrainState, batch: Examples, seed: Any) -> Any:
+        """Return evenly spaced values of the batch's gradient, from all parameters, as one vector."""
         current = current._replace(state=reseeded(current.state, seed))
         _, gradients = steps.gradients(current, batch, jax.random.key(seed))
         return jax.numpy.concatenate([_evenly_spaced(leaf) for leaf in jax.tree.leaves(gradients)])
@@ -50,22 +51,29 @@ def compares_examples(steps: Steps, start: TrainState, examples: Examples) -> bo
     current = start._replace(params=jax.tree.map(perturbed, start.params))
 
     def gradient(rows: Array, seed: int = 0) -> Array:
-        values = np.asarray(some_values(current, take(examples, rows), np.uint32(seed)), np.float64)
+        """Return the sampled gradient of these rows in float64, or zeros if it is not finite."""
+        values = np.asarray(sampled_gradient(current, take(examples, rows), np.uint32(seed)), np.float64)
         return values if np.isfinite(values).all() else np.zeros_like(values)
 
     for _ in range(_TRIALS):
-        rows = random.choice(total, min(_EXAMPLES, total), replace=False)
-        whole = gradient(rows)
-        if not whole.any():
+        rows = random.choice(example_count, min(_EXAMPLES, example_count), replace=False)
+        batch_gradient = gradient(rows)
+        if not batch_gradient.any():
             continue
-        singles = [gradient(row[None]) for row in rows]
+
+        example_gradients = [gradient(row[None]) for row in rows]
         # With dropout, gradients are random, and the only evidence is that single examples have none.
-        if not np.allclose(gradient(rows, seed=1), whole, rtol=1e-3):
-            return not np.any(singles)
-        # The gradient of a batch of copies of one example lets the fit separate a parameter penalty from a sum over
-        # examples.
-        basis = np.stack([*singles, gradient(np.full_like(rows, rows[0]))], axis=1)
-        return not np.any(singles) or _differs(basis @ np.linalg.lstsq(basis, whole)[0], whole)
+        if not np.allclose(gradient(rows, seed=1), batch_gradient, rtol=1e-3):
+            return not np.any(example_gradients)
+
+        # Fit the batch's gradient as a linear combination of the examples' gradients. The gradient of a batch of copies
+        # of one example lets the fit separate a parameter penalty from a sum over examples.
+        gradient_of_copies = gradient(np.full_like(rows, rows[0]))
+        basis = np.stack([*example_gradients, gradient_of_copies], axis=1)
+        if not np.any(example_gradients):
+            return True
+        coefficients = np.linalg.lstsq(basis, batch_gradient)[0]
+        return _differs_beyond_tolerance(basis @ coefficients, batch_gradient)
     return False
 
 
@@ -75,5 +83,5 @@ def _evenly_spaced(leaf: Any) -> Any:
     return leaf.ravel()[::stride]
 
 
-def _differs(found: Array, expected: Array) -> bool:
+def _differs_beyond_tolerance(found: Array, expected: Array) -> bool:
     return bool(np.linalg.norm(found - expected) > _TOLERANCE * np.linalg.norm(expected))

@@ -14,15 +14,18 @@ from metisfl_learner.learner import LearnerContext
 
 
 def placed(context: LearnerContext, model: Tree) -> Tree:
-    """Return the arrays of a model on the learner's device. If the user has placed or sharded some, all stay as they
-    are."""
+    """Move a model's arrays to the learner's device, record that device, and return the model.
+
+    If the user has already placed or sharded any of the arrays, none of them is moved.
+    """
     model = jax.tree.map(jax.numpy.asarray, model)
     leaves = jax.tree.leaves(model)
-    used = {device for leaf in leaves if is_placed(leaf) for device in leaf.devices()}
-    if used:
-        record_devices(context, used)
+    user_devices = {device for leaf in leaves if is_placed(leaf) for device in leaf.devices()}
+    if user_devices:
+        record_devices(context, user_devices)
         return model
-    device = _chosen(context)
+
+    device = _choose_device(context)
     record_devices(context, [device])
     if all(leaf.devices() == {device} for leaf in leaves):
         return model
@@ -44,7 +47,7 @@ def record_devices(context: LearnerContext, devices: Collection[Any]) -> None:
     context.logger.info("training on %s", placement.device)
 
 
-def _chosen(context: LearnerContext) -> Any:
+def _choose_device(context: LearnerContext) -> Any:
     """Return the device that parameter `device` names. By default, learners on one machine use its GPUs in turn."""
     if name := context.parameters.get("device"):
         platform, _, index = name.partition(":")
@@ -53,6 +56,7 @@ def _chosen(context: LearnerContext) -> Any:
         except (RuntimeError, ValueError, IndexError):
             # Not an error, because the parameter may be meant for a federation's learners that use PyTorch.
             context.warn("GpuNotUsed", f"parameter device is '{name}', which JAX does not have: it uses its default")
+
     (default,) = jax.numpy.zeros(()).devices()
     devices = jax.local_devices()
     is_automatic = default.platform != "cpu" and jax.config.jax_default_device is None
@@ -60,7 +64,9 @@ def _chosen(context: LearnerContext) -> Any:
 
 
 def _peak_memory(platform: str, ids: Collection[int]) -> int | None:
-    """Return the peak memory of the device that has needed the most. It takes ids, because devices cannot be pickled
-    with a context."""
+    """Return the highest peak memory in bytes among the devices with these ids, or None if it is unknown.
+
+    The function takes ids because devices cannot be pickled with a context.
+    """
     statistics = (device.memory_stats() or {} for device in jax.local_devices(backend=platform) if device.id in ids)
-    return max(int(each.get("peak_bytes_in_use", 0)) for each in statistics) or None
+    return max(int(device_statistics.get("peak_bytes_in_use", 0)) for device_statistics in statistics) or None

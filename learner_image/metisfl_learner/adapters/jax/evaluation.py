@@ -30,7 +30,7 @@ class HeldOut:
         self._loss = loss
         self._metrics = metrics
         self._pooling = pooling
-        self._compiled = jax.jit(self._measure)
+        self._compiled_measure = jax.jit(self._measure)
         self._example_bytes: int | None = None
 
     def check(self, params: Tree, state: Tree) -> None:
@@ -39,7 +39,8 @@ class HeldOut:
         Only pooled metrics are really computed; for the others, JAX traces the shapes.
         """
         self._pooling.sums(params, state, [take(self._examples, slice(2))])
-        for name, value in jax.eval_shape(self._measure, params, state, take(self._examples, slice(2))).items():
+        traced_metrics = jax.eval_shape(self._measure, params, state, take(self._examples, slice(2)))
+        for name, value in traced_metrics.items():
             parts = value if isinstance(value, tuple) and len(value) == 2 else (value,)
             if any(getattr(part, "shape", None) != () for part in parts):
                 raise ValueError(f"metric '{name}' must be the mean over a batch, or a pair of a mean and its weight")
@@ -50,33 +51,38 @@ class HeldOut:
 
     def evaluate(self, params: Tree, state: Tree, training_size: int | None, warn: Warn) -> Evaluation:
         """Return the metrics of a model. `training_size` is the batch size of the last training task."""
-        size = evaluation_size(self._bytes_per_example(params, state), training_size)
-        terms: dict[str, list[tuple[Any, Any]]] = defaultdict(list)
-        for rows in batches_in_order(self.count, size):
-            for name, value in self._compiled(params, state, take(self._examples, rows)).items():
-                terms[name].append(value if isinstance(value, tuple) else (value, len(rows)))
-        sums = self._pooling.sums(
-            params, state, (take(self._examples, rows) for rows in batches_in_order(self.count, size))
-        )
-        means = {name: _mean(pairs) for name, pairs in terms.items()}
+        batch_size = evaluation_size(self._bytes_per_example(params, state), training_size)
+        means_and_weights: dict[str, list[tuple[Any, Any]]] = defaultdict(list)
+        for rows in batches_in_order(self.count, batch_size):
+            for name, value in self._compiled_measure(params, state, take(self._examples, rows)).items():
+                means_and_weights[name].append(value if isinstance(value, tuple) else (value, len(rows)))
+
+        batches = (take(self._examples, rows) for rows in batches_in_order(self.count, batch_size))
+        sums = self._pooling.sums(params, state, batches)
+        means = {name: _weighted_mean(pairs) for name, pairs in means_and_weights.items()}
         return Evaluation(self.count, metric_names(means, warn), sums=sums)
 
     def _measure(self, params: Tree, state: Tree, batch: Examples) -> Mapping[str, Any]:
         if self._metrics is not None:
             return self._metrics(*arguments(params, state, batch))
-        return {"loss": self._loss(params, state, batch, jax.random.key(0))[0]}
+        loss, _ = self._loss(params, state, batch, jax.random.key(0))
+        return {"loss": loss}
 
     def _bytes_per_example(self, params: Tree, state: Tree) -> int:
+        """Return the bytes per example of the inputs or of the largest intermediate array, whichever is larger."""
         if self._example_bytes is None:
             batch = take(self._examples, slice(2))
             program = jax.make_jaxpr(self._measure)(params, state, batch)
-            inputs = sum(column.nbytes for column in jax.tree.leaves(batch))
-            self._example_bytes = max([inputs, *_result_sizes(program)]) // count("test", batch)
+            input_bytes = sum(column.nbytes for column in jax.tree.leaves(batch))
+            self._example_bytes = max([input_bytes, *_result_sizes(program)]) // count("test", batch)
         return self._example_bytes
 
 
-def _mean(pairs: list[tuple[Any, Any]]) -> float:
-    """Return the weighted mean of means, in float64. A mean of no terms is NaN, and is left out."""
+def _weighted_mean(pairs: list[tuple[Any, Any]]) -> float:
+    """Return the weighted mean of (mean, weight) pairs in float64, or NaN if all weights are 0.
+
+    Pairs with a weight of 0 are skipped, because their mean is NaN.
+    """
     numbers = [(float(mean), float(weight)) for mean, weight in pairs if weight]
     if not numbers:
         return math.nan
@@ -85,7 +91,8 @@ def _mean(pairs: list[tuple[Any, Any]]) -> float:
 
 def _result_sizes(program: Any) -> Iterator[int]:
     """Yield the bytes of each intermediate array of a jaxpr, and of the jaxprs in it."""
-    for equation in getattr(getattr(program, "jaxpr", program), "eqns", ()):
+    jaxpr = getattr(program, "jaxpr", program)  # A ClosedJaxpr wraps a jaxpr.
+    for equation in getattr(jaxpr, "eqns", ()):
         arrays = (variable.aval for variable in equation.outvars if hasattr(variable.aval, "dtype"))
         yield from (array.size * array.dtype.itemsize for array in arrays)
         for parameter in equation.params.values():

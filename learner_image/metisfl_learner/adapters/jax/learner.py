@@ -103,6 +103,7 @@ class JaxLearner(Learner):
         self._train = as_arrays(train)
         self.__test = test = as_arrays(test)
         context.person_ids.note_inputs(_first_array(self._train), _first_array(test))
+
         pooling = Pooling(pooled_names(pooled_metrics, private=context.private_metrics), predict)
         self._held_out = HeldOut(test, Loss(loss), metrics, pooling)
         self.train_examples = count("train", self._train)
@@ -110,12 +111,13 @@ class JaxLearner(Learner):
         if self.train_examples == 0 and not context.evaluator:
             raise ValueError("there are no training examples")
         self.not_trainable = list(named_arrays(self._state, STATE))
+
         self._steps = Steps(self._params, Loss(loss), optimizer)
         self._has_own_rate = not callable(optimizer)
         # Compiled once for all rounds, and once more for a last batch that is smaller.
         self._step = jax.jit(self._steps.step)
         self._private_steps = PrivateSteps(self._steps, self._train)
-        self._kept = KeptOptimizer(context) if keep_optimizer else None
+        self._kept_optimizer = KeptOptimizer(context) if keep_optimizer else None
         self._batch_size: int | None = None
 
     def initial_weights(self) -> Weights:
@@ -136,32 +138,38 @@ class JaxLearner(Learner):
     def train(self, weights: Weights, task: TrainingTask) -> TrainingResult:
         seed = seed_generators(self.context, task.seed)
         self._batch_size = task.batch_size
-        current = self._start(weights, task, seed)
+        current = self._initial_train_state(weights, task, seed)
+
+        # With shared noise, the learner takes no step. It only submits the clipped gradients of one batch.
         if task.privacy is not None and task.privacy.is_shared:
             if not self._steps.is_plain_sgd:
                 warn_of_unused_optimizer(self.context)
             (rows,) = task.batches(self.train_examples)
-            task.privacy.submit(named_arrays(self._private_steps.clipped_sum(current, rows, task.privacy)))
+            clipped_sum = self._private_steps.clipped_sum(current, rows, task.privacy)
+            task.privacy.submit(named_arrays(clipped_sum))
             return TrainingResult(weights, self.train_examples)
+
         if self._has_own_rate:
             warn_if_given(self.context, task, "learning_rate", "the optimizer was created with its own")
         settings = Settings(
-            jax.random.key(seed),
-            task.learning_rate,
-            task.proximal_mu,
+            key=jax.random.key(seed),
+            learning_rate=task.learning_rate,
+            proximal_mu=task.proximal_mu,
             anchor=current.params if task.proximal_mu else None,
             correction=None if task.correction is None else load_tree(self._params, task.correction),
         )
+
         means = ExampleMeans()
         for number, rows in enumerate(task.batches(self.train_examples)):
             if task.privacy is not None:
                 current = self._private_steps.step(current, rows, settings, task.privacy)
                 continue
             current, loss = self._step(current, take(self._train, rows), number, settings)
-            # A sum in half precision would soon stop growing.
+            # Add up losses in at least float32, because a sum in half precision would soon stop growing.
             means.add({"train_loss": loss.astype(np.promote_types(loss.dtype, np.float32))}, len(rows))
-        if self._kept is not None:
-            self._kept.save(*_kind_and_arrays(current.optimizer_state))
+
+        if self._kept_optimizer is not None:
+            self._kept_optimizer.save(*_kind_and_arrays(current.optimizer_state))
         trained = weights_of(self._steps.in_model_dtypes(current.params), current.state)
         check_steps(self, task, weights, trained)
         return TrainingResult(trained, self.train_examples, metrics=means.result())
@@ -171,31 +179,34 @@ class JaxLearner(Learner):
         return self.evaluate(weights)
 
     def evaluate(self, weights: Weights) -> Evaluation:
-        return self._held_out.evaluate(
-            *load_model(self._params, self._state, weights), self._batch_size, self.context.warn
-        )
+        params, state = load_model(self._params, self._state, weights)
+        return self._held_out.evaluate(params, state, self._batch_size, self.context.warn)
 
-    def _start(self, weights: Weights, task: TrainingTask, seed: int) -> TrainState:
+    def _initial_train_state(self, weights: Weights, task: TrainingTask, seed: int) -> TrainState:
+        """Return the state before a task's first step: the received weights, and a new or restored optimiser."""
         params, state = load_model(self._params, self._state, weights)
         start = self._steps.start(params, reseeded(state, seed), task.learning_rate)
-        if self._kept is None:
+        if self._kept_optimizer is None:
             return start
-        kept = iter(self._kept.load(*_kind_and_arrays(start.optimizer_state)))
+        saved_arrays = iter(self._kept_optimizer.load(*_kind_and_arrays(start.optimizer_state)))
 
-        def continued(path: Any, new: Any) -> Any:
-            values = next(kept)
+        def restored_leaf(path: Any, new_leaf: Any) -> Any:
+            values = next(saved_arrays)
             # optax.inject_hyperparams has the learning rate in its state, and the user may have changed it.
-            return new if jax.tree_util.GetAttrKey("hyperparams") in path else array_like(new, values)
+            return new_leaf if jax.tree_util.GetAttrKey("hyperparams") in path else array_like(new_leaf, values)
 
-        return start._replace(optimizer_state=jax.tree_util.tree_map_with_path(continued, start.optimizer_state))
+        return start._replace(optimizer_state=jax.tree_util.tree_map_with_path(restored_leaf, start.optimizer_state))
 
     def _check_training(self) -> None:
         """Try a step, for which only shapes are computed, and warn of settings that will not work as intended."""
-        start = self._steps.start(self._params, self._state, 0.0)
-        jax.eval_shape(self._steps.step, start, take(self._train, slice(2)), 0, Settings(jax.random.key(0), 0.0))
+        start = self._steps.start(self._params, self._state, learning_rate=0.0)
+        two_examples = take(self._train, slice(2))
+        settings = Settings(key=jax.random.key(0), learning_rate=0.0)
+        jax.eval_shape(self._steps.step, start, two_examples, 0, settings)
+
         if self.context.private_training:
             self._private_steps.check(start)
-        if self._kept is None and has_schedule(start.optimizer_state):
+        if self._kept_optimizer is None and has_schedule(start.optimizer_state):
             warn_of_restarting_schedule(self.context)
         if isinstance(self._params, Mapping) and "batch_stats" in self._params:
             self.context.warn(
@@ -205,9 +216,11 @@ class JaxLearner(Learner):
             )
 
     def _check_evaluation(self) -> None:
+        """Try the metrics, and warn if the held-out loss would be computed in training mode."""
         self._held_out.check(self._params, self._state)
         # A subclass may measure in its own way.
-        if type(self).evaluate is JaxLearner.evaluate and self._held_out.is_in_training_mode(self._params, self._state):
+        uses_default_evaluate = type(self).evaluate is JaxLearner.evaluate
+        if uses_default_evaluate and self._held_out.is_in_training_mode(self._params, self._state):
             self.context.warn(
                 "EvaluatedInTrainingMode",
                 "the held-out loss is that of the training's loss function, with its dropout or batch statistics; pass "
@@ -223,4 +236,6 @@ def _kind_and_arrays(optimizer_state: Tree) -> tuple[str, list[Array]]:
     """Return a text that identifies the kind of optimiser, and its arrays. The text has their paths, such as
     [0].mu["kernel"]."""
     leaves = jax.tree_util.tree_leaves_with_path(optimizer_state)
-    return " ".join(jax.tree_util.keystr(path) for path, _ in leaves), [np.asarray(leaf) for _, leaf in leaves]
+    kind = " ".join(jax.tree_util.keystr(path) for path, _ in leaves)
+    arrays = [np.asarray(leaf) for _, leaf in leaves]
+    return kind, arrays

@@ -35,11 +35,14 @@ class Loss:
             return True
         if state is None:
             return False
+
+        # While JAX traces the loss, a leaf of the state that is passed through unchanged is still the same object.
         updated: list[bool] = []
 
         def trace(params: Tree, state: Tree, batch: Examples) -> None:
             before = jax.tree.leaves(state)
-            after = jax.tree.leaves(self(params, state, batch, None)[1])
+            _, next_state = self(params, state, batch, key=None)
+            after = jax.tree.leaves(next_state)
             updated.extend(new is not old for new, old in zip(after, before, strict=False))
 
         jax.eval_shape(trace, params, state, batch)

@@ -28,6 +28,7 @@ class Pooling:
         self._predict = jax.jit(predict) if predict and self._names else None
 
     def sums(self, params: Tree, state: Tree, batches: Iterable[Examples]) -> Mapping[str, Any]:
+        """Run `predict` on the batches, and return the sums from which the controller computes the pooled metrics."""
         pooled = PooledMetrics(self._names)
         if self._predict is None:
             return {}

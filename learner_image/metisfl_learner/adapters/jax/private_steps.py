@@ -41,8 +41,8 @@ class PrivateSteps:
     def __init__(self, steps: Steps, examples: Examples) -> None:
         self._steps = steps
         self._examples = examples
-        self._add = jax.jit(self._add_clipped)
-        self._update = jax.jit(self._update_with_sum)
+        self._compiled_add = jax.jit(self._add_clipped)
+        self._compiled_update = jax.jit(self._update_with_sum)
 
     def check(self, start: TrainState) -> None:
         """Check that the loss can be trained with DP-SGD.
@@ -55,6 +55,7 @@ class PrivateSteps:
             raise ValueError(COMPARING_LOSS)
 
     def _require_constant_state(self, start: TrainState) -> None:
+        """Raise ValueError if the loss changes a floating-point array of the model's state."""
         (_, state), _ = self._steps.gradients(start, take(self._examples, slice(1)), jax.random.key(0))
         for before, after in zip(jax.tree.leaves(start.state), jax.tree.leaves(state), strict=True):
             if jax.numpy.issubdtype(before.dtype, np.floating) and not np.array_equal(before, after):
@@ -67,17 +68,20 @@ class PrivateSteps:
         """Return the state after one step on these examples."""
         total = self.clipped_sum(current, rows, privacy)
         noise = _noise(privacy, total, _device_for_noise(current.params))
-        return self._update(current, total, noise, privacy.clip_norm / privacy.expected_batch_size, settings)
+        # The sum and the noise are in multiples of the clipping norm.
+        sum_to_mean = privacy.clip_norm / privacy.expected_batch_size
+        return self._compiled_update(current, total, noise, sum_to_mean, settings)
 
     def clipped_sum(self, current: TrainState, rows: Array, privacy: PrivateTraining) -> Tree:
         """Return the sum of the clipped gradients. It is in multiples of the clipping norm, so that neither it nor its
         noise underflows, and in at least float32. Gradients that are not finite count as zero."""
         total = jax.tree.map(lambda p: np.zeros(p.shape, jax.numpy.promote_types(p.dtype, np.float32)), current.params)
-        nbytes = sum(leaf.nbytes for leaf in jax.tree.leaves(total))
-        size = max(1, min(_MAX_PART, round(privacy.expected_batch_size), _GRADIENT_BYTES // nbytes))
-        for indices, counts in _parts(rows, privacy.sizes(len(rows)), size):
+        gradient_bytes = sum(leaf.nbytes for leaf in jax.tree.leaves(total))
+        units_per_part = max(1, min(_MAX_PART, round(privacy.expected_batch_size), _GRADIENT_BYTES // gradient_bytes))
+
+        for indices, counts in _parts(rows, privacy.sizes(len(rows)), units_per_part):
             seed = np.uint32(secrets.randbits(32))
-            total = self._add(total, current, take(self._examples, indices), counts, seed, privacy.clip_norm)
+            total = self._compiled_add(total, current, take(self._examples, indices), counts, seed, privacy.clip_norm)
         return total
 
     def _add_clipped(
@@ -147,12 +151,13 @@ def _noise(privacy: PrivateTraining, total: Tree, device: Any) -> Any:
     if device is None:
         return (privacy.noise(count) / privacy.clip_norm).astype(dtype)
     with jax.enable_x64(True):
-        words = (jax.device_put(each, device) for each in privacy.noise_words(count))
-        return jax.numpy.concatenate([_gaussian(each, privacy.noise_multiplier, dtype) for each in words])
+        word_chunks = (jax.device_put(words, device) for words in privacy.noise_words(count))
+        return jax.numpy.concatenate([_gaussian(words, privacy.noise_multiplier, dtype) for words in word_chunks])
 
 
 @partial(jax.jit, static_argnames="dtype")
 def _gaussian(words: Any, scale: float, dtype: Any) -> Any:
+    """Convert uniformly random words to Gaussian noise with the standard deviation `scale`."""
     return (gaussian(words, jax.numpy) * scale).astype(dtype)
 
 
@@ -186,12 +191,14 @@ def _clipped(gradients: Tree, clip_norm: float, counted: Any) -> Tree:
     g is first scaled so that its largest value is about 1, which keeps its squares from underflowing or overflowing.
     """
     leaves = jax.tree.leaves(gradients)
-    usable = counted & jax.numpy.stack([jax.numpy.isfinite(leaf).all() for leaf in leaves]).all()
-    peak = jax.numpy.stack([jax.numpy.abs(leaf).max(initial=0) for leaf in leaves]).max()
-    scale = 1 / jax.numpy.clip(peak, 1e-30, 1e30)
+    is_usable = counted & jax.numpy.stack([jax.numpy.isfinite(leaf).all() for leaf in leaves]).all()
+
+    largest_value = jax.numpy.stack([jax.numpy.abs(leaf).max(initial=0) for leaf in leaves]).max()
+    scale = 1 / jax.numpy.clip(largest_value, 1e-30, 1e30)
     scaled = jax.tree.map(lambda leaf: leaf * scale, gradients)
-    norm = jax.numpy.sqrt(sum(jax.numpy.sum(leaf * leaf) for leaf in jax.tree.leaves(scaled)))
-    factor = 1 / jax.numpy.maximum(jax.numpy.maximum(norm, clip_norm * scale), _SMALLEST_DIVISOR)
+
+    scaled_norm = jax.numpy.sqrt(sum(jax.numpy.sum(leaf * leaf) for leaf in jax.tree.leaves(scaled)))
+    factor = 1 / jax.numpy.maximum(jax.numpy.maximum(scaled_norm, clip_norm * scale), _SMALLEST_DIVISOR)
     # The compiler must not multiply the two factors first: their product may be out of range.
     scaled = jax.lax.optimization_barrier(scaled)
-    return jax.tree.map(lambda leaf: jax.numpy.where(usable, factor * leaf, 0), scaled)
+    return jax.tree.map(lambda leaf: jax.numpy.where(is_usable, factor * leaf, 0), scaled)

@@ -80,6 +80,7 @@ class Steps:
         mu = settings.proximal_mu
         if settings.anchor is not None:
             gradients = jax.tree.map(lambda g, p, a: g + mu * (p - a), gradients, params, settings.anchor)
+
         optimizer = self._optimizer(settings.learning_rate)
         updates, optimizer_state = optimizer.update(gradients, current.optimizer_state, params)
         if settings.correction is not None:

@@ -29,10 +29,12 @@ def named_arrays(tree: Tree, prefix: str = "") -> dict[str, Array]:
 def weights_of(params: Tree, state: Tree) -> Weights:
     """Return the tensors of a model. Raises ValueError if two have the same name."""
     parameters = named_arrays(params)
-    others = named_arrays(state, STATE)
-    if same := parameters.keys() & others.keys():
-        raise ValueError(f"'{min(same)}' is the name of a parameter and of an array in `state`: rename one of them")
-    return parameters | others
+    state_arrays = named_arrays(state, STATE)
+    if shared_names := parameters.keys() & state_arrays.keys():
+        raise ValueError(
+            f"'{min(shared_names)}' is the name of a parameter and of an array in `state`: rename one of them"
+        )
+    return parameters | state_arrays
 
 
 def load_model(params: Tree, state: Tree, weights: Weights) -> tuple[Tree, Tree]:
@@ -48,11 +50,11 @@ def load_params(like: Tree, weights: Weights, prefix: str = "") -> Tree:
     """Return a pytree with the structure of `like` and the values of the trained model `weights`. Use this function
     instead of `load_model` if you passed no `state` to `JaxLearner`. If `weights` does contain state, such as running
     statistics, the function warns that the state is not loaded."""
-    unused = weights.keys() - _named_leaves(like, prefix).keys()
-    state = [name for name in unused if name.partition(".")[0] == STATE]
-    if state and not prefix:
+    unused_names = weights.keys() - _named_leaves(like, prefix).keys()
+    state_names = [name for name in unused_names if name.partition(".")[0] == STATE]
+    if state_names and not prefix:
         warnings.warn(
-            f"load_params does not load the model's state, such as '{min(state)}'. Use "
+            f"load_params does not load the model's state, such as '{min(state_names)}'. Use "
             "`params, state = load_model(params, state, weights)`",
             stacklevel=2,
         )
@@ -60,8 +62,11 @@ def load_params(like: Tree, weights: Weights, prefix: str = "") -> Tree:
 
 
 def load_tree(like: Tree, weights: Weights, prefix: str = "") -> Tree:
-    """Return a pytree like `like` with the values of `weights`: the inverse of `named_arrays`. Random state is that of
-    `like`."""
+    """Return a pytree with the structure of `like` and the values of `weights`. This inverts `named_arrays`.
+
+    Random keys and their counters are taken from `like`. Raises ValueError if an array is missing from `weights`, or
+    has another shape there.
+    """
     shapes = {name: np.shape(leaf) for name, leaf in _named_leaves(like, prefix).items()}
     for name, shape in shapes.items():
         if name not in weights:
@@ -70,7 +75,7 @@ def load_tree(like: Tree, weights: Weights, prefix: str = "") -> Tree:
             raise ValueError(f"tensor '{name}' has shape {np.shape(weights[name])} in the trained model, not {shape}")
 
     def load(path: Any, leaf: Any) -> Any:
-        name = _name(prefix, path)
+        name = _tensor_name(prefix, path)
         return array_like(leaf, weights[name]) if name in shapes else leaf
 
     return jax.tree_util.tree_map_with_path(load, like)
@@ -95,7 +100,8 @@ def reseeded(state: Tree, seed: int) -> Tree:
     def fold(leaf: Any) -> Any:
         if not _is_key(leaf):
             return leaf
-        if leaf.dtype == np.uint32 or not leaf.ndim:
+        is_single_key = leaf.dtype == np.uint32 or leaf.ndim == 0
+        if is_single_key:
             return jax.random.fold_in(leaf, jax.numpy.uint32(seed))
         return jax.vmap(fold)(leaf)
 
@@ -105,12 +111,14 @@ def reseeded(state: Tree, seed: int) -> Tree:
 def _named_leaves(tree: Tree, prefix: str) -> dict[str, Any]:
     """Return the leaves of a pytree by name, without random state."""
     leaves, _ = jax.tree_util.tree_flatten_with_path(tree)
-    named = {_name(prefix, path): leaf for path, leaf in leaves}
+    named = {_tensor_name(prefix, path): leaf for path, leaf in leaves}
     if len(named) < len(leaves):
         raise ValueError("arrays of the model have the same path: there must be no dots in the keys of its pytree")
-    keys = {name for name, leaf in named.items() if _is_key(leaf)}
-    # NNX keeps a counter next to each key.
-    random_state = keys | {"count".join(name.rsplit("key", 1)) for name in keys}
+
+    key_names = {name for name, leaf in named.items() if _is_key(leaf)}
+    # NNX keeps a counter next to each key. Its name has "count" in place of the last "key".
+    counter_names = {"count".join(name.rsplit("key", 1)) for name in key_names}
+    random_state = key_names | counter_names
     return {name: leaf for name, leaf in named.items() if name not in random_state}
 
 
@@ -118,9 +126,11 @@ def _is_key(leaf: Any) -> bool:
     """Return whether this is a result of `jax.random.key`, or of the older `jax.random.PRNGKey`."""
     if not hasattr(leaf, "dtype"):
         return False
-    return jax.dtypes.issubdtype(leaf.dtype, jax.dtypes.prng_key) or (leaf.dtype == np.uint32 and leaf.shape == (2,))
+    is_typed_key = jax.dtypes.issubdtype(leaf.dtype, jax.dtypes.prng_key)
+    return is_typed_key or (leaf.dtype == np.uint32 and leaf.shape == (2,))
 
 
-def _name(prefix: str, path: Any) -> str:
+def _tensor_name(prefix: str, path: Any) -> str:
+    """Join the prefix and a leaf's path with dots. If both are empty, as for a bare array, return "params"."""
     name = jax.tree_util.keystr(path, simple=True, separator=".")
     return ".".join(part for part in (prefix, name) if part) or "params"
