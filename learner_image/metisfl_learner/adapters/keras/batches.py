@@ -45,10 +45,15 @@ class TrainingData:
         return self.size.batches or task.epoch_batches(self.size.examples)
 
     def order(self, task: TrainingTask) -> Iterator[Array]:
-        """Yield for each step of the task the rows of arrays, or the number of a data set's batch."""
+        """Yield what each step of the task trains on.
+
+        For arrays, that is the row indices of the batch. For a data set with its own batches, it is an array that holds
+        the number of one batch.
+        """
         # `fit` reads batches ahead, so drawing one must not count as progress or usage. A callback reports progress,
         # and `count` records usage afterwards.
-        task = replace(task, progress=Progress(), usage=task.usage and Usage(task.usage.min_batch_size))
+        scratch_usage = task.usage and Usage(task.usage.min_batch_size)
+        task = replace(task, progress=Progress(), usage=scratch_usage)
         if self.size.batches is None:
             return task.batches(self.size.examples)
         return replace(task, batch_size=1, usage=None).batches(self.size.batches)
@@ -58,6 +63,7 @@ class TrainingData:
         if task.usage is None:
             return
         if self.size.batches is None:
+            # Drawing a batch records its rows, so draw the same batches again and discard them.
             deque(islice(task.batches(self.size.examples), steps), maxlen=0)
             return
         # `fit` does not say which batches it took, so assume that it took the smallest ones.
@@ -72,32 +78,39 @@ class TrainingData:
         """
         if not self.size.is_counted:
             return TrainingData(self._examples, count_all=True).without_short_batches(least)
-        kept = [number for number, size in enumerate(self.size.batch_sizes) if size >= least]
+        long_batch_numbers = [number for number, size in enumerate(self.size.batch_sizes) if size >= least]
         examples = self._examples
-        if len(kept) in (0, self.size.batches):
+        if not long_batch_numbers or len(long_batch_numbers) == self.size.batches:
             return self
+
         if isinstance(examples, keras.utils.PyDataset):
-            return TrainingData(_Selection(examples, kept), count_all=True)
+            return TrainingData(_Selection(examples, long_batch_numbers), count_all=True)
         if is_tf_dataset(examples):
             shape = sys.modules["tensorflow"].shape
             long_batches = examples.filter(lambda *batch: shape(keras.tree.flatten(batch)[0])[0] >= least)
             return TrainingData(long_batches, count_all=True)
+
         if getattr(examples, "batch_sampler", None) is None:
             return self
         loader = copy.copy(examples)
+        sampler = _LongBatches(examples.batch_sampler, least, length=len(long_batch_numbers))
         # DataLoader refuses to set these attributes.
-        vars(loader).update(batch_sampler=_LongBatches(examples.batch_sampler, least, len(kept)), _iterator=None)
+        vars(loader).update(batch_sampler=sampler, _iterator=None)
         return TrainingData(loader, count_all=True)
 
     def for_fit(self, span: Span, order: Iterator[Array]) -> tuple[dict[str, Any], list[Any]]:
-        """Return the arguments of `fit` for a span, and callbacks that it needs. `order` is shared by a task's
-        spans."""
+        """Return the data arguments of `fit` for one span, and the callbacks that these arguments need.
+
+        `order` is the result of the method `order`. Pass the same iterator for all spans of a task.
+        """
         examples = self._examples
         if isinstance(examples, tuple):
             rows = _Rows(examples, order, span)
             return {"x": rows, "shuffle": False}, [keras.callbacks.LambdaCallback(on_epoch_end=rows.next_epoch)]
         if span.batches == self.size.batches:
             return {"x": examples, "shuffle": isinstance(examples, keras.utils.PyDataset)}, []
+
+        # The span covers only a part of an epoch.
         if isinstance(examples, keras.utils.PyDataset):
             part: Any = _Selection(examples, [int(number) for (number,) in islice(order, span.batches)])
         elif is_tf_dataset(examples):
@@ -182,5 +195,6 @@ def _batch_of(array: Any, rows: Array) -> Any:
     if array is None:
         return None
     batch = array[rows]
-    is_float = batch.dtype.kind == "f" or (batch.dtype == object and not isinstance(batch.flat[0], str | bytes))
+    has_numeric_objects = batch.dtype == object and not isinstance(batch.flat[0], str | bytes)
+    is_float = batch.dtype.kind == "f" or has_numeric_objects
     return batch.astype(np.dtype(keras.config.floatx()), copy=False) if is_float else batch

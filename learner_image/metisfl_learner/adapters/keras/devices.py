@@ -14,24 +14,25 @@ from metisfl_learner.learner import LearnerContext
 def record_placement(context: LearnerContext, model: keras.Model) -> None:
     """Record a built model's device and precision, and warn if it is on the CPU although the machine has a GPU."""
     layers = model._flatten_layers()
-    narrow = {str(layer.compute_dtype) for layer in layers if layer.compute_dtype != layer.variable_dtype}
-    context.placement.mixed_precision = " and ".join(sorted(narrow))
+    mixed_dtypes = {str(layer.compute_dtype) for layer in layers if layer.compute_dtype != layer.variable_dtype}
+    context.placement.mixed_precision = " and ".join(sorted(mixed_dtypes))
     context.placement.cpu_scope = partial(keras.device, "cpu:0")
+
     if not model.weights:
         return
-    value = model.weights[0].value
+    first_weight = model.weights[0].value
     # Only the framework of the backend is installed.
     match keras.backend.backend():
         case "torch":
             from metisfl_learner.adapters.torch.devices import record_device
 
-            record_device(context, value.device)
+            record_device(context, first_weight.device)
         case "jax":
             from metisfl_learner.adapters.jax.devices import record_devices
 
-            record_devices(context, value.devices())
+            record_devices(context, first_weight.devices())
         case "tensorflow":
-            _record_tensorflow_device(context, value.device.rpartition("device:")[2])
+            _record_tensorflow_device(context, first_weight.device.rpartition("device:")[2])
 
 
 def _record_tensorflow_device(context: LearnerContext, device: str) -> None:

@@ -22,4 +22,5 @@ def batch_size(model: keras.Model, training_size: int | None) -> int:
         shapes = []
     if not shapes or any(None in shape for shape in shapes):
         return training_size or _KERAS_DEFAULT
-    return evaluation_size(_BYTES_PER_VALUE * max(map(math.prod, shapes)), training_size)
+    largest_activation_bytes = _BYTES_PER_VALUE * max(map(math.prod, shapes))
+    return evaluation_size(largest_activation_bytes, training_size)

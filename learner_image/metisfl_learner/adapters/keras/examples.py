@@ -39,18 +39,23 @@ def arguments(examples: Examples, batch_size: int) -> Mapping[str, Any]:
 
 
 def size_of(name: str, examples: Examples, *, count_all: bool = False) -> Size:
-    """Return the size of the examples. A data set is read completely only with `count_all`, or if a few batches do not
-    show its size. Raises ValueError."""
+    """Return the numbers of examples and batches. `name` is "train" or "test", for error messages.
+
+    A data set is read completely only with `count_all`, or if its size cannot be inferred from a few batches. Raises
+    ValueError if arrays differ in length, or if the data set is endless or can be read only once.
+    """
     if isinstance(examples, tuple):
         lengths = {len(array) for array in keras.tree.flatten(examples) if array is not None} or {0}
         if len(lengths) != 1:
             numbers = ", ".join(map(str, sorted(lengths)))
             raise ValueError(f"the {name} arrays must have one length; they have {numbers}")
         return Size(lengths.pop())
+
     if isinstance(examples, Iterator):
         raise ValueError(f"the {name} data can be read only once: use a PyDataset instead of a generator")
     if is_tf_dataset(examples) and int(examples.cardinality()) == -1:  # type: ignore[attr-defined]
         raise ValueError(f"the {name} data set has no end: leave out its repeat(); training passes over it as asked")
+
     if not count_all and (sizes := _inferred_sizes(examples)):
         return Size(sum(sizes), len(sizes), tuple(sizes), is_counted=False)
     sizes = [_batch_size(batch) for batch in batches_of(examples)]
@@ -62,25 +67,30 @@ def _inferred_sizes(examples: Any) -> list[int]:
     if isinstance(examples, keras.utils.PyDataset):
         return _sizes_of_py_dataset(examples)
     if is_tf_dataset(examples):
-        planned = _sizes_of_tf_dataset(examples)
+        planned_sizes = _sizes_of_tf_dataset(examples)
     elif getattr(examples, "batch_sampler", None) is not None and not is_torch(examples.dataset, "IterableDataset"):
-        planned = [len(indices) for indices in examples.batch_sampler]
+        planned_sizes = [len(indices) for indices in examples.batch_sampler]
     else:
         return []
-    if len(planned) <= _SAMPLED_BATCHES:
+
+    if len(planned_sizes) <= _SAMPLED_BATCHES:
         return []
     # A function that collates or maps batches may change their size.
-    first = [_batch_size(batch) for batch in islice(examples, _SAMPLED_BATCHES)]
-    return planned if first == planned[:_SAMPLED_BATCHES] else []
+    first_sizes = [_batch_size(batch) for batch in islice(examples, _SAMPLED_BATCHES)]
+    return planned_sizes if first_sizes == planned_sizes[:_SAMPLED_BATCHES] else []
 
 
 def _sizes_of_py_dataset(dataset: Any) -> list[int]:
+    """Infer the sizes of all batches from a sample of them.
+
+    The result is empty if there are only a few batches, or if those before the last one differ in size.
+    """
     if dataset.num_batches <= _SAMPLED_BATCHES:
         return []
-    *full, last = map(_batch_size, _sampled_batches(dataset))
-    if len(set(full)) != 1:
+    *full_sizes, last_size = map(_batch_size, _sampled_batches(dataset))
+    if len(set(full_sizes)) != 1:
         return []
-    return [full[0]] * (dataset.num_batches - 1) + [last]
+    return [full_sizes[0]] * (dataset.num_batches - 1) + [last_size]
 
 
 def _sizes_of_tf_dataset(dataset: Any) -> list[int]:
@@ -136,11 +146,14 @@ def first_inputs(examples: Examples) -> Any:
 
 
 def targets(examples: Examples) -> Iterator[Any]:
-    """Yield the targets of arrays, or of a few batches of a data set. There are none for a model with several
-    outputs."""
+    """Yield the targets of arrays, or of a few batches of a data set.
+
+    Nothing is yielded if the targets are not a single array, as for a model with several outputs.
+    """
     batches = [examples] if isinstance(examples, tuple) else _sampled_batches(examples)
     for batch in batches:
-        if isinstance(batch, tuple | list) and len(batch) > 1 and hasattr(batch[1], "shape"):
+        has_targets = isinstance(batch, tuple | list) and len(batch) > 1
+        if has_targets and hasattr(batch[1], "shape"):
             yield as_numpy(batch[1])
 
 

@@ -34,7 +34,7 @@ class Fitting:
         self._callbacks = callbacks
         self._class_weight = None if class_weight is None else dict(class_weight)
         self._kept = KeptArrays(context, "training-position")
-        self.compiled_rate = _rate(model)
+        self.compiled_rate = _adjustable_rate(model)
         self.logged_examples: int | None = None
         """The smallest number of examples that the last logs may be based on.
 
@@ -81,7 +81,7 @@ class Fitting:
         # Keep the position and the learning rate for the next task.
         if learning_rate is None:
             # The next task begins an unfinished epoch again, and a scheduler must not lower the rate a second time.
-            rate = counter.rate_before_epoch if counter.position.batch else _rate(self._model)
+            rate = counter.rate_before_epoch if counter.position.batch else _adjustable_rate(self._model)
         self._kept.save([np.array(counter.position), np.array([self.compiled_rate, rate])])
 
         last_logs = {name: values[-1] for name, values in self._model.history.history.items()}
@@ -111,7 +111,7 @@ class _Counter(keras.callbacks.Callback):
         self.rate_before_epoch = 0.0
 
     def on_epoch_begin(self, epoch: int, logs: Any = None) -> None:
-        self.rate_before_epoch = _rate(self.model)
+        self.rate_before_epoch = _adjustable_rate(self.model)
         self.steps_in_epoch = 0
 
     def on_train_batch_end(self, batch: int, logs: Any = None) -> None:
@@ -119,15 +119,17 @@ class _Counter(keras.callbacks.Callback):
         done = batch + 1 if self.model.steps_per_execution == 1 else min(batch + 1, self.span.batches)
         self.steps += done - self.steps_in_epoch
         self.steps_in_epoch = done
+
+        planned_steps = self._task.steps or self._task.epochs * self._epoch_batches
         try:
-            self._task.report(self.steps / (self._task.steps or self._task.epochs * self._epoch_batches))
+            self._task.report(self.steps / planned_steps)
         except TaskCancelled:
             # Do not raise inside `fit`: on some backends, that would leave the model without its weights.
             self.model.stop_training = True
 
     def on_epoch_end(self, epoch: int, logs: Any = None) -> None:
-        end = self.span.start.batch + self.span.batches
-        self.position = Position(epoch, end) if end < self._epoch_batches else Position(epoch + 1)
+        next_batch = self.span.start.batch + self.span.batches
+        self.position = Position(epoch, next_batch) if next_batch < self._epoch_batches else Position(epoch + 1)
 
 
 def has_schedule(model: keras.Model) -> bool:
@@ -135,6 +137,6 @@ def has_schedule(model: keras.Model) -> bool:
     return not isinstance(inner_optimizer(model)._learning_rate, keras.Variable)
 
 
-def _rate(model: keras.Model) -> float:
+def _adjustable_rate(model: keras.Model) -> float:
     """Return the learning rate that callbacks can change; 0 if there is none."""
     return 0.0 if has_schedule(model) else float(array_of(model.optimizer.learning_rate))

@@ -31,7 +31,7 @@ class StepTerms:
         """−mu · w_received for each weight, once a task has asked for FedProx."""
         self._corrections: list[Any] = []
         """η · (c − c_i) for each weight, once a task has asked for SCAFFOLD."""
-        self._apply = optimizer.apply
+        self._original_apply = optimizer.apply
         optimizer.apply = self._apply_with_terms
 
     @property
@@ -54,8 +54,10 @@ class StepTerms:
         self._mu.assign(task.proximal_mu)
         self._full_rate.assign(full_rate)
         self._applied.assign(0.0)
+
         name_of = {id(variable): name for name, variable in named_variables(self._model).items()}
         names = [name_of[id(variable)] for variable in self._model.trainable_variables]
+        # Each of the two lists is empty until a task has needed it.
         for name, anchor in zip(names, self._anchors, strict=False):
             anchor.assign(-task.proximal_mu * weights[name].astype(anchor.dtype))
         for name, correction in zip(names, self._corrections, strict=False):
@@ -65,9 +67,10 @@ class StepTerms:
                 correction.assign(task.learning_rate * task.correction[name])
 
     def _add_variables(self, name: str) -> list[Any]:
+        """Add an optimiser variable for each trainable weight, with that weight's shape, and return them."""
         self._model.train_function = None  # Keras must compile the step again to see the new variables.
         return [
-            self._optimizer.add_variable(weight.shape, dtype=_precise(weight), name=name)
+            self._optimizer.add_variable(weight.shape, dtype=_at_least_float32(weight), name=name)
             for weight in self._model.trainable_variables
         ]
 
@@ -78,17 +81,19 @@ class StepTerms:
             # The gradients are known by now. The optimiser comes last, because it enforces the weights' constraints.
             self._correct_weights()
         self._applied.assign(1.0)
-        self._apply(gradients, trainable_variables)
+        self._original_apply(gradients, trainable_variables)
 
     def _with_proximal_term(self, gradients: Sequence[Any]) -> list[Any]:
-        together = []
+        """Return the gradients with mu · (w − w_received) added, scaled like the loss."""
+        new_gradients = []
         for gradient, variable, anchor in zip(gradients, self._model.trainable_variables, self._anchors, strict=True):
             term = keras.ops.cast(variable, anchor.dtype) * keras.ops.cast(self._mu, anchor.dtype) + anchor
             term = keras.ops.cast(self._scale * term, variable.dtype)
-            together.append(term if gradient is None else gradient + term)
-        return together
+            new_gradients.append(term if gradient is None else gradient + term)
+        return new_gradients
 
     def _correct_weights(self) -> None:
+        """Subtract SCAFFOLD's correction from the weights, scaled down if the learning rate has been lowered."""
         rate = keras.ops.cast(self._optimizer.learning_rate, "float32")
         full_rate = keras.ops.convert_to_tensor(self._full_rate)
         factor = keras.ops.where(rate < full_rate, rate / full_rate, 1.0)
@@ -97,5 +102,5 @@ class StepTerms:
             variable.assign_sub(keras.ops.cast(step, variable.dtype))
 
 
-def _precise(variable: Any) -> str:
+def _at_least_float32(variable: Any) -> str:
     return "float64" if variable.dtype == "float64" else "float32"

@@ -94,23 +94,27 @@ class KerasLearner(Learner):
         self._learning_rate_of_task = learning_rate_of_task
         self._terms: StepTerms | None = None
         self._batch_size: int | None = None
+
         data = TrainingData(train)
         self._own_batch_sizes = data.size.batch_sizes
         self.train_examples = data.size.examples
         self.test_examples = examples.size_of("test", test).examples
         if self.train_examples == 0 and not context.evaluator:
             raise ValueError("there are no training examples")
+
         if not model.built:
             model(examples.first_inputs(train if self.train_examples else test))
         if not model.optimizer.built:
             model.optimizer.build(model.trainable_variables)
         record_placement(context, model)
+
         self._optimizer_state = OptimizerState(context, model, keep_optimizer)
         self._fitting = Fitting(context, model, data, callbacks, class_weight)
         self._accuracy_fault = metrics.accuracy_fault(model, train if self.train_examples else test)
         declare(self, "input_names", input_names(model, train, test))
-        trainable = {id(variable) for variable in model.trainable_variables}
-        self.not_trainable = [name for name, v in named_variables(model).items() if id(v) not in trainable]
+        trainable_ids = {id(variable) for variable in model.trainable_variables}
+        variables = named_variables(model)
+        self.not_trainable = [name for name, variable in variables.items() if id(variable) not in trainable_ids]
 
     def initial_weights(self) -> Weights:
         return weights_of(self.model)
@@ -118,10 +122,12 @@ class KerasLearner(Learner):
     def check_one_batch(self) -> None:
         # A subclass may measure in its own way.
         if type(self).evaluate is KerasLearner.evaluate and self.test_examples:
-            self.model.evaluate(**examples.arguments(self._test, 2), steps=1, verbose=0)
+            self.model.evaluate(**examples.arguments(self._test, batch_size=2), steps=1, verbose=0)
+
         if self._accuracy_fault:
             self.context.warn("AccuracyLeftOut", f"the metric 'accuracy' is not reported: {self._accuracy_fault}")
-        if not self._keep_optimizer and has_schedule(self.model) and not self.context.evaluator:
+        schedule_restarts = not self._keep_optimizer and has_schedule(self.model)
+        if schedule_restarts and not self.context.evaluator:
             warn_of_restarting_schedule(self.context)
         if _underflows_in_float16(self.model) and not self.context.evaluator:
             self.context.warn(
@@ -130,7 +136,7 @@ class KerasLearner(Learner):
                 "are far too large or NaN; build the model with the policy 'mixed_float16' or 'float32', and load the "
                 "same weights",
             )
-        if any(map(_needs_validation, self._callbacks)):
+        if any(map(_monitors_validation_metric, self._callbacks)):
             self.context.warn(
                 "MonitorUnavailable",
                 "a callback monitors a val_ metric, which it never gets, as fit has no validation data; monitor a "
@@ -148,22 +154,29 @@ class KerasLearner(Learner):
         load_weights(self.model, weights)
         self._optimizer_state.restore()
         self._batch_size = task.batch_size
-        of_task = self._learning_rate_of_task or (task.correction is not None and _is_plain_sgd(self.model))
-        if not of_task:
+
+        uses_task_rate = self._learning_rate_of_task or (task.correction is not None and _is_plain_sgd(self.model))
+        if not uses_task_rate:
             cause = "the model has that of compile(), unless you pass learning_rate_of_task=True"
             warn_if_given(self.context, task, "learning_rate", cause, [self._fitting.compiled_rate])
         if self._own_batch_sizes:
             warn_if_given(self.context, task, "batch_size", "the data set has its own", [max(self._own_batch_sizes)])
-        self._set_terms(weights, task, task.learning_rate if of_task else self._fitting.compiled_rate)
-        steps, logs = self._fitting.run(task, task.learning_rate if of_task else None)
+
+        full_rate = task.learning_rate if uses_task_rate else self._fitting.compiled_rate
+        self._set_terms(weights, task, full_rate)
+        steps, logs = self._fitting.run(task, task.learning_rate if uses_task_rate else None)
         self._optimizer_state.keep(logs.get("loss", 0.0))
+
         trained = weights_of(self.model)
         without_terms = () if self._terms is None or self._terms.applied else trained
         check_steps(self, task, weights, trained, without_terms)
-        reported = self._reported(logs, "train_")
-        logged = self._fitting.logged_examples
-        metric_examples = dict.fromkeys(reported, logged) if logged else {}
-        return TrainingResult(trained, self.train_examples, steps, reported, metric_examples=metric_examples)
+
+        reported = self._metrics_to_report(logs, "train_")
+        logged_examples = self._fitting.logged_examples
+        metric_examples = dict.fromkeys(reported, logged_examples) if logged_examples else {}
+        return TrainingResult(
+            trained, self.train_examples, batches=steps, metrics=reported, metric_examples=metric_examples
+        )
 
     def evaluate_before_training(self, weights: Weights, task: TrainingTask) -> Evaluation:
         self._batch_size = task.batch_size
@@ -176,7 +189,7 @@ class KerasLearner(Learner):
         if "loss" in logs and (loss := mean_over_tokens(self.model, self._test, size)) is not None:
             logs["loss"] = loss
         sums = pooled_sums(self.model, self._pooled_metrics, self._test, size)
-        return Evaluation(self.test_examples, self._reported(logs), sums=sums)
+        return Evaluation(self.test_examples, self._metrics_to_report(logs), sums=sums)
 
     def export_model(self, weights: Weights, folder: Path, *, merge: bool = False) -> None:
         """Save the model in Keras's format. LoRA weights are always merged into their layers, regardless of `merge`."""
@@ -184,12 +197,14 @@ class KerasLearner(Learner):
         inputs = examples.first_inputs(self._train if self.train_examples else self._test)
         export_keras(self.model, folder, inputs, self.context.warn)
 
-    def _reported(self, logs: Mapping[str, Any], prefix: str = "") -> dict[str, float]:
+    def _metrics_to_report(self, logs: Mapping[str, Any], prefix: str = "") -> dict[str, float]:
+        """Convert Keras's logs to metrics whose names begin with `prefix`. An accuracy that is wrong is left out."""
         left_out = metrics.ACCURACY if self._accuracy_fault else ()
         reported = {name: value for name, value in logs.items() if name not in left_out}
         return metrics.numbers(reported, self.context.warn, prefix)
 
     def _seed(self, seed: int) -> None:
+        """Seed Keras's global random generator and those of the model's layers."""
         keras.utils.set_random_seed(seed)
         # Layers such as Dropout have generators of their own, which would go on from the last task.
         states = [v for v in self.model.variables if v.name == "seed_generator_state"]
@@ -197,13 +212,14 @@ class KerasLearner(Learner):
             state.assign(np.array([(seed + number) % 2**32, 0], np.uint32))
 
     def _set_terms(self, weights: Weights, task: TrainingTask, full_rate: float) -> None:
+        """Set the task's FedProx and SCAFFOLD terms. The optimiser is only patched once a task needs one of them."""
         if self._terms is None and (task.proximal_mu or task.correction is not None):
             self._terms = StepTerms(self.model)
         if self._terms is not None:
             self._terms.set(weights, task, full_rate)
 
 
-def _needs_validation(callback: keras.callbacks.Callback) -> bool:
+def _monitors_validation_metric(callback: keras.callbacks.Callback) -> bool:
     if isinstance(callback, keras.callbacks.ModelCheckpoint) and not callback.save_best_only:
         return False  # Its monitor is "val_loss" by default, but it saves after every epoch.
     return str(getattr(callback, "monitor", "")).startswith("val_")

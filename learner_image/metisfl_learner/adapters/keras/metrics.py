@@ -21,13 +21,15 @@ def numbers(logs: Mapping[str, Any], warn: Warn, prefix: str = "") -> dict[str, 
     """Convert Keras's logs to numbers. A metric with several values, such as F1Score, gives NAME_mean and, if there is
     room, NAME_0, NAME_1, …"""
     arrays = {prefix + name: as_numpy(value).astype(np.float64).ravel() for name, value in logs.items()}
-    found = {}
+    scalars = {}
     for name, array in arrays.items():
-        found[name if array.size == 1 else f"{name}_mean"] = array.mean()
+        scalars[name if array.size == 1 else f"{name}_mean"] = array.mean()
+
     for name, array in arrays.items():
-        if 1 < array.size <= MAX_METRICS - len(found):
-            found |= {f"{name}_{index}": value for index, value in enumerate(array)}
-    return metric_names(found, warn)
+        free_slots = MAX_METRICS - len(scalars)
+        if 1 < array.size <= free_slots:
+            scalars |= {f"{name}_{index}": value for index, value in enumerate(array)}
+    return metric_names(scalars, warn)
 
 
 def accuracy_fault(model: keras.Model, examples: Examples) -> str | None:
@@ -36,9 +38,10 @@ def accuracy_fault(model: keras.Model, examples: Examples) -> str | None:
     compiled = model._compile_metrics
     if compiled is None:
         return None
-    plain = _has_accuracy(compiled._user_metrics)
-    weighted = _has_accuracy(compiled._user_weighted_metrics)
-    if (plain or weighted) and loss_name(model).startswith(("binary", "bce")):
+    has_plain_accuracy = _has_accuracy(compiled._user_metrics)
+    has_weighted_accuracy = _has_accuracy(compiled._user_weighted_metrics)
+
+    if (has_plain_accuracy or has_weighted_accuracy) and loss_name(model).startswith(("binary", "bce")):
         logits = returns_logits(model)
         remedy = f"use keras.metrics.BinaryAccuracy('accuracy', threshold={0.0 if logits else 0.5})"
         for y in targets(examples):
@@ -46,8 +49,10 @@ def accuracy_fault(model: keras.Model, examples: Examples) -> str | None:
                 return f"it compares logits with 0.5; {remedy}" if logits else None
             if not np.allclose(y.sum(axis=-1), 1, atol=1e-2):
                 return f"it assumes one class for each example, and the targets are multi-label; {remedy}"
+
     ignored = ignored_class(model)
-    if plain and ignored is not None and not has_mask(model) and any((y == ignored).any() for y in targets(examples)):
+    would_count_ignored = has_plain_accuracy and ignored is not None and not has_mask(model)
+    if would_count_ignored and any((y == ignored).any() for y in targets(examples)):
         return "it counts ignored labels; use weighted_metrics=['accuracy'], with a sample_weight of 0 for them"
     return None
 

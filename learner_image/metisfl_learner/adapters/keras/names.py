@@ -16,7 +16,8 @@ def input_names(model: keras.Model, train: Any, test: Any) -> dict[str, list[Any
     """Return the columns, classes and vocabulary, without lists that do not apply. Raises ValueError if `test` has
     other columns than `train`."""
     # Data sets such as those of `image_dataset_from_directory` number the folders that a site happens to have.
-    classes = next((list(each.class_names) for each in (train, test) if getattr(each, "class_names", None)), [])
+    datasets_with_classes = (dataset for dataset in (train, test) if getattr(dataset, "class_names", None))
+    classes = next((list(dataset.class_names) for dataset in datasets_with_classes), [])
     names = {**column_names(train, test), CLASSES: classes, **_vocabulary(model)}
     return {kind: values for kind, values in names.items() if values}
 

@@ -24,16 +24,24 @@ class OptimizerState:
 
     def __init__(self, context: LearnerContext, model: keras.Model, keep: bool) -> None:
         self._model = model
-        self._new = [_compact(array_of(variable)) for variable in model.optimizer.variables]
-        self._kept = KeptOptimizer(context) if keep else None
+        self._initial_values = [_compact(array_of(variable)) for variable in model.optimizer.variables]
+        self._kept_optimizer = KeptOptimizer(context) if keep else None
         self._loss_scale = KeptArrays(context, "loss-scale")
 
     def restore(self) -> None:
+        """Reset the optimiser's variables, or load the saved ones if they are kept. The loss scale always continues."""
         variables = self._variables()
-        new = [np.broadcast_to(value, v.shape) for value, v in zip(self._new, variables, strict=True)]
-        _assign(variables, new if self._kept is None else self._kept.load(self._kind(), new))
-        if scale := self._scale_variables():
-            _assign(scale, self._loss_scale.load(_arrays(scale)))
+        initial = [
+            np.broadcast_to(value, variable.shape)
+            for value, variable in zip(self._initial_values, variables, strict=True)
+        ]
+        if self._kept_optimizer is None:
+            _assign(variables, initial)
+        else:
+            _assign(variables, self._kept_optimizer.load(self._kind(), initial))
+
+        if scale_variables := self._scale_variables():
+            _assign(scale_variables, self._loss_scale.load(_arrays(scale_variables)))
 
     def keep(self, loss: Any) -> None:
         """Save the optimiser's state for the next task.
@@ -41,17 +49,18 @@ class OptimizerState:
         The loss scale is saved only if `loss` is finite, because otherwise every step has halved it, and it would not
         recover.
         """
-        if self._kept is not None:
-            self._kept.save(self._kind(), _arrays(self._variables()))
+        if self._kept_optimizer is not None:
+            self._kept_optimizer.save(self._kind(), _arrays(self._variables()))
         if np.isfinite(as_numpy(loss)).all():
             self._loss_scale.save(_arrays(self._scale_variables()))
 
     def _variables(self) -> Sequence[Any]:
         """Return the optimiser's own variables, without those of `StepTerms`."""
-        variables: Sequence[Any] = self._model.optimizer.variables[: len(self._new)]
+        variables: Sequence[Any] = self._model.optimizer.variables[: len(self._initial_values)]
         return variables
 
     def _scale_variables(self) -> Sequence[Any]:
+        """Return the variables of dynamic loss scaling, or an empty list if the optimiser does not scale the loss."""
         optimizer = self._model.optimizer
         is_scaled = isinstance(optimizer, keras.optimizers.LossScaleOptimizer)
         return [optimizer.dynamic_scale, optimizer.step_counter] if is_scaled else []

@@ -16,26 +16,31 @@ from metisfl_learner.pooling import PooledMetrics
 
 
 def pooled_sums(model: keras.Model, names: Sequence[str], examples: Examples, batch_size: int) -> Mapping[str, Any]:
-    """Return the sums of these pooled metrics. Targets with a sample weight of 0 are left out, and all others count
-    once. Raises ValueError."""
+    """Return the sums from which the controller computes the pooled metrics `names`.
+
+    Targets with a sample weight of 0 are left out, and all others count once. Raises ValueError if the model's outputs
+    or the targets do not suit these metrics.
+    """
     pooled = PooledMetrics(names)
     if not names:
         return pooled.sums
     for batch in in_batches(examples, batch_size):
-        x, y, weights = keras.utils.unpack_x_y_sample_weight(batch)
+        x, y, sample_weights = keras.utils.unpack_x_y_sample_weight(batch)
         outputs = model.predict_on_batch(x)
         if not (hasattr(outputs, "shape") and hasattr(y, "shape")):
             raise ValueError("pooled_metrics needs a model with one output, and targets for it")
         outputs = as_numpy(outputs).astype(np.float64)
         targets = as_numpy(y).astype(np.float64)
-        if weights is not None:
-            counted = as_numpy(weights) != 0
-            if counted.ndim > 1 and counted.shape[-1] == 1:
-                counted = counted[..., 0]
-            outputs = outputs[counted]
-            targets = targets[counted]
+
+        if sample_weights is not None:
+            is_counted = as_numpy(sample_weights) != 0
+            if is_counted.ndim > 1 and is_counted.shape[-1] == 1:
+                is_counted = is_counted[..., 0]
+            outputs = outputs[is_counted]
+            targets = targets[is_counted]
         elif outputs.ndim > 2 and has_mask(model) and ignored_class(model) is None:
             raise ValueError("pooled_metrics cannot see the model's mask: give masked targets a sample_weight of 0")
+
         if pooled.needs_survival:
             pooled.add_survival(targets, outputs)
         elif pooled.needs_values:
@@ -46,14 +51,15 @@ def pooled_sums(model: keras.Model, names: Sequence[str], examples: Examples, ba
 
 
 def _add_classes(pooled: PooledMetrics, model: keras.Model, outputs: Array, targets: Array) -> None:
+    """Add a batch of a classifier to `pooled`. The model's loss determines how its outputs become classes."""
     loss = loss_name(model)
-    logits = returns_logits(model)
+    are_logits = returns_logits(model)
     if loss.startswith(("binary", "bce")):
-        threshold = 0.0 if logits else 0.5
-        labels = outputs.shape[-1] if outputs.ndim > 1 else 1
-        decisions = (outputs > threshold).reshape(-1, labels)
+        threshold = 0.0 if are_logits else 0.5
+        label_count = outputs.shape[-1] if outputs.ndim > 1 else 1
+        decisions = (outputs > threshold).reshape(-1, label_count)
         pooled.add_decisions(targets.reshape(decisions.shape), decisions)
-        add_scores = pooled.add_logits if logits else pooled.add_probabilities
+        add_scores = pooled.add_logits if are_logits else pooled.add_probabilities
         add_scores(targets.reshape(decisions.shape), outputs.reshape(decisions.shape))
     elif "categorical" in loss:
         if not loss.startswith("sparse"):
@@ -62,5 +68,6 @@ def _add_classes(pooled: PooledMetrics, model: keras.Model, outputs: Array, targ
                     "pooled metrics of classes need one class for each example, and these targets are soft"
                 )
             targets = targets.argmax(axis=-1)
-        scores = outputs if logits else np.log(np.maximum(outputs, keras.config.epsilon()))
-        add_logits(pooled, scores, np.where(targets == ignored_class(model), -1, targets))
+        scores = outputs if are_logits else np.log(np.maximum(outputs, keras.config.epsilon()))
+        labels = np.where(targets == ignored_class(model), -1, targets)  # add_logits skips negative labels.
+        add_logits(pooled, scores, labels)

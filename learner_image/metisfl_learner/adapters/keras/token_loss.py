@@ -16,11 +16,14 @@ from metisfl_learner.adapters.keras.metrics import has_mask, ignored_class
 
 
 def mean_over_tokens(model: keras.Model, examples: Examples, batch_size: int) -> float | None:
-    """Return the loss as if all examples were one batch; None if `evaluate` already gives that, or has several
-    losses."""
+    """Return the mean loss over all targets that are neither masked nor ignored, as if all examples were one batch.
+
+    Returns None if Keras's `evaluate` already gives that loss, or if the model has several losses.
+    """
     is_mean = getattr(model.loss, "reduction", "mean") in ("mean", "sum_over_batch_size")
     if not is_mean or (ignored_class(model) is None and not has_mask(model)):
         return None
+
     losses = []
     counts = []
     for batch in in_batches(examples, batch_size):
@@ -41,13 +44,16 @@ def _counted_targets(model: keras.Model, x: Any, y: Any) -> int | None:
     if not hasattr(y, "shape"):
         return None
     ignored = ignored_class(model)
-    labelled = None if ignored is None else as_numpy(y) != ignored
+    is_labelled = None if ignored is None else as_numpy(y) != ignored
     outputs: Any = model(x, training=False) if has_mask(model) else None
-    if not hasattr(outputs, "shape") or len(outputs.shape) < 3:
-        return None if labelled is None else int(labelled.sum())
-    positions = tuple(outputs.shape[:-1])
-    counted = np.ones(positions) if labelled is None else labelled.reshape(positions)
-    return round(float(as_numpy(_UnmaskedSum(reduction="sum")(counted.astype(np.float32), outputs))))
+    is_masked_sequence = hasattr(outputs, "shape") and len(outputs.shape) >= 3
+    if not is_masked_sequence:
+        return None if is_labelled is None else int(is_labelled.sum())
+
+    positions_shape = tuple(outputs.shape[:-1])
+    counted = np.ones(positions_shape) if is_labelled is None else is_labelled.reshape(positions_shape)
+    unmasked_count = _UnmaskedSum(reduction="sum")(counted.astype(np.float32), outputs)
+    return round(float(as_numpy(unmasked_count)))
 
 
 class _UnmaskedSum(keras.losses.Loss):

@@ -40,18 +40,19 @@ def load_weights(model: keras.Model, weights: Weights) -> None:
             raise ValueError(f"the trained model has no tensor '{name}'; build the model as the learners did")
         if (shape := np.shape(weights[name])) != tuple(variable.shape):
             raise ValueError(f"tensor '{name}' has shape {shape} in the trained model, not {tuple(variable.shape)}")
-    layers = [layer for layer in model._flatten_layers() if isinstance(layer, keras.layers.Normalization)]
-    before = _statistics(layers)
+
+    normalizations = [layer for layer in model._flatten_layers() if isinstance(layer, keras.layers.Normalization)]
+    statistics_before = _weight_bytes(normalizations)
     for name, variable in variables.items():
         variable.assign(np.array(weights[name]))
     # Normalization computes with copies of its weights, which are constants in compiled functions.
-    if _statistics(layers) != before:
-        for layer in layers:
+    if _weight_bytes(normalizations) != statistics_before:
+        for layer in normalizations:
             layer.finalize_state()
         model.train_function = model.test_function = model.predict_function = None
 
 
-def _statistics(layers: list[Any]) -> list[bytes]:
+def _weight_bytes(layers: list[Any]) -> list[bytes]:
     return [array_of(variable).tobytes() for layer in layers for variable in layer.weights]
 
 
@@ -61,25 +62,28 @@ def named_variables(model: keras.Model) -> dict[str, Any]:
     Keras numbers layers that have no name of their own, through all models of a process. These numbers begin anew here,
     so that the names do not depend on what was built before. Some kinds of models begin each path with their own name.
     """
-    unnamed = {layer.name for layer in model._flatten_layers() if _is_numbered(layer)}
-    numbers: dict[str, list[str]] = {}
-    found: dict[str, Any] = {}
+    automatic_names = {layer.name for layer in model._flatten_layers() if _has_automatic_name(layer)}
+    names_by_kind: dict[str, list[str]] = {}
+    variables: dict[str, Any] = {}
     for variable in model.weights:
         parts = variable.path.removeprefix(f"{model.name}/").split("/")
         for position, part in enumerate(parts):
-            if part in unnamed:
+            if part in automatic_names:
+                # Renumber the layers of each kind in the order of their appearance: "dense", "dense_1", …
                 kind = re.sub(r"_\d+$", "", part)
-                same = numbers.setdefault(kind, [])
-                if part not in same:
-                    same.append(part)
-                parts[position] = f"{kind}_{same.index(part)}" if same.index(part) else kind
+                names_of_kind = names_by_kind.setdefault(kind, [])
+                if part not in names_of_kind:
+                    names_of_kind.append(part)
+                number = names_of_kind.index(part)
+                parts[position] = f"{kind}_{number}" if number else kind
+
         name = "/".join(parts)
-        while name in found:
+        while name in variables:  # Two variables can have the same path.
             name += "_"
-        found[name] = variable
-    return found
+        variables[name] = variable
+    return variables
 
 
-def _is_numbered(layer: Any) -> bool:
+def _has_automatic_name(layer: Any) -> bool:
     """Return whether a layer's name may be one that Keras made: "batch_normalization_3" of BatchNormalization."""
     return re.sub(r"_\d+$", "", layer.name).replace("_", "") == type(layer).__name__.lower()
