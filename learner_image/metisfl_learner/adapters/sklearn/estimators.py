@@ -39,8 +39,8 @@ _TINY = float(np.finfo(np.float64).tiny)
 
 def counts(estimator: Any) -> bool:
     """Return whether an estimator consists of statistics of the examples that it has seen."""
-    clusters = hasattr(estimator, "partial_fit") and hasattr(estimator, "n_clusters")
-    return clusters or hasattr(estimator, "predict_joint_log_proba")
+    is_clusterer = hasattr(estimator, "partial_fit") and hasattr(estimator, "n_clusters")
+    return is_clusterer or hasattr(estimator, "predict_joint_log_proba")
 
 
 def steps_per_example(estimator: Any) -> bool:
@@ -60,8 +60,10 @@ def step_on_batch(estimator: Any, x: Any, y: Any) -> None:
         estimator.partial_fit(x[row : row + 1], y[row : row + 1])
         for name, values in read(estimator).items():
             total[name] += values
-    # The learning rate decays with the number of examples, as without batches.
-    write(estimator, {name: values / len(y) for name, values in total.items()} | {"t_": before["t_"] + len(y)})
+
+    mean = {name: values / len(y) for name, values in total.items()}
+    # The learning rate decays with `t_`, which counts the examples, as it does without batches.
+    write(estimator, mean | {"t_": before["t_"] + len(y)})
 
 
 def split(model: Any) -> tuple[Any, Any]:
@@ -82,7 +84,7 @@ def prepare(model: Any, x: Any, y: Any, classes: Array | None) -> Any:
         return _untrained(model, as_rows(x), y, classes)
     steps = []
     for name, step in model.steps[:-1]:
-        transformer = step if step in (None, "passthrough") else _fitted(name, step, x)
+        transformer = step if step in (None, "passthrough") else _fitted_transformer(name, step, x)
         x = x if transformer in (None, "passthrough") else transformer.transform(x)
         steps.append((name, transformer))
     name, estimator = model.steps[-1]
@@ -102,11 +104,11 @@ def read(model: Any) -> dict[str, Array]:
     """Return copies of the arrays of a prepared model, by the names of its steps and their attributes."""
     arrays: dict[str, Array] = {}
     for prefix, step in _steps(model):
-        for name, holder, key in _places(step):
+        for name, holder, key in _array_locations(step):
             arrays[f"{prefix}{name}"] = np.array(holder[key])
 
         # Means are sent as sums, and variances as sums of squares.
-        for name, count_name in _means(step):
+        for name, count_name in _mean_attributes(step):
             means = getattr(step, name).astype(np.float64)
             if name == "var_":
                 means += step.theta_.astype(np.float64) ** 2  # E[x²] = Var[x] + E[x]²
@@ -118,8 +120,8 @@ def write(model: Any, weights: Weights) -> None:
     """Replace the arrays of a prepared model by those that `read` returned for another one like it. Raises
     ValueError if one is missing or has another shape."""
     for prefix, step in _steps(model):
-        for name, holder, key in _places(step):
-            value = _matching(weights, f"{prefix}{name}", holder[key])
+        for name, holder, key in _array_locations(step):
+            value = _checked_array(weights, f"{prefix}{name}", holder[key])
             # Classes that are floats travel with the other arrays, and their mean is not exact.
             if name != "classes_":
                 _replace(holder, key, value)
@@ -131,7 +133,7 @@ def write(model: Any, weights: Weights) -> None:
 
 def _write_means(step: Any, weights: Weights, prefix: str) -> None:
     """Set the means and variances of a counting estimator from the sums and sums of squares in `weights`."""
-    for name, count_name in _means(step):
+    for name, count_name in _mean_attributes(step):
         # A class that no learner has is never predicted; its rows only have to be finite.
         examples = np.maximum(weights[f"{prefix}{count_name}"], _TINY)[:, None]
         means = weights[f"{prefix}{name}"] / examples
@@ -146,13 +148,13 @@ def trainable(model: Any) -> set[str]:
     prefix, estimator = _steps(model)[-1]
     if counts(estimator):
         return set()
-    names = {name for name, _, _ in _places(estimator)} - {"t_"}
+    names = {name for name, _, _ in _array_locations(estimator)} - {"t_"}
     return {f"{prefix}{name}" for name in names}
 
 
 def scaling(model: Any) -> list[str]:
     """Return the names of the arrays of a pipeline's scalers, among all that `read` returns."""
-    return [f"{prefix}{name}" for prefix, step in _steps(model)[:-1] for name, _, _ in _places(step)]
+    return [f"{prefix}{name}" for prefix, step in _steps(model)[:-1] for name, _, _ in _array_locations(step)]
 
 
 def outputs(weights: Weights) -> int | None:
@@ -231,6 +233,7 @@ def _allocate(model: Any, x: Any, y: Any, labels: dict[str, Array]) -> None:
     elif {"warm_start", "max_iter"} <= parameters.keys():
         model.set_params(warm_start=True, max_iter=1).fit(x, y)
         model.set_params(max_iter=parameters["max_iter"])
+
     if hasattr(model, "scale_"):  # HuberRegressor continues from it
         model.scale_ = 1.0
     for name in {"coef_", "intercept_", "offset_", "dual_gap_"} & vars(model).keys():
@@ -246,7 +249,11 @@ def _is_fitted(transformer: Any) -> bool:
     return True
 
 
-def _fitted(name: str, transformer: Any, x: Any) -> Any:
+def _fitted_transformer(name: str, transformer: Any, x: Any) -> Any:
+    """Return a fitted version of the pipeline step `name`. Only a scaler may be fitted here, to `x`.
+
+    Raises ValueError for any other transformer that is not fitted yet.
+    """
     if isinstance(transformer, scalers.SCALERS):
         return scalers.copied(transformer) if _is_fitted(transformer) else scalers.fitted(transformer, x)
     if not _is_fitted(transformer):
@@ -263,41 +270,43 @@ def _steps(model: Any) -> list[tuple[str, Any]]:
     """
     if not isinstance(model, Pipeline):
         return [("", model)]
-    travelling = [(f"{name}.", step) for name, step in model.steps[:-1] if isinstance(step, scalers.SCALERS)]
-    return [*travelling, (f"{model.steps[-1][0]}.", model.steps[-1][1])]
+    scaler_steps = [(f"{name}.", step) for name, step in model.steps[:-1] if isinstance(step, scalers.SCALERS)]
+    estimator_name, estimator = model.steps[-1]
+    return [*scaler_steps, (f"{estimator_name}.", estimator)]
 
 
-def _places(step: Any) -> Iterator[tuple[str, Any, Any]]:
+def _array_locations(step: Any) -> Iterator[tuple[str, Any, Any]]:
     """Yield (name, container, key) for each fitted array of a step, where `container[key]` is the array."""
     values = vars(step)
     for name in sorted(values):
-        public = name.endswith("_") and not name.startswith("_")
-        if name in _DERIVED or not (public or name == "_counts"):
+        is_public = name.endswith("_") and not name.startswith("_")
+        if name in _DERIVED or not (is_public or name == "_counts"):
             continue
         value = values[name]
         if isinstance(value, list):
-            yield from ((f"{name}.{i}", value, i) for i, each in enumerate(value) if _is_array(each))
-        elif _is_array(value) or name in _SCALARS:
+            yield from ((f"{name}.{i}", value, i) for i, item in enumerate(value) if _is_float_array(item))
+        elif _is_float_array(value) or name in _SCALARS:
             yield name, values, name
 
 
-def _means(step: Any) -> list[tuple[str, str]]:
+def _mean_attributes(step: Any) -> list[tuple[str, str]]:
+    """Return the name of each attribute of `step` that holds means, paired with that of the matching counts."""
     return [(name, count) for name, count in _MEANS.items() if hasattr(step, name) and hasattr(step, count)]
 
 
 def _least_variance(step: Any, weights: Weights, prefix: str) -> float:
     """Return GaussianNB's `epsilon_` for the examples of all learners. Rounding can leave a variance below it."""
     examples = max(float(weights[f"{prefix}class_count_"].sum()), _TINY)
-    mean, square = (weights[f"{prefix}{name}"].sum(axis=0) / examples for name in ("theta_", "var_"))
-    return max(float(step.var_smoothing * (square - mean**2).max()), _TINY)
+    mean, mean_square = (weights[f"{prefix}{name}"].sum(axis=0) / examples for name in ("theta_", "var_"))
+    return max(float(step.var_smoothing * (mean_square - mean**2).max()), _TINY)
 
 
-def _matching(weights: Weights, name: str, own: Any) -> Array:
+def _checked_array(weights: Weights, name: str, own: Any) -> Array:
     """Return the array with this name, if it has the shape of `own`. An assignment would broadcast one of another
     shape."""
     if name not in weights:
         raise ValueError(f"the model has no array '{name}': use the estimator or pipeline that was trained")
-    if _is_array(own) and weights[name].shape != own.shape:
+    if _is_float_array(own) and weights[name].shape != own.shape:
         raise ValueError(
             f"array '{name}' of the model has shape {weights[name].shape}, and the estimator needs {own.shape}: use "
             "the settings, columns and classes that it was trained with"
@@ -305,12 +314,13 @@ def _matching(weights: Weights, name: str, own: Any) -> Array:
     return weights[name]
 
 
-def _is_array(value: object) -> bool:
+def _is_float_array(value: object) -> bool:
     return isinstance(value, np.ndarray) and value.dtype.kind == "f" and value.ndim > 0
 
 
 def _replace(holder: Any, key: Any, value: Array) -> None:
-    if _is_array(holder[key]):
+    """Set `holder[key]` to `value`. An array is overwritten in place, and a scalar keeps its type."""
+    if _is_float_array(holder[key]):
         holder[key][...] = value  # estimators keep references to it
     else:
         holder[key] = type(holder[key])(value)

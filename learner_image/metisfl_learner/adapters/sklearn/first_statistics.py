@@ -30,6 +30,7 @@ def forget_examples(model: Any) -> None:
 
 
 def has_given_centres(model: Any) -> bool:
+    """Return whether the user has passed the initial centres of k-means as an array."""
     return not (isinstance(model.init, str) or callable(model.init))
 
 

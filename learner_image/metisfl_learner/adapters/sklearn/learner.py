@@ -129,11 +129,16 @@ class SklearnLearner(Learner):
         self._estimator = estimator
         if context.private_training:
             private_steps.require_private(estimator, shared_noise=context.shared_noise)
-        self._data = {"train": _examples("train", train, estimator), "test": _examples("test", test, estimator)}
+
+        self._data = {
+            "train": _checked_examples("train", train, estimator),
+            "test": _checked_examples("test", test, estimator),
+        }
         self.train_examples, self.test_examples = (_length(x) for x, _ in self._data.values())
         context.person_ids.note_inputs(*(x for x, _ in self._data.values()))
         if self.train_examples == 0 and not context.evaluator:
             raise ValueError("there are no training examples")
+
         x, y = self._data["train" if self.train_examples else "test"]
         self._classes = _known_classes(estimator, classes, [y for _, y in self._data.values() if len(y)])
         self._multi_label = self._classes is not None and y.ndim == 2
@@ -148,7 +153,9 @@ class SklearnLearner(Learner):
         trainable = private_steps.trained(self._model) if context.shared_noise else estimators.trainable(self._model)
         self.not_trainable = [name for name in self.initial_weights() if name not in trainable]
         self._transformed: dict[str, _Transformed] = {}
-        if not context.evaluator and self.train_examples < MIN_ROWS and estimators.starts_from_data(estimator):
+
+        has_too_few_rows = not context.evaluator and self.train_examples < MIN_ROWS
+        if has_too_few_rows and estimators.starts_from_data(estimator):
             self.has_untrained_weights = False
             context.logger.warning(
                 "statistics of fewer than %d examples would disclose them, so another site must make version 0",
@@ -171,8 +178,10 @@ class SklearnLearner(Learner):
         if task.privacy is not None and task.privacy.is_shared:
             private_steps.submit(model, x, y, task, task.privacy)
             return TrainingResult(weights, self.train_examples)
+
+        # For a counting estimator, the rows are weighted so that together they count as `mass` examples.
         mass = float(weights.get(_MASS, self.train_examples))
-        steps = self._fit(estimator, x, y, task, mass / self.train_examples)
+        steps = self._fit(estimator, x, y, task, weight=mass / self.train_examples)
         return TrainingResult(self._weights(model, mass), self.train_examples, batches=steps)
 
     def evaluate(self, weights: Weights) -> Evaluation:
@@ -186,6 +195,8 @@ class SklearnLearner(Learner):
         inputs, _ = self._data["train"]
         file = folder / "model.joblib"
         joblib.dump(load_model(self._estimator, weights, inputs, self._classes), file)
+
+        # Check that the exported model predicts the same as the trained one.
         loaded = joblib.load(file)
         trained, x, _ = self._load(weights, "train")
         _, estimator = estimators.split(trained)
@@ -211,6 +222,7 @@ class SklearnLearner(Learner):
         return metrics
 
     def _sums(self, estimator: Any, x: Any, y: Array) -> Mapping[str, Any]:
+        """Return the sums from which the controller computes the pooled metrics of these examples."""
         pooled = PooledMetrics(self._pooled_metrics)
         if pooled.names and is_regressor(estimator):
             _add_regression(pooled, y, estimator.predict(x))
@@ -219,7 +231,9 @@ class SklearnLearner(Learner):
             if pooled.needs_scores:
                 pooled.add_probabilities(y, estimator.predict_proba(x))
         elif pooled.needs_classes and self._classes is not None:
-            targets, predicted = (np.searchsorted(self._classes, each) for each in (y, estimator.predict(x)))
+            predicted_classes = estimator.predict(x)
+            targets = np.searchsorted(self._classes, y)
+            predicted = np.searchsorted(self._classes, predicted_classes)
             pooled.add_classes(targets, predicted, len(self._classes))
             if pooled.needs_scores:
                 _add_scores(pooled, estimator, x, targets, len(self._classes))
@@ -258,8 +272,9 @@ class SklearnLearner(Learner):
     def _fit_in_batches(self, estimator: Any, x: Any, y: Any, task: TrainingTask, weight: float) -> int:
         """Call `partial_fit` for the task's batches, with this weight for each example. Returns the number of steps."""
         batches = task.batches(len(y))
-        own_batches = "batch_size" in estimator.get_params()
-        if not own_batches and task.usage is not None and task.usage.min_batch_size > 1:
+        has_batch_size = "batch_size" in estimator.get_params()
+        forbids_single_rows = task.usage is not None and task.usage.min_batch_size > 1
+        if forbids_single_rows and not has_batch_size:
             name = type(estimator).__name__
             if estimators.steps_per_example(estimator):
                 self.context.warn(
@@ -276,15 +291,17 @@ class SklearnLearner(Learner):
                 f"{name} may take several steps within partial_fit, so the policy's minBatchSize only applies to the "
                 "examples of each call",
             )
-        calls = batches if own_batches else _joined(batches, len(y))
+
+        calls = batches if has_batch_size else _join_batches(batches, len(y))
         for batch in calls:
-            if own_batches:
+            if has_batch_size:
                 estimator.batch_size = len(batch)
-            weights = {} if weight == 1 else {"sample_weight": np.full(len(batch), weight)}
-            estimator.partial_fit(x[batch], y[batch], **weights)
+            fit_options = {} if weight == 1 else {"sample_weight": np.full(len(batch), weight)}
+            estimator.partial_fit(x[batch], y[batch], **fit_options)
         return task.batch_count(len(y))
 
     def _weights(self, model: Any, mass: float) -> Weights:
+        """Return the model's arrays, with the multi-label flag and the example count `mass` where these apply."""
         weights = estimators.read(model)
         if self._multi_label:
             weights[_MULTI_LABEL] = np.array(True)
@@ -300,7 +317,8 @@ class SklearnLearner(Learner):
         x, y = self._data[part]
         transformers, _ = estimators.split(model)
         if transformers is not None:
-            x = self._transform(transformers, [weights[name].tobytes() for name in estimators.scaling(model)], part)
+            scaler_bytes = [weights[name].tobytes() for name in estimators.scaling(model)]
+            x = self._transform(transformers, scaler_bytes, part)
         return model, estimators.as_rows(x), y
 
     def _transform(self, transformers: Any, scaled_by: list[bytes], part: str) -> Any:
@@ -330,19 +348,21 @@ def load_model(estimator: Any, weights: Weights, examples: Any, classes: Iterabl
     classifier, pass the same `classes` as you passed to SklearnLearner. Raises ValueError if the arrays in `weights` do
     not match the arrays of `estimator`, or if the model was trained with different columns, classes or vocabularies.
     """
-    known = _known_classes(estimator, classes, [])
-    model = estimators.prepare(estimator, examples, _any_targets(weights, _length(examples), known), known)
-    check_input_names(weights, InputNames.of(names.input_names(model, examples, known)))
+    known_classes = _known_classes(estimator, classes, [])
+    targets = _placeholder_targets(weights, _length(examples), known_classes)
+    model = estimators.prepare(estimator, examples, targets, known_classes)
+    check_input_names(weights, InputNames.of(names.input_names(model, examples, known_classes)))
     estimators.write(model, weights)
-    transformers, last = estimators.split(model)
+
+    transformers, last_step = estimators.split(model)
     inputs = examples if transformers is None else transformers.transform(examples)
     if columns := columns_of(inputs):
         # The estimator was trained on arrays. With this, it checks the tables that it is given later.
-        last.feature_names_in_ = np.array(columns, object)
+        last_step.feature_names_in_ = np.array(columns, object)
     return model
 
 
-def _any_targets(weights: Weights, count: int, classes: Array | None) -> Array:
+def _placeholder_targets(weights: Weights, count: int, classes: Array | None) -> Array:
     """Return targets of the shape that these weights were trained with."""
     if classes is not None:
         rows = np.arange(count) % len(classes)
@@ -351,22 +371,30 @@ def _any_targets(weights: Weights, count: int, classes: Array | None) -> Array:
     return np.zeros(count if outputs is None else (count, outputs))
 
 
-def _joined(batches: Iterable[Array], examples: int) -> Iterator[Array]:
-    """Join the batches of one epoch to longer ones, for estimators that take a step for each example anyway: a call of
-    their `partial_fit` costs milliseconds."""
+def _join_batches(batches: Iterable[Array], examples: int) -> Iterator[Array]:
+    """Concatenate consecutive batches until they have at least `_CALL` rows, or an epoch of `examples` rows ends.
+
+    This is for estimators that take a step for each example anyway, because each call of `partial_fit` costs
+    milliseconds.
+    """
     waiting: list[Array] = []
-    seen = 0
+    rows_seen = 0
     for batch in batches:
         waiting.append(batch)
-        seen += len(batch)
-        if seen % examples == 0 or sum(map(len, waiting)) >= _CALL:
+        rows_seen += len(batch)
+        is_end_of_epoch = rows_seen % examples == 0
+        if is_end_of_epoch or sum(map(len, waiting)) >= _CALL:
             yield np.concatenate(waiting)
             waiting = []
     if waiting:
         yield np.concatenate(waiting)
 
 
-def _examples(name: str, examples: Examples, estimator: Any) -> tuple[Any, Array]:
+def _checked_examples(name: str, examples: Examples, estimator: Any) -> tuple[Any, Array]:
+    """Return the inputs, and the targets as an array. Missing targets become zeros.
+
+    Raises ValueError if their lengths differ.
+    """
     inputs, targets = examples
     targets = np.zeros(_length(inputs)) if targets is None else np.asarray(targets)
     if _length(inputs) != len(targets):
@@ -388,17 +416,18 @@ def _known_classes(estimator: Any, classes: Iterable[Any] | None, targets: Itera
         return None
     if classes is None:
         raise ValueError("name the classes of the whole federation, such as classes=range(10): a learner may lack some")
+
     known = np.unique(np.asarray(list(classes)))
-    for each in targets:
-        if each.ndim > 1:
+    for y in targets:
+        if y.ndim > 1:
             if not isinstance(estimators.split(estimator)[1], MLPClassifier):
                 raise ValueError(
                     "the targets have several columns; only MLPClassifier can be trained on multiple labels"
                 )
-            if known.tolist() != list(range(each.shape[1])):
-                raise ValueError(f"the targets have a column for each label: set classes=range({each.shape[1]})")
-        elif len(others := np.setdiff1d(each, known)):
-            raise ValueError(f"there are examples of class {others.tolist()[0]!r}, which classes does not name")
+            if known.tolist() != list(range(y.shape[1])):
+                raise ValueError(f"the targets have a column for each label: set classes=range({y.shape[1]})")
+        elif len(unknown := np.setdiff1d(y, known)):
+            raise ValueError(f"there are examples of class {unknown.tolist()[0]!r}, which classes does not name")
     return known
 
 
@@ -408,10 +437,12 @@ def _add_regression(pooled: PooledMetrics, y: Array, predicted: Array) -> None:
     pooled.add_values(y, predicted)
     if pooled.needs_survival:
         targets = np.column_stack([y, np.ones(len(y))]) if np.size(y) == len(y) else y
-        pooled.add_survival(targets, -np.reshape(predicted, (len(y), -1))[:, 0])
+        predicted_times = np.reshape(predicted, (len(y), -1))[:, 0]
+        pooled.add_survival(targets, -predicted_times)  # A shorter time means a higher risk.
 
 
 def _add_scores(pooled: PooledMetrics, estimator: Any, x: Any, targets: Array, classes: int) -> None:
+    """Add a classifier's scores or probabilities to the pooled metrics. `classes` is the number of classes."""
     has_probabilities = hasattr(estimator, "predict_proba")
     if classes == 2 and hasattr(estimator, "decision_function"):
         # The decision function ranks better than probabilities, which round to 1. It is a logit only for some losses.

@@ -22,7 +22,7 @@ def input_names(model: Any, x: Any, classes: Array | None) -> dict[str, list[Any
     names: dict[str, list[Any]] = {
         COLUMNS: _columns_by_position(steps, x),
         CLASSES: [] if classes is None else list(classes),
-        "selected columns": [name for part in fitted for name in _selected(part)],
+        "selected columns": [name for part in fitted for name in _selected_columns(part)],
         "categories": [value for part in fitted for values in getattr(part, "categories_", ()) for value in values],
         "vocabulary": [word for part in fitted for word in _vocabulary(part)],
     }
@@ -30,13 +30,15 @@ def input_names(model: Any, x: Any, classes: Array | None) -> dict[str, list[Any
 
 
 def in_order_of(train: Any, test: Any) -> Any:
-    """Return a held-out table with its columns in the order of the training table. Raises ValueError if they are
-    others."""
-    expected = columns_of(train)
-    found = columns_of(test)
-    if found != expected and sorted(found) == sorted(expected):
-        return test[expected]
-    check_same_columns(expected, found)
+    """Return the table `test` with its columns in the order of those of `train`.
+
+    Raises ValueError if the two tables have different columns.
+    """
+    train_columns = columns_of(train)
+    test_columns = columns_of(test)
+    if test_columns != train_columns and sorted(test_columns) == sorted(train_columns):
+        return test[train_columns]
+    check_same_columns(train_columns, test_columns)
     return test
 
 
@@ -68,12 +70,13 @@ def _parts(step: Any) -> Iterator[Any]:
         yield from _parts(part)
 
 
-def _selected(step: Any) -> list[str]:
+def _selected_columns(step: Any) -> list[str]:
     """Return the columns that a ColumnTransformer uses, in the order of its output."""
     if not isinstance(step, ColumnTransformer) or not hasattr(step, "feature_names_in_"):
         return []
     indices = step._transformer_to_input_indices
-    return [step.feature_names_in_[i] for name, part, _ in step.transformers_ if part != "drop" for i in indices[name]]
+    used_parts = [name for name, part, _ in step.transformers_ if part != "drop"]
+    return [step.feature_names_in_[index] for name in used_parts for index in indices[name]]
 
 
 def _vocabulary(step: Any) -> list[str]:

@@ -66,7 +66,7 @@ def require_private(model: Any, *, shared_noise: bool = False) -> None:
             f"{name}: class_weight='balanced' counts the site's classes without noise, which differential privacy does "
             "not allow: give all sites the same dictionary as class_weight"
         )
-    if shared_noise and (_penalties(estimator, 1)[0] or getattr(estimator, "positive", False)):
+    if shared_noise and _sets_coefficients_to_zero(estimator):
         raise ValueError(
             f"{name}: with shared noise, no step can set coefficients to zero: use neither L1 nor positive"
         )
@@ -79,7 +79,14 @@ def require_private(model: Any, *, shared_noise: bool = False) -> None:
             )
 
 
+def _sets_coefficients_to_zero(estimator: Any) -> bool:
+    """Return whether the estimator has an L1 penalty, or allows no negative coefficients."""
+    l1, _ = _penalties(estimator, units=1)
+    return bool(l1 or getattr(estimator, "positive", False))
+
+
 def _learns_nothing(transformer: Any) -> bool:
+    """Return whether a pipeline step is known to take no statistics from the examples."""
     if transformer in (None, "passthrough") or isinstance(transformer, PolynomialFeatures):
         return True
     if isinstance(transformer, Pipeline):
@@ -89,10 +96,12 @@ def _learns_nothing(transformer: Any) -> bool:
 
 
 def descend(estimator: Any, x: Any, y: Array, task: TrainingTask, privacy: PrivateTraining) -> None:
-    """Take the task's steps in float64, and write the result into `coef_` and `intercept_`. `x`: an array or a CSR
-    matrix, of the shape (rows, columns)."""
-    weights = _weights(estimator, x.shape[1])
-    coefficients = weights[:, : x.shape[1]]
+    """Train the estimator with the task's steps of DP-SGD, in float64, and update `coef_` and `intercept_`.
+
+    `x` is an array or a CSR matrix of the shape (rows, columns).
+    """
+    weights = _weight_matrix(estimator, x.shape[1])
+    coefficients = weights[:, : x.shape[1]]  # a view without the intercept
     rate = task.learning_rate
     l1, l2 = _penalties(estimator, privacy.examples)
     for batch in task.batches(len(y)):
@@ -102,14 +111,14 @@ def descend(estimator: Any, x: Any, y: Array, task: TrainingTask, privacy: Priva
         coefficients[...] = _shrunk(coefficients, rate * l1) / (1 + rate * l2)
         if getattr(estimator, "positive", False):
             np.maximum(coefficients, 0, out=coefficients)
-    estimators.write(estimator, estimators.read(estimator) | _named(estimator, weights, x.shape[1]))
+    estimators.write(estimator, estimators.read(estimator) | _split_weights(estimator, weights, x.shape[1]))
 
 
 def trained(model: Any) -> dict[str, str]:
     """Return the names of the arrays that have a gradient, each with its attribute of the estimator."""
     attributes = ("coef_", "intercept_") if estimators.split(model)[1].fit_intercept else ("coef_",)
-    found = {name: name.rpartition(".")[2] for name in estimators.trainable(model)}
-    return {name: attribute for name, attribute in found.items() if attribute in attributes}
+    attribute_by_name = {name: name.rpartition(".")[2] for name in estimators.trainable(model)}
+    return {name: attribute for name, attribute in attribute_by_name.items() if attribute in attributes}
 
 
 def submit(model: Any, x: Any, y: Array, task: TrainingTask, privacy: PrivateTraining) -> None:
@@ -117,40 +126,43 @@ def submit(model: Any, x: Any, y: Array, task: TrainingTask, privacy: PrivateTra
     estimator = estimators.split(model)[1]
     _, l2 = _penalties(estimator, privacy.examples)
     columns = x.shape[1]
-    weights = _weights(estimator, columns)
+    weights = _weight_matrix(estimator, columns)
     (batch,) = task.batches(len(y))
     total = _batch_sum(estimator, weights, x[batch], y[batch], privacy)
     # This gradient shrinks the coefficients as much as the proximal step of `descend`, which is stable for every
     # learning rate.
     penalty = privacy.expected_batch_size / privacy.clip_norm * l2 / (1 + task.learning_rate * l2) * weights
-    penalty[:, columns:] = 0
+    penalty[:, columns:] = 0  # The intercept is not penalised.
 
     def by_name(values: Array) -> dict[str, Array]:
-        return {name: _named(estimator, values, columns)[attribute] for name, attribute in trained(model).items()}
+        return {
+            name: _split_weights(estimator, values, columns)[attribute] for name, attribute in trained(model).items()
+        }
 
     privacy.submit(by_name(total), by_name(penalty))
 
 
-def _weights(estimator: Any, columns: int) -> Array:
+def _weight_matrix(estimator: Any, columns: int) -> Array:
     """Return the weights with a row for each output, in float64. The intercept is the last column, if there is one."""
     weights = np.reshape(estimator.coef_, (-1, columns)).astype(np.float64)
     return np.column_stack([weights, np.ravel(estimator.intercept_)]) if estimator.fit_intercept else weights
 
 
-def _named(estimator: Any, weights: Array, columns: int) -> dict[str, Array]:
+def _split_weights(estimator: Any, weights: Array, columns: int) -> dict[str, Array]:
+    """Split a matrix like that of `_weight_matrix` into `coef_` and `intercept_`, in the estimator's shapes."""
     intercept = weights[:, columns] if estimator.fit_intercept else np.zeros(np.size(estimator.intercept_))
-    found = {"coef_": weights[:, :columns], "intercept_": intercept}
-    return {name: values.reshape(np.shape(getattr(estimator, name))) for name, values in found.items()}
+    arrays = {"coef_": weights[:, :columns], "intercept_": intercept}
+    return {name: values.reshape(np.shape(getattr(estimator, name))) for name, values in arrays.items()}
 
 
 def _batch_sum(estimator: Any, weights: Array, x: Any, y: Array, privacy: PrivateTraining) -> Array:
     """Return the sum of a batch's clipped gradients, in multiples of the clipping norm."""
-    rows = _rows(x, intercept=estimator.fit_intercept)
+    rows = _design_matrix(x, intercept=estimator.fit_intercept)
     with np.errstate(all="ignore"):  # Gradients that are not finite count as zero.
         return _clipped_sum(_errors(estimator, rows @ weights.T, y), rows, privacy)
 
 
-def _rows(x: Any, *, intercept: bool) -> Any:
+def _design_matrix(x: Any, *, intercept: bool) -> Any:
     """Return the rows in float64, with a column of ones for the intercept."""
     ones = np.ones((x.shape[0], int(intercept)))
     if not sparse.issparse(x):
@@ -166,6 +178,7 @@ def _errors(estimator: Any, scores: Array, y: Array) -> Array:
     epsilon = getattr(estimator, "epsilon", 0.0)
     if not hasattr(estimator, "classes_"):
         return _DERIVATIVES[loss](scores, y.reshape(scores.shape).astype(np.float64), epsilon)
+
     classes = estimator.classes_
     outputs = scores.shape[1]
     is_class = y[:, None] == classes
@@ -216,8 +229,8 @@ def _penalties(estimator: Any, units: int) -> tuple[float, float]:
     if penalty is None:
         return 0.0, 0.0
     l1_ratio = getattr(estimator, "l1_ratio", None) or 0.0
-    share = {"l1": 1.0, "l2": 0.0}.get(penalty, l1_ratio)
-    return strength * share, strength * (1 - share)
+    l1_share = {"l1": 1.0, "l2": 0.0}.get(penalty, l1_ratio)
+    return strength * l1_share, strength * (1 - l1_share)
 
 
 def _shrunk(values: Array, amount: float) -> Array:

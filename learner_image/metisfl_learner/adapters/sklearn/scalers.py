@@ -36,9 +36,9 @@ def fitted(scaler: Any, x: Any) -> Any:
     """
     scaler = copied(scaler).fit(x)
     if isinstance(scaler, MinMaxScaler):
-        bounds = _rounded(scaler.data_min_, scaler.data_max_)
+        bounds = _rounded_bounds(scaler.data_min_, scaler.data_max_)
     elif isinstance(scaler, MaxAbsScaler):
-        bounds = _rounded(np.zeros_like(scaler.max_abs_), scaler.max_abs_)
+        bounds = _rounded_bounds(np.zeros_like(scaler.max_abs_), scaler.max_abs_)
     else:
         return scaler
     # The first fit has recorded the names of the columns, which the bounds do not have.
@@ -54,9 +54,11 @@ def unfitting_columns(transformers: Any, x: Any) -> list[str]:
             continue
         scaled = step.transform(x)
         if isinstance(step, SCALERS) and not isinstance(step, SimpleImputer):
-            usual = np.maximum(_magnitudes(clone(step).fit_transform(x)), 1)
-            if (far := _magnitudes(scaled) > TOO_LARGE * usual).any():
-                return list(step.get_feature_names_out()[far])
+            # Compare with the results of the same kind of scaler, fitted to this site's own data.
+            usual_magnitudes = np.maximum(_magnitudes(clone(step).fit_transform(x)), 1)
+            is_too_large = _magnitudes(scaled) > TOO_LARGE * usual_magnitudes
+            if is_too_large.any():
+                return list(step.get_feature_names_out()[is_too_large])
         x = scaled
     return []
 
@@ -68,11 +70,13 @@ def _magnitudes(x: Any) -> Array:
     return magnitudes
 
 
-def _rounded(low: Array, high: Array) -> Array:
+def _rounded_bounds(low: Array, high: Array) -> Array:
     """Round `low` down and `high` up, and return them as two rows.
 
     The rounding steps are powers of two, so that bounds such as 0 and 1 stay exact.
     """
     varies = high > low
-    step = 2 ** np.floor(np.log2(np.where(varies, high - low, 1) / _GRID))
-    return np.where(varies, [np.floor(low / step) * step, np.ceil(high / step) * step], low).astype(low.dtype)
+    width = np.where(varies, high - low, 1)
+    step = 2 ** np.floor(np.log2(width / _GRID))
+    rounded = [np.floor(low / step) * step, np.ceil(high / step) * step]
+    return np.where(varies, rounded, low).astype(low.dtype)

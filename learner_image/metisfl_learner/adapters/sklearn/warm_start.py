@@ -53,8 +53,11 @@ def _fit_with_missing_classes(context: LearnerContext, estimator: Any, x: Any, y
             "those of the federation, give all sites the same dictionary as class_weight",
             private=f"missing: {missing.tolist()}",
         )
+
+    # The added examples are copies of the first row.
     rows = np.append(np.arange(len(y)), np.zeros(len(missing), np.int64))
-    estimator.fit(x[rows], np.append(y, missing), sample_weight=np.append(np.ones(len(y)), np.zeros(len(missing))))
+    sample_weight = np.append(np.ones(len(y)), np.zeros(len(missing)))
+    estimator.fit(x[rows], np.append(y, missing), sample_weight=sample_weight)
 
 
 def _descend_coordinates(context: LearnerContext, estimator: Any, x: Any, y: Array) -> None:
@@ -63,14 +66,16 @@ def _descend_coordinates(context: LearnerContext, estimator: Any, x: Any, y: Arr
     if estimator.fit_intercept and (received.any() or np.any(estimator.intercept_)):
         _warn_of_offset(context, estimator, x, y)
     estimator.set_params(copy_X=True).fit(x, y)
+
     # The penalty sets the coefficient of a constant column to zero, which would shrink what other sites have learnt.
+    # Restore these coefficients, and shift the intercept so that the site's predictions stay the same.
     low = _dense_row(x.min(0))
     high = _dense_row(x.max(0))
-    constant = (low == high) & (estimator.fit_intercept | (high == 0))
-    restored = np.where(constant, received - estimator.coef_, 0)
-    estimator.coef_ += restored
+    is_constant = (low == high) & (estimator.fit_intercept | (high == 0))
+    coefficient_change = np.where(is_constant, received - estimator.coef_, 0)
+    estimator.coef_ += coefficient_change
     if estimator.fit_intercept:
-        estimator.intercept_ -= (restored @ high).astype(received.dtype)
+        estimator.intercept_ -= (coefficient_change @ high).astype(received.dtype)
 
 
 def _dense_row(row: Any) -> Array:
@@ -82,9 +87,10 @@ def _warn_of_offset(context: LearnerContext, estimator: Any, x: Any, y: Array) -
     residuals = y.reshape(len(y), -1) - estimator.predict(x).reshape(len(y), -1)
     offset = residuals.mean(axis=0)
     variance = residuals.var(axis=0)
-    matters = offset**2 > _OFFSET_SHARE * (offset**2 + variance)
-    certain = offset**2 * (len(y) - 1) > _OFFSET_DEVIATIONS**2 * variance
-    if np.any(matters & certain & ~np.isclose(offset, 0, atol=1e-5 * np.abs(y).max())):
+    is_large = offset**2 > _OFFSET_SHARE * (offset**2 + variance)
+    is_significant = offset**2 * (len(y) - 1) > _OFFSET_DEVIATIONS**2 * variance
+    is_rounding_error = np.isclose(offset, 0, atol=1e-5 * np.abs(y).max())
+    if np.any(is_large & is_significant & ~is_rounding_error):
         context.warn(
             "SiteDifferencesIgnored",
             f"the global model is biased at this site. {type(estimator).__name__} centres each site's examples, so it "
