@@ -60,7 +60,8 @@ def _looks_loaded(module: nn.Module) -> bool:
     """
     if module.training or isinstance(module, _NormBase | _DropoutNd):
         return False
-    return next(module.parameters(), None) is None or not _needs_no_gradients(module)
+    has_no_parameters = next(module.parameters(), None) is None
+    return has_no_parameters or not _needs_no_gradients(module)
 
 
 def _needs_no_gradients(module: nn.Module) -> bool:
@@ -74,10 +75,16 @@ def _listed(names: Collection[str]) -> str:
 def names_without_batch_norm(model: nn.Module) -> list[str]:
     """Return the names of all tensors that do not belong to a BatchNorm layer. Pass the result as the `send` argument
     of `TorchLearner` to keep the BatchNorm layers local to each site, as in FedBN (arXiv 2102.07623)."""
-    layers = {name: each for name, each in model.named_modules(remove_duplicate=False) if isinstance(each, _BatchNorm)}
-    own = {memory_of(tensor) for layer in layers.values() for tensor in (*layer.parameters(), *layer.buffers())}
+    layers = {
+        name: module for name, module in model.named_modules(remove_duplicate=False) if isinstance(module, _BatchNorm)
+    }
+    layer_memory = {
+        memory_of(tensor) for layer in layers.values() for tensor in (*layer.parameters(), *layer.buffers())
+    }
     state = model.state_dict(keep_vars=True)
-    return [name for name in state if memory_of(state[name]) not in own and name.rpartition(".")[0] not in layers]
+    return [
+        name for name in state if memory_of(state[name]) not in layer_memory and name.rpartition(".")[0] not in layers
+    ]
 
 
 def normalises_batches(model: nn.Module) -> bool:

@@ -14,18 +14,23 @@ def step_sizes(loader: Any, examples: int, batches: int, accumulated: int) -> tu
 
     `batches` is the number of batches that a rank takes in an epoch, and `accumulated` the number in one step.
     """
-    batcher = getattr(loader, "batch_sampler", None)
-    batcher = getattr(batcher, "batch_sampler", batcher)  # Accelerate wraps it to divide the batches among the ranks.
-    if not isinstance(batcher, BatchSampler) or type(batcher).__iter__ is not BatchSampler.__iter__:
+    batch_sampler = getattr(loader, "batch_sampler", None)
+    # Accelerate wraps the batch sampler to divide the batches among the ranks.
+    batch_sampler = getattr(batch_sampler, "batch_sampler", batch_sampler)
+    if not isinstance(batch_sampler, BatchSampler) or type(batch_sampler).__iter__ is not BatchSampler.__iter__:
         return None, None
-    sampler: Any = batcher.sampler
+    sampler: Any = batch_sampler.sampler
     if not hasattr(sampler, "__len__"):
         return None, None
+
     replicas = getattr(sampler, "num_replicas", 1)
-    batch = getattr(loader, "total_batch_size", batcher.batch_size * replicas)
-    drawn = len(sampler) * replicas
-    if 0 < drawn - examples < replicas:  # A DistributedSampler repeats examples to give all ranks equally many.
-        drawn = examples
-    size = batch * accumulated
-    rest = min(drawn, batches * batch) % size
-    return size, rest or size
+    total_batch_size = getattr(loader, "total_batch_size", batch_sampler.batch_size * replicas)
+    drawn_examples = len(sampler) * replicas
+    # A DistributedSampler repeats examples to give all ranks equally many.
+    if 0 < drawn_examples - examples < replicas:
+        drawn_examples = examples
+
+    step_size = total_batch_size * accumulated
+    epoch_examples = min(drawn_examples, batches * total_batch_size)
+    remainder = epoch_examples % step_size
+    return step_size, remainder or step_size

@@ -152,10 +152,10 @@ class DatasetBatches:
         self.examples: int = len(dataset)
 
     def for_training(self, task: TrainingTask, done: int) -> Iterator[Any]:
-        return self._at(task.batches(self.examples))
+        return self._batches_at(task.batches(self.examples))
 
     def for_evaluation(self, size: Callable[[], int]) -> Iterable[Any]:
-        return self._in_any_shape(batches_in_order(self.examples, size()))
+        return self._batches_or_singles_at(batches_in_order(self.examples, size()))
 
     def size(self, task: TrainingTask) -> int:
         return min(task.batch_size, self.examples)
@@ -167,23 +167,24 @@ class DatasetBatches:
         return task.passes(self.examples)
 
     def first(self) -> Any:
-        return next(self._in_any_shape(batches_in_order(min(self.examples, 2))))
+        return next(self._batches_or_singles_at(batches_in_order(min(self.examples, 2))))
 
-    def _at(self, batches: Iterable[Array]) -> Iterator[Any]:
+    def _batches_at(self, batches: Iterable[Array]) -> Iterator[Any]:
         if isinstance(self.dataset, Columns):
             return (self.dataset[torch.from_numpy(batch)] for batch in batches)
         return iter(DataLoader(self.dataset, batch_sampler=_Indices(batches), collate_fn=self._collate))
 
-    def _in_any_shape(self, batches: Iterable[Array]) -> Iterator[Any]:
+    def _batches_or_singles_at(self, batches: Iterable[Array]) -> Iterator[Any]:
         """Yield the batches at these indices. Examples that cannot be stacked, such as scans of different sizes, come
         one at a time."""
         if isinstance(self.dataset, Columns):
-            return self._at(batches)
+            return self._batches_at(batches)
         collate = partial(_together_or_alone, self._collate or default_collate)
         return chain.from_iterable(DataLoader(self.dataset, batch_sampler=_Indices(batches), collate_fn=collate))
 
 
 def _together_or_alone(collate: Collate, examples: list[Any]) -> list[Any]:
+    """Return a list with one batch of all examples or, if they cannot be collated together, one batch for each."""
     try:
         return [collate(examples)]
     except (RuntimeError, ValueError):
@@ -196,7 +197,7 @@ class LoaderBatches:
     def __init__(self, name: str, loader: DataLoader[Any]) -> None:
         self.source = self._loader = loader
         self.dataset = loader.dataset
-        self.examples = _examples_of(name, loader)
+        self.examples = _count_examples(name, loader)
         if self.examples and not len(loader):
             raise ValueError(
                 f"the {name} DataLoader gives no batch: it has drop_last, and {self.examples} examples are less than "
@@ -204,21 +205,21 @@ class LoaderBatches:
             )
 
     def for_training(self, task: TrainingTask, done: int) -> Iterator[Any]:
-        an_epoch = self.an_epoch(task)
-        start = done % an_epoch if task.steps else 0
-        total = task.steps or task.epochs * an_epoch
-        for number, batch in enumerate(islice(self._endless(start, task.usage), total)):
-            task.report(number / total)
+        batches_per_epoch = self.an_epoch(task)
+        start = done % batches_per_epoch if task.steps else 0
+        total_batches = task.steps or task.epochs * batches_per_epoch
+        for number, batch in enumerate(islice(self._endless(start, task.usage), total_batches)):
+            task.report(number / total_batches)
             yield batch
 
     def _endless(self, start: int, usage: Usage | None) -> Iterator[Any]:
         """Yield the loader's batches endlessly, without those that are too short for the site's policy. If all are too
         short, they are yielded, and the policy refuses the training."""
         batches = _from_batch(start, self._loader)
-        min_rows = _least_rows(usage)
+        min_rows = _min_batch_size(usage)
         while True:
             has_yielded = False
-            allowed = batches if usage is None else _counted(batches, self.examples, usage, min_rows)
+            allowed = batches if usage is None else _record_usage(batches, self.examples, usage, min_rows)
             for batch in allowed:
                 has_yielded = True
                 yield batch
@@ -241,19 +242,20 @@ class LoaderBatches:
         batches = len(self._loader)
         last_size = self.examples - (batches - 1) * size
         # The last batch is skipped if it is the only one that is too short for the site's policy.
-        is_only_last_short = 0 < last_size < _least_rows(task.usage) <= size
+        is_only_last_short = 0 < last_size < _min_batch_size(task.usage) <= size
         if is_only_last_short and size < self.examples:
             return batches - 1
         return batches
 
     def passes(self, task: TrainingTask) -> float:
-        return (task.steps or task.epochs * self.an_epoch(task)) / self.an_epoch(task)
+        total_batches = task.steps or task.epochs * self.an_epoch(task)
+        return total_batches / self.an_epoch(task)
 
     def first(self) -> Any:
         return next(iter(self._loader))
 
 
-def _least_rows(usage: Usage | None) -> int:
+def _min_batch_size(usage: Usage | None) -> int:
     """Return the smallest batch that the site's policy allows; 0 without a limit."""
     return 0 if usage is None else usage.min_batch_size
 
@@ -271,7 +273,7 @@ def _from_batch(start: int, loader: DataLoader[Any]) -> Iterable[Any]:
     return _with_indices(loader, islice(indices, start, None))
 
 
-def _counted(batches: Iterable[Any], examples: int, usage: Usage, least: int) -> Iterator[Any]:
+def _record_usage(batches: Iterable[Any], examples: int, usage: Usage, least: int) -> Iterator[Any]:
     """Yield the batches of one pass that have at least `least` rows, and add each to `usage`."""
     for batch, rows, length in _with_rows(batches):
         size = batch_size(batch) if rows is None else len(rows)
@@ -327,6 +329,7 @@ def _indices_of(loader: Any) -> Iterable[Any] | None:
 
 
 def _with_indices(loader: DataLoader[Any], indices: Iterable[Any]) -> DataLoader[Any]:
+    """Return a copy of the loader that makes its batches from these lists of indices."""
     changed = copy.copy(loader)
     # DataLoader refuses to set these attributes.
     vars(changed).update(batch_sampler=indices, persistent_workers=False)
@@ -338,7 +341,7 @@ def _sampler_of(loader: DataLoader[Any]) -> Any:
     return getattr(loader.batch_sampler, "sampler", loader.sampler)
 
 
-def _examples_of(name: str, loader: DataLoader[Any]) -> int:
+def _count_examples(name: str, loader: DataLoader[Any]) -> int:
     """Return how many examples a pass over a loader uses. A sampler may leave some out."""
     if isinstance(loader.dataset, IterableDataset):
         raise TypeError(f"the data set of the {name} DataLoader has no length; a map-style data set is needed")
@@ -365,6 +368,7 @@ def batch_size(batch: Any) -> int:
 
 
 def _first_size(parts: Iterable[Any]) -> int:
+    """Return the first batch size among `parts` that is known, or 0 if none is."""
     for part in parts:
         if size := batch_size(part):
             return size
@@ -372,6 +376,7 @@ def _first_size(parts: Iterable[Any]) -> int:
 
 
 def tensors_in(batch: Any) -> Iterator[Tensor]:
+    """Yield all tensors in a nested structure of dictionaries, tuples and lists."""
     if isinstance(batch, Tensor):
         yield batch
     elif isinstance(batch, Mapping | tuple | list):
@@ -384,14 +389,14 @@ def parts_of(batch: Any, size: int | None) -> list[Any]:
     """Divide a batch into parts of at most `size` examples. With None, the batch stays whole."""
     if size is None or (total := batch_size(batch)) <= size:
         return [batch]
-    return [_rows(batch, slice(start, start + size)) for start in range(0, total, size)]
+    return [_slice_rows(batch, slice(start, start + size)) for start in range(0, total, size)]
 
 
-def _rows(batch: Any, rows: slice) -> Any:
+def _slice_rows(batch: Any, rows: slice) -> Any:
     if isinstance(batch, Mapping):
-        return {name: _rows(value, rows) for name, value in batch.items()}
+        return {name: _slice_rows(value, rows) for name, value in batch.items()}
     if isinstance(batch, tuple | list) and any(isinstance(value, Tensor | Mapping | tuple | list) for value in batch):
-        return tuple(_rows(value, rows) for value in batch)
+        return tuple(_slice_rows(value, rows) for value in batch)
     # Also a list of texts, one for each example.
     return batch[rows]
 
@@ -428,6 +433,10 @@ def labels_of(dataset: Dataset[Any]) -> Array | None:
 
 
 def _targets_of(dataset: Any) -> Any:
+    """Return the targets of a list of dictionaries, a Hugging Face data set, or a data set with `targets`.
+
+    Returns None if there are none.
+    """
     if isinstance(dataset, list) and dataset and isinstance(dataset[0], Mapping):
         name = next((name for name in TARGETS if name in dataset[0]), None)
         if name is None:

@@ -27,13 +27,13 @@ def call(model: nn.Module, batch: Any) -> tuple[Any, Any]:
     Raises TypeError for other batches.
     """
     if isinstance(batch, Mapping):
-        return _with_names(model, batch)
+        return _call_with_keywords(model, batch)
     if _are_crops(batch):
-        return _with_names(model, _joined_crops(batch))
+        return _call_with_keywords(model, _joined_crops(batch))
     if not isinstance(batch, tuple | list) or len(batch) < 2:
         raise TypeError(
-            f"a batch is a {type(batch).__name__}{_length(batch)}; it must have inputs and targets, as a tuple or a "
-            "dictionary. To train a model that reproduces its inputs, give these twice; for other batches, override "
+            f"a batch is a {type(batch).__name__}{_length_text(batch)}; it must have inputs and targets, as a tuple or "
+            "a dictionary. To train a model that reproduces its inputs, give these twice; for other batches, override "
             "outputs_and_targets()"
         )
     *inputs, targets = batch
@@ -46,12 +46,13 @@ def call(model: nn.Module, batch: Any) -> tuple[Any, Any]:
 
 def _are_crops(batch: Any) -> bool:
     """Return whether these are dictionaries with the same names, each with inputs and targets."""
-    if not isinstance(batch, tuple | list) or not batch or not all(isinstance(each, Mapping) for each in batch):
+    if not isinstance(batch, tuple | list) or not batch or not all(isinstance(crop, Mapping) for crop in batch):
         return False
-    return all(each.keys() == batch[0].keys() for each in batch) and any(name in batch[0] for name in TARGETS)
+    return all(crop.keys() == batch[0].keys() for crop in batch) and any(name in batch[0] for name in TARGETS)
 
 
 def _joined_crops(crops: Any) -> dict[str, Tensor]:
+    """Concatenate the tensors of several dictionaries by name. Values that are not tensors are dropped."""
     joined = {}
     for name, value in crops[0].items():
         if isinstance(value, Tensor):
@@ -59,13 +60,13 @@ def _joined_crops(crops: Any) -> dict[str, Tensor]:
     return joined
 
 
-def _with_names(model: nn.Module, batch: Mapping[str, Any]) -> tuple[Any, Any]:
+def _call_with_keywords(model: nn.Module, batch: Mapping[str, Any]) -> tuple[Any, Any]:
     """Call the model with a dictionary's tensors as keyword arguments, and return its outputs and the targets."""
     target_name = next((name for name in TARGETS if name in batch), None)
     targets = None if target_name is None else batch[target_name]
     inputs = {name: value for name, value in batch.items() if name != target_name and isinstance(value, Tensor)}
 
-    accepted = _arguments(model)
+    accepted = _forward_argument_names(model)
     keywords = {name: value for name, value in inputs.items() if accepted is None or name in accepted}
     if not keywords:
         # No name fits the model, but a single input can be passed by position.
@@ -82,7 +83,7 @@ def _with_names(model: nn.Module, batch: Mapping[str, Any]) -> tuple[Any, Any]:
     return model(**keywords), targets
 
 
-def _arguments(model: nn.Module) -> set[str] | None:
+def _forward_argument_names(model: nn.Module) -> set[str] | None:
     """Return the names that forward() takes; None if it takes any."""
     parameters = inspect.signature(unwrapped(model).forward).parameters.values()
     if any(parameter.kind is parameter.VAR_KEYWORD for parameter in parameters):
@@ -90,5 +91,5 @@ def _arguments(model: nn.Module) -> set[str] | None:
     return {parameter.name for parameter in parameters}
 
 
-def _length(batch: Any) -> str:
+def _length_text(batch: Any) -> str:
     return f" of length {len(batch)}" if isinstance(batch, tuple | list) else ""

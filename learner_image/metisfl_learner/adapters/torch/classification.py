@@ -64,8 +64,11 @@ class ClassificationCall:
         predicted = self.scores.argmax(dim=1)
         if not self.targets.is_floating_point():
             return label_accuracy(predicted, self.targets, self.ignored_label)
+
+        # The targets are probabilities. Only one-hot targets have a correct class.
         probability, labels = self.targets.max(dim=1)
-        return Mean((predicted == labels).float().where(probability == 1, torch.nan).mean(), labels.numel())
+        correct = (predicted == labels).float().where(probability == 1, torch.nan)
+        return Mean(correct.mean(), labels.numel())
 
 
 class ClassificationCalls(TorchFunctionMode):

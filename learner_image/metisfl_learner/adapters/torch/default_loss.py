@@ -37,9 +37,12 @@ class DefaultLoss:
                 f"the model returns a {type(scores).__name__}, which cross-entropy cannot take: pass loss=…, a "
                 "function of what the model returns and the targets"
             )
-        if scores.ndim > 2 and targets.ndim == scores.ndim - 1 and self._has_classes_last(scores, targets):
+
+        has_label_per_position = scores.ndim > 2 and targets.ndim == scores.ndim - 1
+        if has_label_per_position and self._has_classes_last(scores, targets):
             scores = scores.flatten(0, -2)
             targets = targets.flatten()
+
         if scores.ndim < 2 or scores.shape[1] == 1:
             raise ValueError(
                 f"the model has one output, and the default loss, cross-entropy, needs one for each class. {_CHOOSE}"
@@ -55,11 +58,11 @@ class DefaultLoss:
     def _has_classes_last(self, scores: Tensor, labels: Tensor) -> bool:
         """Return whether the classes are on the last axis. A batch that happens to have as many tokens as classes is
         treated like the batches before it."""
-        fits_second = scores.shape[2:] == labels.shape[1:]
-        fits_last = scores.shape[1:-1] == labels.shape[1:]
-        if fits_second != fits_last:
-            self._classes_last = fits_last
-        elif fits_second and self._classes_last is None:
+        fits_second_axis = scores.shape[2:] == labels.shape[1:]
+        fits_last_axis = scores.shape[1:-1] == labels.shape[1:]
+        if fits_second_axis != fits_last_axis:
+            self._classes_last = fits_last_axis
+        elif fits_second_axis and self._classes_last is None:
             self._warn(
                 "AmbiguousClassAxis",
                 "the shape of the model's outputs does not show which axis has the classes. The default loss uses axis "
@@ -69,6 +72,10 @@ class DefaultLoss:
 
 
 def _are_probabilities(targets: Tensor) -> bool:
+    """Return whether the targets are non-negative floats that add up to 1 along axis 1.
+
+    Those of an unlabelled pixel or token may add up to 0.
+    """
     if not targets.is_floating_point():
         return False
     sums = targets.sum(dim=1)

@@ -17,16 +17,16 @@ def move_to_device(context: LearnerContext, model: nn.Module, loss: object = Non
     Returns the device. A GPU becomes the current one of this thread, which `.cuda()` and `device="cuda"` refer to.
     Raises ParameterError when there is no such device.
     """
-    found = next((parameter.device for parameter in model.parameters()), torch.device("cpu"))
-    if found.type == "cpu":
-        found = _checked(context.device)
-        model.to(found)
-    if found.type == "cuda" and found.index is not None:
-        torch.cuda.set_device(found)
+    device = next((parameter.device for parameter in model.parameters()), torch.device("cpu"))
+    if device.type == "cpu":
+        device = _checked(context.device)
+        model.to(device)
+    if device.type == "cuda" and device.index is not None:
+        torch.cuda.set_device(device)
     if isinstance(loss, nn.Module):
-        loss.to(found)
-    record_device(context, found)
-    return found
+        loss.to(device)
+    record_device(context, device)
+    return device
 
 
 def record_device(context: LearnerContext, device: torch.device) -> None:
@@ -45,12 +45,14 @@ def record_device(context: LearnerContext, device: torch.device) -> None:
 
 
 def _remedy() -> str:
+    """Return advice on how to make PyTorch use the machine's GPU."""
     if torch.version.cuda is None:
         return "Install a build for CUDA; in a cluster, use a learner image that has one"
     return f"It needs an NVIDIA driver for CUDA {torch.version.cuda}, or install a build for an older CUDA"
 
 
 def _checked(name: str) -> torch.device:
+    """Return the device with this name. Raises ParameterError if PyTorch cannot create a tensor on it."""
     try:
         device = torch.device(name)
         torch.empty(0, device=device)

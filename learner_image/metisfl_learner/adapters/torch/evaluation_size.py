@@ -20,11 +20,15 @@ def bytes_per_example(model: nn.Module, forward: Callable[[Any], Any], batch: An
     sizes = [_bytes(batch)]
     with ExitStack() as hooks:
         # TorchScript has no hooks, and torch.compile would compile the model again with them.
-        if not any(isinstance(each, torch.jit.ScriptModule) or hasattr(each, "_orig_mod") for each in model.modules()):
+        if not any(map(_is_compiled, model.modules())):
             for module in model.modules():
                 hooks.enter_context(module.register_forward_hook(lambda _, __, out: sizes.append(_bytes(out))))
         sizes.append(_bytes(forward(batch)))
     return max(sizes) // max(1, batch_size(batch))
+
+
+def _is_compiled(module: nn.Module) -> bool:
+    return isinstance(module, torch.jit.ScriptModule) or hasattr(module, "_orig_mod")
 
 
 def _bytes(value: Any) -> int:

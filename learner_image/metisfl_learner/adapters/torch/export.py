@@ -40,12 +40,14 @@ def export_module(model: nn.Module, folder: Path, context: LearnerContext, batch
 
 
 def _export_state(state: Mapping[str, Tensor], file: Path) -> None:
+    """Save a state dict in `file`. Raises ValueError if it differs after it is loaded again."""
     torch.save({name: tensor.cpu() for name, tensor in state.items()}, file)
     if name := _first_difference(torch.load(file, weights_only=True, mmap=True), state):
         raise ValueError(f"tensor '{name}' differs from the trained one after {file.name} is loaded")
 
 
 def _export_merged(model: Any, folder: Path, context: LearnerContext, batch: Any) -> None:
+    """Merge the model's adapter into its base in float32, write the result, and check its outputs."""
     if not merging.can_merge(model):
         raise ValueError("the model has no adapters of PEFT that can be merged; omit --merge")
     if _is_coarse(model):
@@ -64,6 +66,10 @@ def _export_merged(model: Any, folder: Path, context: LearnerContext, batch: Any
 
 
 def _export_whole(model: Any, folder: Path, context: LearnerContext, batch: Any, expected: Array | None) -> None:
+    """Write a model with `save_pretrained`, and check the tensors and outputs of the model that is loaded again.
+
+    `expected` has the trained model's outputs for `batch`, or is None if they are not known.
+    """
     model.save_pretrained(str(folder))
     try:
         loaded = type(model).from_pretrained(str(folder))
@@ -72,6 +78,7 @@ def _export_whole(model: Any, folder: Path, context: LearnerContext, batch: Any,
         return
     except RuntimeError as error:
         raise ValueError(f"from_pretrained cannot load the export: {error}; {_DESCRIBE}") from error
+
     if _is_coarse(loaded) and not _is_coarse(model):
         raise ValueError("from_pretrained rounds the exported weights to 16 bits; set each dtype in the model's config")
     if name := _first_difference(loaded.state_dict(), model.state_dict()):
@@ -86,28 +93,32 @@ def _export_adapter(model: Any, folder: Path, context: LearnerContext, batch: An
     layers that PEFT does not save.
     """
     base = model.get_base_model() if merging.is_wrapped(model) else model
-    name = getattr(base, "name_or_path", "")
-    if not name:
+    base_name = getattr(base, "name_or_path", "")
+    if not base_name:
         raise ValueError("the base model does not come from from_pretrained, so its adapter is useless: use --merge")
     model.save_pretrained(str(folder))
+
     try:
-        loaded = _base_loader(base)(name)
+        loaded = _base_loader(base)(base_name)
     except OSError as error:
         context.warn("AdapterNotChecked", f"the adapter was not compared with the trained model: {error}")
         return
     if not quantized.is_quantized(loaded):
         loaded.to(base.dtype)
+
     # PEFT writes each adapter that has another name to a subfolder.
     if merging.is_wrapped(model):
         adapter = model.active_adapter
-        loaded = type(model).from_pretrained(loaded, str(folder / adapter if adapter != "default" else folder), adapter)
+        adapter_folder = folder if adapter == "default" else folder / adapter
+        loaded = type(model).from_pretrained(loaded, str(adapter_folder), adapter)
     else:
         loaded.load_adapter(str(folder), model.active_adapters()[0])
+
     # PEFT keeps the unused original of each layer in modules_to_save.
-    used = {key: tensor for key, tensor in model.state_dict().items() if ".original_module." not in key}
-    if key := _first_difference(loaded.state_dict(), used):
+    used_tensors = {key: tensor for key, tensor in model.state_dict().items() if ".original_module." not in key}
+    if key := _first_difference(loaded.state_dict(), used_tensors):
         raise ValueError(
-            f"tensor '{key}' is not in the adapter, and differs from that of {name}, so the adapter alone would "
+            f"tensor '{key}' is not in the adapter, and differs from that of {base_name}, so the adapter alone would "
             "give another model: use --merge"
         )
     _require_outputs(loaded, _outputs(model, batch), batch, "use --merge", coarse=_is_coarse(model))
@@ -151,7 +162,9 @@ def _outputs(model: nn.Module, batch: Any) -> Array | None:
     device = next(model.parameters()).device
     types = _float_types(model)
     inputs = {name: value.to(device) if isinstance(value, Tensor) else value for name, value in batch.items()}
-    autocast = torch.autocast(device.type, torch.float16, enabled=types >= {torch.float16, torch.float32})
+    mixes_float16_and_float32 = types >= {torch.float16, torch.float32}
+    autocast = torch.autocast(device.type, torch.float16, enabled=mixes_float16_and_float32)
+
     torch.manual_seed(0)  # some models draw random numbers in evaluation mode, too
     try:
         with torch.no_grad(), autocast:
@@ -166,4 +179,5 @@ def _float_types(model: nn.Module) -> set[torch.dtype]:
 
 
 def _is_coarse(model: nn.Module) -> bool:
+    """Return whether the model is quantised or has 16-bit parameters."""
     return quantized.is_quantized(model) or bool(_float_types(model) & {torch.float16, torch.bfloat16})

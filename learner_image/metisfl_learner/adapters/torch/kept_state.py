@@ -39,7 +39,7 @@ class KeptState:
         optimizer.load_state_dict({**optimizer.state_dict(), "state": saved["state"]})
 
     def keep(self, optimizer: Any) -> None:
-        """Keep the state, unless training diverged: its NaN would spoil all later tasks."""
+        """Save the optimiser's state for the next task, unless it is not finite, which would spoil all later tasks."""
         state = optimizer.state_dict()["state"]
         if not state or not all(_finite(value) for values in state.values() for value in values.values()):
             return
@@ -56,7 +56,7 @@ def _encode(description: list[Any], state: dict[Any, dict[str, Any]]) -> Iterato
     file = io.BytesIO()
     torch.save({"optimizer": description, "state": outline}, file)
     document = np.frombuffer(file.getbuffer(), np.uint8)
-    tensors = [value for values in state.values() for value in values.values() if _is_plain(value)]
+    tensors = [value for values in state.values() for value in values.values() if _is_stored_separately(value)]
     contents = [tensor.detach().cpu().reshape(-1).view(torch.uint8).numpy() for tensor in tensors]
     for part in (np.array([document.size], ">u8").view(np.uint8), document, *contents):
         yield part
@@ -64,9 +64,10 @@ def _encode(description: list[Any], state: dict[Any, dict[str, Any]]) -> Iterato
 
 
 def _with_placeholders(values: dict[str, Any]) -> dict[str, Any]:
+    """Replace each tensor that is stored separately by a meta tensor, which has only its shape and dtype."""
     outline = {}
     for name, value in values.items():
-        outline[name] = value.to("meta") if _is_plain(value) else value
+        outline[name] = value.to("meta") if _is_stored_separately(value) else value
     return outline
 
 
@@ -100,11 +101,13 @@ def _load(document: Flat) -> Any:
     return torch.load(io.BytesIO(document.tobytes()), map_location="cpu", weights_only=True)
 
 
-def _is_plain(value: Any) -> bool:
+def _is_stored_separately(value: Any) -> bool:
+    """Return whether `value` is an ordinary contiguous tensor with several elements."""
     return type(value) is torch.Tensor and value.layout is torch.strided and value.is_contiguous() and value.numel() > 1
 
 
 def _description(optimizer: Any) -> list[Any]:
+    """Return the optimiser's class name and its parameters' shapes, which a saved state must match."""
     shapes = [list(parameter.shape) for group in optimizer.param_groups for parameter in group["params"]]
     return [type(optimizer).__name__, shapes]
 

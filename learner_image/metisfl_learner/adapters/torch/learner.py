@@ -175,12 +175,14 @@ class TorchLearner(ModuleLearner):
         for name, value in (("max_grad_norm", max_grad_norm), ("micro_batch_size", micro_batch_size)):
             if value is not None and not value > 0:
                 raise ValueError(f"{name} is {value}; it must be above 0, or None")
+
         move_to_device(context, model, loss)
         self._converted_to_float32 = needs_float32(model, optimizer, mixed_precision)
         if self._converted_to_float32:
             context.logger.info("the model's float16 parameters are trained and saved as float32")
-            required = convert_to_float32(model)
-            mixed_precision = mixed_precision or required
+            required_precision = convert_to_float32(model)
+            mixed_precision = mixed_precision or required_precision
+
         super().__init__(context, model, send)
         self._loss = BatchLoss(loss, context.warn)
         self._lr_schedule = None if scheduler is None else Schedule(scheduler, scheduler_interval)
@@ -192,11 +194,14 @@ class TorchLearner(ModuleLearner):
         self._precision = mixed_precision
         context.placement.mixed_precision = str(mixed_precision or "").removeprefix("torch.")
         self._loss_scale = KeptScale(context) if mixed_precision == torch.float16 else None
+
+        # Schedulers, kept state and loss scaling need a real optimiser of torch.optim.
         if optimizer is GradientDescent and (scheduler or keep_optimizer or self._loss_scale):
             optimizer = _sgd
         self._optimizer = optimizer
         self._micro_batch_size = micro_batch_size
         self._coupling: Coupling | None = None
+
         if not (isinstance(self, Reusable) and train is None and test is None):
             TorchLearner.set_examples(self, train, test)  # A subclass may use this name for another purpose.
         if hasattr(model, "training_step") and hasattr(model, "configure_optimizers"):
@@ -222,7 +227,8 @@ class TorchLearner(ModuleLearner):
     def check_one_batch(self) -> None:
         with _unchanged(self.model):
             # A subclass with loops of its own may not need what those here do.
-            if type(self).train is TorchLearner.train and self.train_examples and not self.context.evaluator:
+            uses_default_train = type(self).train is TorchLearner.train
+            if uses_default_train and self.train_examples and not self.context.evaluator:
                 self._try_to_train()
             if type(self).evaluate is TorchLearner.evaluate and self.test_examples:
                 self._try_to_evaluate()
@@ -245,6 +251,7 @@ class TorchLearner(ModuleLearner):
         """Train the module for a task. `trained` is called afterwards to get the weights, as copies or as views."""
         if task.privacy is not None and task.privacy.is_shared:
             return self._submit_gradients(weights, task, task.privacy)
+
         with self._during_training(weights, task) as batches:
             scaler = self._loss_scale.scaler(self._device) if self._loss_scale else None
             self._set_mode(training=True)
@@ -254,16 +261,20 @@ class TorchLearner(ModuleLearner):
                 warn_if_given(self.context, task, "learning_rate", "the function `optimizer` ignores its argument")
             if self._kept is not None:
                 self._kept.restore(optimizer)
-            steps = Steps(optimizer, parameters, self._terms(parameters, task), scaler, self._max_grad_norm)
+
+            terms = self._terms(parameters, task)
+            steps = Steps(optimizer, parameters, terms=terms, scaler=scaler, max_grad_norm=self._max_grad_norm)
             if task.privacy is None:
                 for batch in self._batches(batches, optimizer, task):
                     steps.take(self._losses(batch))
             else:
                 self._take_private_steps(steps, optimizer, task, task.privacy)
+
             if self._kept is not None:
                 self._kept.keep(optimizer)
             if self._loss_scale and scaler:
                 self._loss_scale.keep(scaler, steps.means.result())
+
         result = trained()
         check_steps(self, task, weights, result)
         return TrainingResult(
@@ -280,6 +291,7 @@ class TorchLearner(ModuleLearner):
         means = Means()
         collected = Collected(self._metrics, self.context.logger)
         pooled = PooledMetrics(self._pooled_metrics)
+
         # Not inference_mode: models that keep tensors from one forward pass for the next could not train afterwards.
         with self._during_evaluation(weights), torch.no_grad(), self._autocast():
             for batch in self._parts(self._test.for_evaluation(self._evaluation_size)):
@@ -290,6 +302,7 @@ class TorchLearner(ModuleLearner):
                     means.add(self._batch_means(outputs, targets, size, self._loss_weight(batch, size)))
                 collected.add(outputs, targets, self._loss.ignored_label)
                 self._pool(pooled, batch, outputs, targets)
+
         metrics = means.result()
         if math.isnan(metrics.get("accuracy", 0)):
             del metrics["accuracy"]  # soft targets have none
@@ -334,6 +347,7 @@ class TorchLearner(ModuleLearner):
         return getattr(self.measure, "__func__", None) is not TorchLearner.measure
 
     def _batch_means(self, outputs: Any, targets: Any, examples: int, loss_terms: int) -> dict[str, Mean]:
+        """Return a batch's metrics as weighted means. A mean without a weight of its own gets `loss_terms`."""
         if self._has_own_measure:
             means = {name: mean_of(value, examples) for name, value in self.measure(outputs, targets).items()}
         else:
@@ -341,6 +355,7 @@ class TorchLearner(ModuleLearner):
         return {name: mean.or_weight(loss_terms) for name, mean in means.items()}
 
     def _default_means(self, outputs: Any, targets: Any) -> dict[str, Mean]:
+        """Return a batch's loss and, if it can be computed, its accuracy."""
         loss = self._loss(outputs, targets)
         accuracy = self._batch_accuracy(loss, scores_of(outputs), targets)
         means = {"loss": loss.mean()}
@@ -352,6 +367,7 @@ class TorchLearner(ModuleLearner):
         return loss.accuracy(scores, targets)
 
     def _pool(self, pooled: PooledMetrics, batch: Any, outputs: Any, targets: Any) -> None:
+        """Add a batch's outputs and targets to the sums that the pooled metrics need."""
         if pooled.needs_classes:
             self._pool_classes(pooled, self._loss(outputs, targets), scores_of(outputs), targets)
         if pooled.needs_values:
@@ -373,6 +389,7 @@ class TorchLearner(ModuleLearner):
             return bytes_per_example(self.model, self._forward, next(self._parts([self._test.first()])))
 
     def _set_mode(self, *, training: bool) -> None:
+        """Switch the model to training or evaluation mode. Frozen normalisation layers stay in evaluation mode."""
         frozen = self._frozen_norms
         self.model.train(training)
         for layer in frozen:
@@ -404,6 +421,7 @@ class TorchLearner(ModuleLearner):
             parameter.grad = None
 
     def _try_to_evaluate(self) -> None:
+        """Evaluate one batch and discard the result, so that errors are raised before the first task."""
         self._set_mode(training=False)
         with torch.no_grad(), self._autocast():
             batch = next(self._parts([self._test.first()]))
@@ -423,6 +441,10 @@ class TorchLearner(ModuleLearner):
         return parameters
 
     def _batches(self, batches: Iterator[Any], optimizer: Any, task: TrainingTask) -> Iterator[Any]:
+        """Wrap a task's batches so that they step the scheduler.
+
+        If the model has BatchNorm layers, a single example that is left at the end of an epoch is skipped.
+        """
         if self._lr_schedule is not None:
             batches = self._lr_schedule.over(batches, optimizer, task, self._train.an_epoch(task))
         if not normalises_batches(self.model):
@@ -436,6 +458,7 @@ class TorchLearner(ModuleLearner):
         return without_single_examples(batches, task.usage)
 
     def _take_private_steps(self, steps: Steps, optimizer: Any, task: TrainingTask, privacy: PrivateTraining) -> None:
+        """Take the task's steps of DP-SGD, each with the noisy mean gradient of a sample of the examples."""
         samples: Iterator[Any] = task.batches(self.train_examples)
         if self._lr_schedule is not None:
             samples = self._lr_schedule.over(samples, optimizer, task, task.epoch_batches(self.train_examples))
@@ -454,6 +477,7 @@ class TorchLearner(ModuleLearner):
             (indices,) = task.batches(self.train_examples)
             with self._private_gradients.training():
                 sums = self._private_gradients.clipped_sums(indices.tolist(), privacy)
+
         arrays = {}
         for (name, parameter), total in zip(parameters.items(), sums, strict=True):
             arrays[name] = total.view(parameter.shape).cpu().numpy()
@@ -474,6 +498,7 @@ class TorchLearner(ModuleLearner):
 
     @cached_property
     def _private_gradients(self) -> PrivateGradients:
+        """The object that computes DP-SGD's gradients. Raises ValueError if the model cannot be trained privately."""
         if self._loss_scale is not None:
             raise ValueError(
                 "the loss scale of float16 depends on the examples, which differential privacy does not allow: use "
@@ -540,9 +565,11 @@ class TorchLearner(ModuleLearner):
             return self._loss(outputs, targets).value
 
     def _parts(self, batches: Iterable[Any]) -> Iterator[Any]:
+        """Divide each batch into micro-batches, and return an iterator over all of these."""
         return (part for batch in batches for part in parts_of(batch, self._micro_batch_size))
 
     def _forward(self, batch: Any) -> tuple[Any, Any]:
+        """Move a batch to the model's device, call the model, and return its outputs and the targets."""
         batch = moved(batch, self._device)
         with describing(batch):
             return documented(self).outputs_and_targets(without_float16(batch) if self._converted_to_float32 else batch)

@@ -29,6 +29,7 @@ def scores_of(outputs: Any) -> Any:
 
 
 def _output(outputs: Any, name: str) -> Any:
+    """Return the entry or attribute `name` of a model's outputs, or None if they have none."""
     return outputs.get(name) if isinstance(outputs, Mapping) else getattr(outputs, name, None)
 
 
@@ -100,10 +101,11 @@ class BatchLoss:
     def __call__(self, outputs: Any, targets: Any) -> Loss:
         function = self._function
         if function is None:
-            if (own := _output(outputs, "loss")) is not None:
-                return Loss(own, from_model=True)
+            if (model_loss := _output(outputs, "loss")) is not None:
+                return Loss(model_loss, from_model=True)
             call = self._default(scores_of(outputs), targets)
             return Loss(call.result, call)
+
         if not self._shapes_fit:
             refuse_broadcasting(function, outputs, targets)
             self._shapes_fit = True
@@ -139,11 +141,11 @@ def refuse_broadcasting(loss: LossFunction, outputs: Any, targets: Any) -> None:
     with torch.no_grad(), warnings.catch_warnings(record=True) as caught:
         warnings.simplefilter("always")
         try:
-            wrong = _mixes_examples(loss, _two_examples(outputs, 0.25, 0.75), _two_examples(targets, 0, 1))
+            mixes_examples = _mixes_examples(loss, _two_examples(outputs, 0.25, 0.75), _two_examples(targets, 0, 1))
         except Exception:  # noqa: BLE001 - a loss that needs other values
             return
     # PyTorch's own losses warn of all shapes that differ, also of those that mix the outputs of one example only.
-    if wrong or any("Using a target size" in str(warning.message) for warning in caught):
+    if mixes_examples or any("Using a target size" in str(warning.message) for warning in caught):
         raise ValueError(
             f"targets of shape {tuple(targets.shape)} do not fit outputs of shape {tuple(outputs.shape)}: the loss "
             "would compare outputs with targets that are not theirs. Give both the same shape, for example with "
@@ -155,7 +157,8 @@ def _two_examples(like: Tensor, first: float, second: float) -> Tensor:
     """Return a batch of two examples that are filled with these values, and have the shape, dtype and device of those
     in `like`."""
     values = torch.tensor([first, second]).to(like)
-    return values.reshape(2, *[1] * (like.ndim - 1)).expand(2, *like.shape[1:]).contiguous()
+    other_axes = [1] * (like.ndim - 1)
+    return values.reshape(2, *other_axes).expand(2, *like.shape[1:]).contiguous()
 
 
 def _mixes_examples(loss: LossFunction, outputs: Tensor, targets: Tensor) -> bool:

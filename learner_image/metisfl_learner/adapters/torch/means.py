@@ -22,6 +22,7 @@ class Mean:
         return float(self.value)
 
     def or_weight(self, default: int) -> Mean:
+        """Return this mean, with the weight `default` if it has none yet."""
         return Mean(self.value, default) if self.weight is None else self
 
     @property
@@ -66,7 +67,10 @@ class Means:
 
 
 def _precise(value: Any) -> Any:
-    """Convert a value to a type that many others can be added to. Not every device has float64."""
+    """Convert a tensor to a type in which a long sum stays accurate.
+
+    A scalar on the CPU becomes a Python number. Other tensors become float64, or float32 on devices that may lack it.
+    """
     if not isinstance(value, Tensor):
         return value
     if value.is_cpu and value.numel() == 1:

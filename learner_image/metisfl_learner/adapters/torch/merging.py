@@ -41,6 +41,7 @@ def in_float32(model: Any) -> Any:
         model._hf_peft_config_loaded = False  # Otherwise, save_pretrained would write only the adapter.
         del model.peft_config
         model = _wrapped(model, adapter, config, state)
+
     if quantized.is_quantized(model):
         # PEFT's layers for quantised weights quantise the merged ones again.
         adapter, config = _only_adapter(model.active_adapters, model.peft_config)
@@ -53,12 +54,14 @@ def in_float32(model: Any) -> Any:
 
 
 def _only_adapter(active: list[str], configs: Mapping[str, Any]) -> tuple[str, Any]:
+    """Return the name and the configuration of the active adapter. Raises ValueError unless there is exactly one."""
     if len(active) != 1:
         raise ValueError(f"this model can only be merged with one active adapter, and it has {len(active)}")
     return active[0], configs[active[0]]
 
 
 def _plain_parameters(model: nn.Module) -> dict[str, Tensor]:
+    """Return the parameters that are not quantised, detached and by name."""
     return {name: p.detach() for name, p in model.named_parameters() if not quantized.is_packed(p)}
 
 

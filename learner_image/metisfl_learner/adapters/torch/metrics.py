@@ -40,8 +40,8 @@ class Collected:
         """Return the metrics by name; NaN for those that are not defined for these examples."""
         if not self._metrics:
             return {}
-        outputs = _joined(self._outputs, 0, 0.0)
-        targets = _joined(self._targets, self._ignored_label, torch.nan)
+        outputs = _joined(self._outputs, integer_fill=0, float_fill=0.0)
+        targets = _joined(self._targets, integer_fill=self._ignored_label, float_fill=torch.nan)
         return {name: self._compute(name, metric, outputs, targets) for name, metric in self._metrics.items()}
 
     def _compute(self, name: str, metric: Metric, outputs: Tensor, targets: Tensor) -> Any:
@@ -75,18 +75,20 @@ def _joined(batches: Sequence[Any], integer_fill: int, float_fill: float) -> Any
         return tuple(_joined(column, integer_fill, float_fill) for column in zip(*batches, strict=True))
     if not isinstance(first, Tensor):
         return first
+
     shapes = [batch.shape[1:] for batch in batches]
-    shape = [max(sizes) for sizes in zip(*shapes, strict=True)]
+    largest_shape = [max(sizes) for sizes in zip(*shapes, strict=True)]
     if first.is_floating_point():
         fill = float_fill
     elif first.dtype == torch.bool:
         fill = False
     else:
         fill = integer_fill
-    return torch.cat([_padded(batch, shape, fill) for batch in batches])
+    return torch.cat([_padded(batch, largest_shape, fill) for batch in batches])
 
 
 def _padded(batch: Tensor, shape: Sequence[int], fill: float) -> Tensor:
+    """Pad the end of each axis but the first with `fill`, so that each example has this `shape`."""
     missing = [size - own for size, own in zip(shape, batch.shape[1:], strict=True)]
     if not any(missing):
         return batch

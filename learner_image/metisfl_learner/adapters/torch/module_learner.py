@@ -59,15 +59,18 @@ class ModuleLearner(Learner):
         self.model = model
         self._training_batch_size: int | None = None
         quantized.keep_format(model)
+
+        # Decide which tensors are sent, frozen or personal, both in this release and in the earlier layout.
         send = send if isinstance(send, str) else own_patterns(send, model)
-        current = roles(model, send, frozen_scales=context.frozen_scales)
-        earlier = roles(model, send, frozen_scales=context.frozen_scales, earlier_layout=True)
-        self._roles = earlier if context.earlier_layout else current
-        context.layouts.differ = current != earlier
+        current_roles = roles(model, send, frozen_scales=context.frozen_scales)
+        earlier_roles = roles(model, send, frozen_scales=context.frozen_scales, earlier_layout=True)
+        self._roles = earlier_roles if context.earlier_layout else current_roles
+        context.layouts.differ = current_roles != earlier_roles
         context.layouts.can_mix = context.layouts.differ and trains_in_earlier_release(model)
         if context.earlier_layout:
             warn_of_earlier_layout(context)
         warn_of_missing_parameters(model, context.warn)
+
         self._constants: dict[str, int] | None = None
         """The checksums of the tensors that training must not change."""
         self._tensor_names = names = self._sent_names()
@@ -146,24 +149,26 @@ class ModuleLearner(Learner):
         self._training_batch_size = self._train.size(task)
         if isinstance(self._train, LoaderBatches):
             warn_if_given(self.context, task, "batch_size", "the DataLoader has its own", [self._training_batch_size])
+
         with stepped_tensors() as stepped:
             if task.steps and isinstance(self._train, LoaderBatches):
                 # The position is stored because learners miss rounds, and some protocols vary the number of steps.
-                (done,) = self._loader_position.load([np.array((task.round - 1) * task.steps)])
-                yield self._train.for_training(task, int(done))
-                self._loader_position.save([done + task.steps])
+                (earlier_batches,) = self._loader_position.load([np.array((task.round - 1) * task.steps)])
+                yield self._train.for_training(task, int(earlier_batches))
+                self._loader_position.save([earlier_batches + task.steps])
             else:
                 yield self._train.for_training(task, 0)
+
         warn_of_unsent(tensors_outside(self.model, stepped.values()), self.context.warn)
         if self._personal is not None:
             self._personal.keep()
         if not self._constants:
             return
-        if names := changed(self._constants, checksums(constant_tensors(self.model, self._roles))):
+        if changed_names := changed(self._constants, checksums(constant_tensors(self.model, self._roles))):
             self.context.warn(
                 "FrozenTensorChanged",
-                f"training has changed '{names[0]}', which is frozen and not sent in each round, so the metrics are "
-                "not those of the final model; pass send='all'",
+                f"training has changed '{changed_names[0]}', which is frozen and not sent in each round, so the "
+                "metrics are not those of the final model; pass send='all'",
             )
 
     @contextmanager
@@ -189,10 +194,10 @@ class ModuleLearner(Learner):
         terms = StepTerms(task.learning_rate)
         if not task.proximal_mu and task.correction is None:
             return terms
-        chosen = {id(parameter) for parameter in parameters}
+        chosen_ids = {id(parameter) for parameter in parameters}
         in_state = parameters_in_state(self.model)
         names = first_names(in_state, self._roles.sent)
-        sent = {name: in_state[name] for identity, name in names.items() if identity in chosen}
+        sent = {name: in_state[name] for parameter_id, name in names.items() if parameter_id in chosen_ids}
         if task.proximal_mu:
             terms.proximal = ProximalTerm(sent.values(), task.proximal_mu)
         if task.correction is not None:
@@ -212,6 +217,7 @@ class ModuleLearner(Learner):
             warn_of_other_values(differing[0], self.context.warn)
 
     def _load(self, weights: Weights) -> None:
+        """Load the global weights and the site's personal tensors into the module."""
         self._load_tensors(weights)
         if self._personal is not None:
             self._personal.restore()
@@ -223,13 +229,17 @@ class ModuleLearner(Learner):
         or if a subclass may look up weights by the module's own names.
         """
         plain = plain_names(self.model)
-        example = self.context.wrapped_name
-        modules = (getattr(getattr(type(self), method), "__module__", "") for method in _WITH_WEIGHTS)
-        has_own_code = not all(module.startswith("metisfl_learner.adapters.") for module in modules)
-        keeps_prefixes = has_own_code or example is None or example in plain
+        wrapped_name = self.context.wrapped_name
+        defining_modules = (getattr(getattr(type(self), method), "__module__", "") for method in _WITH_WEIGHTS)
+        has_own_code = not all(module.startswith("metisfl_learner.adapters.") for module in defining_modules)
+        keeps_prefixes = has_own_code or wrapped_name is None or wrapped_name in plain
         return SentNames({} if keeps_prefixes else plain)
 
     def _personal_tensors(self) -> PersonalTensors | None:
+        """Return the store of the personal tensors, or None if there are none.
+
+        Raises ValueError if there are some and the learner is an evaluator.
+        """
         names = self._roles.personal
         if names and self.context.evaluator:
             raise ValueError(

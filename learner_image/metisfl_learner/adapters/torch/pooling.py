@@ -26,10 +26,11 @@ def add_predicted_classes(pooled: PooledMetrics, loss: Loss, scores: Any, target
     elif call.function in THRESHOLDS:
         if call.options.get("weight") is None:  # weights may mask some of the targets
             are_logits = THRESHOLDS[call.function] == 0
-            add_decisions(pooled, call.scores if are_logits else call.scores.cpu().double().logit(), call.targets)
+            logits = call.scores if are_logits else call.scores.cpu().double().logit()
+            add_decisions(pooled, logits, call.targets)
     elif not call.targets.is_floating_point():
         add_labels(pooled, call.scores.movedim(1, -1), call.targets, call.ignored_label)
-    elif (call.targets.amax(dim=1) == 1).all():
+    elif (call.targets.amax(dim=1) == 1).all():  # The targets are one-hot.
         add_labels(pooled, call.scores.movedim(1, -1), call.targets.argmax(dim=1), call.ignored_label)
     else:
         raise ValueError("pooled metrics of classes need one class for each example, and these targets are soft")
@@ -46,7 +47,8 @@ def add_labels(pooled: PooledMetrics, scores: Tensor, labels: Tensor, ignored: i
 def add_decisions(pooled: PooledMetrics, logits: Tensor, targets: Tensor) -> None:
     """Add binary decisions, whose labels are on axis 1. Further axes, such as those of pixels, count as examples."""
     if targets.ndim > 2:
-        logits, targets = (each.movedim(1, -1).flatten(0, -2) for each in (logits, targets))
+        logits = logits.movedim(1, -1).flatten(0, -2)
+        targets = targets.movedim(1, -1).flatten(0, -2)
     pooled.add_decisions(_array(targets), _array(logits > 0))
     pooled.add_logits(_array(targets), _array(logits))
 

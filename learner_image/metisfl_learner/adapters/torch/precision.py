@@ -30,7 +30,8 @@ def needs_float32(model: nn.Module, optimizer: OptimizerFactory, mixed_precision
     if not any(parameter.dtype == torch.float16 for parameter in trainable):
         return False
     eps = getattr(optimizer(trainable, 1.0), "defaults", {}).get("eps")
-    return mixed_precision == torch.float16 or (isinstance(eps, float) and not torch.tensor(eps).half())
+    eps_underflows = isinstance(eps, float) and not torch.tensor(eps).half()
+    return mixed_precision == torch.float16 or eps_underflows
 
 
 def convert_to_float32(model: nn.Module) -> torch.dtype | None:
@@ -42,7 +43,8 @@ def convert_to_float32(model: nn.Module) -> torch.dtype | None:
     for tensor in chain(model.parameters(), model.buffers()):
         if tensor.dtype != torch.float16:
             continue
-        if isinstance(tensor, nn.Parameter) and not tensor.requires_grad and tensor.ndim > 1:
+        is_frozen_matrix = isinstance(tensor, nn.Parameter) and not tensor.requires_grad and tensor.ndim > 1
+        if is_frozen_matrix:
             autocast = torch.float16
         else:
             tensor.data = tensor.data.float()
@@ -58,12 +60,14 @@ class KeptScale:
         self._kept = KeptArrays(context, "loss-scale")
 
     def scaler(self, device: torch.device) -> torch.amp.GradScaler:
+        """Return a new GradScaler that continues with the saved loss scale, if there is one."""
         scaler = torch.amp.GradScaler(device.type)
         values = (value.item() for value in self._kept.load(self._arrays(scaler)))
         scaler.load_state_dict(scaler.state_dict() | dict(zip(self._NAMES, values, strict=True)))
         return scaler
 
     def keep(self, scaler: torch.amp.GradScaler, metrics: Mapping[str, float]) -> None:
+        """Save the scaler's loss scale for the next task, unless non-finite values have made it collapse."""
         if not has_collapsed(scaler.get_scale(), metrics):
             self._kept.save(self._arrays(scaler))
 

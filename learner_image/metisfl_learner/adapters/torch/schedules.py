@@ -45,10 +45,12 @@ class Schedule:
     def over(self, batches: Iterable[Any], optimizer: Any, task: TrainingTask, an_epoch: int) -> Iterator[Any]:
         """Yield the batches of a task, and step the scheduler between them. An epoch has `an_epoch` batches, and a task
         with steps counts as one epoch."""
-        period = 1 if self.interval == "step" else task.steps or an_epoch
-        steps_per_round = (task.steps or task.epochs * an_epoch) // period
-        scheduler = self.scheduler_after((task.round - 1) * steps_per_round, optimizer)
+        batches_per_scheduler_step = 1 if self.interval == "step" else task.steps or an_epoch
+        batches_per_round = task.steps or task.epochs * an_epoch
+        scheduler_steps_per_round = batches_per_round // batches_per_scheduler_step
+        scheduler = self.scheduler_after((task.round - 1) * scheduler_steps_per_round, optimizer)
+
         for number, batch in enumerate(batches, start=1):
             yield batch
-            if number % period == 0:
+            if number % batches_per_scheduler_step == 0:
                 scheduler.step()

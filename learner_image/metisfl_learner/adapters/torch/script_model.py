@@ -54,15 +54,15 @@ class ScriptModule:
 
         # Decide which tensors are sent, frozen or personal.
         send = send if isinstance(send, str) else own_patterns(send, module)
-        current = roles(module, send)
-        earlier = roles(module, send, earlier_layout=True)
-        self._roles = chosen = earlier if earlier_layout else current
+        current_roles = roles(module, send)
+        earlier_roles = roles(module, send, earlier_layout=True)
+        self._roles = chosen = earlier_roles if earlier_layout else current_roles
         if evaluator and chosen.personal:
             raise ValueError(
                 f"'{chosen.personal[0]}' is trained and not sent, so an evaluator has no values for it: send it, or "
                 "use no evaluators"
             )
-        self.has_earlier_layout = current != earlier
+        self.has_earlier_layout = current_roles != earlier_roles
         self.can_mix_layouts = self.has_earlier_layout and trains_in_earlier_release(module)
 
         # Describe the tensors by their names in the federation.
@@ -77,10 +77,10 @@ class ScriptModule:
         warn_of_missing_parameters(module, self.warnings.setdefault)
 
         # Remember what `end_training` compares with.
-        self._constants = checksums(constant_tensors(module, chosen))
-        self._known = {name: parameter.requires_grad for name, parameter in module.named_parameters()}
+        self._constant_checksums = checksums(constant_tensors(module, chosen))
+        self._required_grad_at_start = {name: parameter.requires_grad for name, parameter in module.named_parameters()}
         """Whether each parameter needed a gradient when the loop began."""
-        self._before: dict[str, int] = {}
+        self._checksums_before_round: dict[str, int] = {}
         """The checksums of the trainable parameters at the start of the round."""
         self._steps: Counter[Any] = Counter()
         self._hook: Any = None
@@ -101,16 +101,17 @@ class ScriptModule:
         with torch.no_grad():
             for name in filter(sharded.__contains__, weights):
                 shards.load_part(sharded[name], state.tensor_of(weights[name]))
-        rest = {}
+
+        unsharded = {}
         for name in weights:
             if name not in sharded:
                 # Each array of a sharded model is a memory map with a file descriptor of its own, so few may exist at
                 # once.
-                rest[name] = weights[name].copy() if sharded else weights[name]
-        if rest and (differing := state.load(self._module, self._names.own(rest))):
+                unsharded[name] = weights[name].copy() if sharded else weights[name]
+        if unsharded and (differing := state.load(self._module, self._names.own(unsharded))):
             warn_of_other_values(differing[0], self.warnings.setdefault)
         if not weights.keys().isdisjoint(self.frozen):
-            self._constants = checksums(constant_tensors(self._module, self._roles))
+            self._constant_checksums = checksums(constant_tensors(self._module, self._roles))
 
     def personal_state(self) -> dict[str, Any]:
         own = self._module.state_dict()
@@ -123,7 +124,7 @@ class ScriptModule:
                 own[name].copy_(saved[name])
 
     def trained_outside(self, optimizers: Iterable[Any]) -> list[Any]:
-        return tensors_outside(self._module, (tensor for each in optimizers for tensor in trained_by(each)))
+        return tensors_outside(self._module, (tensor for optimizer in optimizers for tensor in trained_by(optimizer)))
 
     def device_generators(self) -> list[Any]:
         return [DeviceGenerator(device) for device in accelerators_of(self._module.parameters())]
@@ -139,12 +140,15 @@ class ScriptModule:
                 restore.callback(generator.set_state, generator.get_state())
             yield
         shards.reshard(self._module)
-        self._module.train(modes[0][1])  # Layers may do more than set a flag; those of loralib unmerge their adapter.
+
+        # Call train(), because layers may do more than set a flag: those of loralib unmerge their adapter.
+        _, root_was_training = modes[0]
+        self._module.train(root_was_training)
         for layer, training in modes:
             layer.training = training
 
     def begin_training(self) -> None:
-        self._before = checksums(self._trained())
+        self._checksums_before_round = checksums(self._trainable_parameters())
         self._steps.clear()
         self._hook = register_optimizer_step_post_hook(lambda optimizer, *_: self._steps.update([optimizer]))
 
@@ -163,13 +167,17 @@ class ScriptModule:
             )
         parameters = dict(self._module.named_parameters())
         self._require_same_roles(parameters)
-        trained_checksums = checksums(self._trained())
+        trained_checksums = checksums(self._trainable_parameters())
 
         # Refuse parameters that have changed only as copies of other tensors that an optimiser trains.
         model_ids = {id(parameter) for parameter in parameters.values()}
         ids_by_optimizer = {optimizer: _parameter_ids(optimizer) for optimizer in self._steps}
         stepped_ids: set[int] = set().union(*ids_by_optimizer.values())
-        copied = [name for name in changed(self._before, trained_checksums) if id(parameters[name]) not in stepped_ids]
+        copied = [
+            name
+            for name in changed(self._checksums_before_round, trained_checksums)
+            if id(parameters[name]) not in stepped_ids
+        ]
         if copied and stepped_ids - model_ids:
             raise ValueError(
                 f"the optimiser does not update parameter '{min(copied)}' but other tensors, such as float32 master "
@@ -198,16 +206,23 @@ class ScriptModule:
         """Warn if the storage at `address` holds parameters that this round has changed."""
         if self._hook is None or "MetricOfLocalModel" in self.warnings:
             return
-        plain = {name: each for name, each in self._trained().items() if type(each) is nn.Parameter and each.numel()}
-        saved = {name: each for name, each in plain.items() if each.untyped_storage().data_ptr() == address}
+        plain = {
+            name: parameter
+            for name, parameter in self._trainable_parameters().items()
+            if type(parameter) is nn.Parameter and parameter.numel()
+        }
+        saved = {
+            name: parameter for name, parameter in plain.items() if parameter.untyped_storage().data_ptr() == address
+        }
         # The optimisers' steps would not show this, because a script may update its parameters by hand.
-        if changed(self._before, checksums(saved)):
+        if changed(self._checksums_before_round, checksums(saved)):
             self.warnings["MetricOfLocalModel"] = (
                 "the script saves a checkpoint inside its loop, where the model is this site's own, before averaging; "
                 "save the global model after the loop or in the function `evaluate`, or set evaluation.best"
             )
 
     def _state(self, names: Collection[str]) -> dict[str, Any]:
+        """Return these entries of the module's state dict. `names` are the tensors' names in the federation."""
         own = self._names.sent(self._module.state_dict())
         return {name: own[name] for name in names}
 
@@ -215,19 +230,19 @@ class ScriptModule:
         """Return the module's sharded tensors, by their names in the federation. Raises ValueError if the state hides
         which they are."""
         parameters = parameters_in_state(self._module)
-        buffers = set(map(memory_of, self._module.buffers()))
-        found = {}
+        buffer_memory = set(map(memory_of, self._module.buffers()))
+        sharded = {}
         for name, value in self._module.state_dict(keep_vars=True).items():
             tensor = parameters.get(name, value)
             if shards.is_sharded(tensor):
-                if name not in parameters and memory_of(value) not in buffers:
+                if name not in parameters and memory_of(value) not in buffer_memory:
                     raise ValueError(
                         f"'{name}' is a copy of a sharded tensor; change state_dict() only to save the model"
                     )
-                found[self._names.of(name)] = tensor
-        return found
+                sharded[self._names.of(name)] = tensor
+        return sharded
 
-    def _trained(self) -> dict[str, nn.Parameter]:
+    def _trainable_parameters(self) -> dict[str, nn.Parameter]:
         return {name: parameter for name, parameter in self._module.named_parameters() if parameter.requires_grad}
 
     def _require_same_roles(self, parameters: Mapping[str, nn.Parameter]) -> None:
@@ -235,14 +250,14 @@ class ScriptModule:
 
         Raises ValueError otherwise.
         """
-        if added := parameters.keys() - self._known.keys():
+        if added := parameters.keys() - self._required_grad_at_start.keys():
             raise ValueError(f"parameter '{min(added)}' was added during training; build the model before the loop")
         outside = parameters_outside_state(self._module)
         watched = constant_tensors(self._module, self._roles)
-        watched |= {name: parameter for name, parameter in outside.items() if not self._known[name]}
-        if thawed := changed(self._constants, checksums(watched)):
+        watched |= {name: parameter for name, parameter in outside.items() if not self._required_grad_at_start[name]}
+        if changed_names := changed(self._constant_checksums, checksums(watched)):
             raise ValueError(
-                f"'{min(thawed)}' needed no gradient when the loop began, so it is not sent, but the script has "
+                f"'{min(changed_names)}' needed no gradient when the loop began, so it is not sent, but the script has "
                 "changed it; pass send='all'"
             )
 
@@ -252,4 +267,5 @@ def _parameter_ids(optimizer: Any) -> set[int]:
 
 
 def _empty_like(value: object) -> object:
+    """Return an empty CPU tensor with the dtype of `value`, or `value` itself if it is not a tensor."""
     return torch.empty(0, dtype=value.dtype, device="cpu") if isinstance(value, torch.Tensor) else value

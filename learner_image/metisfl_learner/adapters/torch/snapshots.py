@@ -13,7 +13,7 @@ from metisfl_learner.state.snapshots import GLOBAL_GENERATORS, SAVERS, GlobalGen
 _HOOKS = ("_backward_hooks", "_post_accumulate_grad_hooks")
 
 
-def _tensor(tensor: Tensor) -> Saved | None:
+def _save_tensor(tensor: Tensor) -> Saved | None:
     """Save a plain tensor so that it can be restored, or return None for any other kind.
 
     Subclasses, such as quantised weights, and results of computations have more state than their values.
@@ -25,7 +25,7 @@ def _tensor(tensor: Tensor) -> Saved | None:
     memory = tensor.data
     requires_grad = tensor.requires_grad
     values = unexpanded(memory)
-    before = torch.empty(values.shape, dtype=values.dtype, device="cpu").copy_(values)
+    saved_values = torch.empty(values.shape, dtype=values.dtype, device="cpu").copy_(values)
     hooks = {name: getattr(tensor, name) for name in _HOOKS}
 
     def restore() -> None:
@@ -35,29 +35,30 @@ def _tensor(tensor: Tensor) -> Saved | None:
         tensor.requires_grad = False
         tensor.data = memory
         tensor.requires_grad = requires_grad
-        values.copy_(before)
-        for name, own in hooks.items():
-            if own is None and (added := getattr(tensor, name)):
+        values.copy_(saved_values)
+        # Remove hooks that were registered since, if the tensor had none of that kind.
+        for name, saved_hooks in hooks.items():
+            if saved_hooks is None and (added := getattr(tensor, name)):
                 added.clear()
 
-    content = before.view(-1).view(torch.uint8).numpy()
-    return Saved([(f".{name}", own) for name, own in hooks.items()], restore, digest(content))
+    content = saved_values.view(-1).view(torch.uint8).numpy()
+    return Saved([(f".{name}", saved_hooks) for name, saved_hooks in hooks.items()], restore, digest(content))
 
 
-def _generator(generator: torch.Generator) -> Saved:
+def _save_generator(generator: torch.Generator) -> Saved:
     before = generator.get_state()
     return Saved((), partial(generator.set_state, before), digest(before.numpy()))
 
 
-def _immutable(value: object) -> Saved:
+def _save_immutable(value: object) -> Saved:
     return Saved(value=repr(value))
 
 
 SAVERS.update(
     {
-        Tensor: _tensor,
-        torch.Generator: _generator,
-        **dict.fromkeys((torch.dtype, torch.device, torch.Size, torch.memory_format), _immutable),
+        Tensor: _save_tensor,
+        torch.Generator: _save_generator,
+        **dict.fromkeys((torch.dtype, torch.device, torch.Size, torch.memory_format), _save_immutable),
     }
 )
 GLOBAL_GENERATORS.append(

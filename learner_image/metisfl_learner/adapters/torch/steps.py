@@ -91,6 +91,7 @@ class Steps:
                 parameter.grad.mul_(factor.to(parameter.device) if isinstance(factor, Tensor) else factor)
 
     def _change_gradients(self) -> None:
+        """Add FedProx's term to the gradients, and then clip their norm."""
         self._terms.before_step()
         if self._max_grad_norm is not None:
             nn.utils.clip_grad_norm_(self._parameters, self._max_grad_norm)

@@ -54,7 +54,7 @@ def coupling_of(loss: Loss, pairs: Iterable[Pair]) -> Coupling | None:
     loss without an event. It is `Coupling.NONE` if the loss cannot be computed for random outputs.
     """
     fallback: Coupling | None = Coupling.NONE
-    for outputs, targets in _trials(pairs):
+    for outputs, targets in _trial_batches(pairs):
         couplings: list[Coupling] = []
         for draw in (_random_probabilities, _random_scores):
             with suppress(Exception), seeded(0):  # a loss can fail in any way for values that it does not expect
@@ -120,13 +120,13 @@ def whole_batch_losses(
     # The first pass computes the whole batch's loss, and its gradient with respect to the model's outputs.
     with torch.no_grad(), restored_buffers(model):
         pairs = [_detached(run(index)) for index in range(len(parts))]
-    leaves = [output.requires_grad_() for outputs, _ in pairs for output in _floats(outputs)]
+    leaves = [output.requires_grad_() for outputs, _ in pairs for output in _float_tensors(outputs)]
     batch_loss = loss(*_concatenated(pairs))
     output_gradients = iter(torch.autograd.grad(batch_loss, leaves, retain_graph=True, materialize_grads=True))
 
     # The second pass continues the chain rule: the gradient of `surrogate` is one part's share of the whole gradient.
     for index in range(len(parts)):
-        surrogate: Any = sum((output * next(output_gradients)).sum() for output in _floats(run(index)[0]))
+        surrogate: Any = sum((output * next(output_gradients)).sum() for output in _float_tensors(run(index)[0]))
         if index == 0:
             surrogate = surrogate + batch_loss  # for parameters of the loss itself, such as a temperature
         # The difference is zero, and only carries the gradient. The factor undoes the caller's mean over the parts.
@@ -138,7 +138,7 @@ def _detached(pair: Pair) -> Any:
     return _with_tensors(pair, map(_as_leaf, tensors_in(pair)))
 
 
-def _trials(pairs: Iterable[Pair]) -> Iterator[Pair]:
+def _trial_batches(pairs: Iterable[Pair]) -> Iterator[Pair]:
     """Join pairs of equal shapes into trial batches, and yield these.
 
     A single row that matches no other is repeated, so that its batch has two rows.
@@ -154,14 +154,14 @@ def _trials(pairs: Iterable[Pair]) -> Iterator[Pair]:
         group_rows = sum(batch_size(outputs) for outputs, _ in group)
         waiting_values = sum(tensor.numel() for tensor in tensors_in(list(waiting.values())))
         if group_rows >= _TRIED_ROWS or waiting_values >= _TRIED_VALUES:
-            yield from _trial(waiting.pop(row_shapes))
+            yield from _trial_batch(waiting.pop(row_shapes))
 
     # The incomplete groups come last, the largest first.
     for group in sorted(waiting.values(), key=len, reverse=True):
-        yield from _trial(group)
+        yield from _trial_batch(group)
 
 
-def _trial(group: list[Pair]) -> Iterator[Pair]:
+def _trial_batch(group: list[Pair]) -> Iterator[Pair]:
     """Yield the group as one batch, or nothing if its pairs cannot be joined."""
     with suppress(ValueError):
         first_outputs, _ = group[0]
@@ -235,14 +235,14 @@ def _concatenated(pairs: Sequence[Pair]) -> Any:
     """Join pairs into one batch. A single number, such as a penalty, becomes the mean over the rows. Raises ValueError
     if shapes differ."""
     columns = list(zip(*map(tensors_in, pairs), strict=True))
-    if any(each.shape[1:] != column[0].shape[1:] for column in columns for each in column):
+    if any(tensor.shape[1:] != column[0].shape[1:] for column in columns for tensor in column):
         raise ValueError("the loss compares examples, and their outputs cannot be joined: remove micro_batch_size")
     sizes = [batch_size(outputs) for outputs, _ in pairs]
 
     def join(column: Sequence[Tensor]) -> Any:
         if column[0].ndim:
             return torch.cat(list(column))
-        return sum(size * each for size, each in zip(sizes, column, strict=True)) / sum(sizes)
+        return sum(size * tensor for size, tensor in zip(sizes, column, strict=True)) / sum(sizes)
 
     return _with_tensors(pairs[0], map(join, columns))
 
@@ -267,8 +267,8 @@ def _as_leaf(value: Tensor) -> Tensor:
     return value.detach().to(torch.promote_types(value.dtype, torch.float32)) if value.is_floating_point() else value
 
 
-def _floats(outputs: Any) -> list[Tensor]:
-    return [each for each in tensors_in(outputs) if each.is_floating_point()]
+def _float_tensors(outputs: Any) -> list[Tensor]:
+    return [tensor for tensor in tensors_in(outputs) if tensor.is_floating_point()]
 
 
 def _has_float_rows(tensor: Tensor) -> bool:

@@ -28,7 +28,9 @@ def add_clipped(sums: Sequence[Tensor], gradients: Sequence[Tensor], clip_norm: 
     `sums`: for each parameter, a flat tensor of at least float32. `gradients`: for each parameter, a tensor of shape
     (examples, *its shape). An example with a value that is not finite adds nothing.
     """
-    rows = [each.reshape(len(each), -1).to(total.dtype) for each, total in zip(gradients, sums, strict=True)]
+    rows = [
+        gradient.reshape(len(gradient), -1).to(total.dtype) for gradient, total in zip(gradients, sums, strict=True)
+    ]
     divisors = _norms(rows).clamp(min=clip_norm)
     are_norms_reliable = (divisors.isfinite() & (divisors >= _SMALLEST_DIVISOR)).all()
     if not are_norms_reliable:
@@ -56,7 +58,8 @@ def _norms(rows: Sequence[Tensor]) -> Tensor:
 def _rescaled(rows: Sequence[Tensor]) -> tuple[list[Tensor], Tensor]:
     """Return each example divided by its largest magnitude, and these divisors. Examples that are not finite become
     zero."""
-    peaks = _on_cpu([each.abs().amax(dim=1, keepdim=True) for each in rows if each.numel()]).amax(dim=1)
+    peaks_by_parameter = [values.abs().amax(dim=1, keepdim=True) for values in rows if values.numel()]
+    peaks = _on_cpu(peaks_by_parameter).amax(dim=1)
     finite = peaks.isfinite()
     scales = peaks.where(finite, 1.0).clamp(min=torch.finfo(torch.float32).tiny)
 
@@ -69,8 +72,9 @@ def _rescaled(rows: Sequence[Tensor]) -> tuple[list[Tensor], Tensor]:
 
 def _on_cpu(columns: Sequence[Tensor]) -> Tensor:
     """Join columns side by side on the CPU, in float64, which not every device has."""
-    return torch.cat([each.to(columns[0].device) for each in columns], dim=1).cpu().double()
+    return torch.cat([column.to(columns[0].device) for column in columns], dim=1).cpu().double()
 
 
 def _like(tensor: Tensor, values: Tensor) -> Tensor:
+    """Convert `values` to the dtype and the device of `tensor`."""
     return values.to(tensor.dtype).to(tensor.device)

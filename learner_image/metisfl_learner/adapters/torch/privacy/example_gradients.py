@@ -37,17 +37,20 @@ _NORM_FLOOR = 0.01
 except for rounding, such as that of the bias of attention's keys."""
 
 
-def _vectorised(loss: Loss, outputs: Any, targets: Any) -> Tensor:
+def _losses_with_vmap(loss: Loss, outputs: Any, targets: Any) -> Tensor:
+    """Return each example's loss, computed for all examples at once with `torch.vmap`."""
     return torch.vmap(lambda scores, target: loss(scores[None], target[None]))(scores_of(outputs), targets)
 
 
-def _next_tokens(loss: Loss, outputs: Any, targets: Any) -> Tensor:
+def _next_token_losses(loss: Loss, outputs: Any, targets: Any) -> Tensor:
     """Return each example's loss for a causal language model, whose own loss is a mean over the tokens of the whole
     batch."""
-    return _in_turn(loss, scores_of(outputs)[:, :-1], targets[:, 1:])
+    return _losses_row_by_row(loss, scores_of(outputs)[:, :-1], targets[:, 1:])
 
 
-def _in_turn(loss: Loss, outputs: Any, targets: Any) -> Tensor:
+def _losses_row_by_row(loss: Loss, outputs: Any, targets: Any) -> Tensor:
+    """Return each example's loss, by calling `loss` with one example at a time."""
+
     def row(values: Any, index: int) -> Any:
         return mapped(lambda value: value[index : index + 1], values)
 
@@ -70,7 +73,7 @@ class ExampleGradients:
 
     def of_one(self, batch: Any) -> Gradients:
         """Return the gradients for a batch of one example."""
-        with self._unobserved():
+        with self._hooks_disabled():
             with self.autocast():
                 loss = self.loss(*self.forward(batch))
             self._backward(loss)
@@ -129,7 +132,7 @@ class ExampleGradients:
                     vars(module).pop(name, None)
 
     @contextmanager
-    def _unobserved(self) -> Iterator[None]:
+    def _hooks_disabled(self) -> Iterator[None]:
         for observer in self._observers:
             observer.disable_hooks()
         try:
@@ -146,7 +149,8 @@ class ExampleGradients:
 
         def has_gradient(examples: Any) -> bool:
             gradients = self.of_one(examples)
-            return any(each.any() for each in gradients) and all(each.isfinite().all() for each in gradients)
+            is_nonzero = any(gradient.any() for gradient in gradients)
+            return is_nonzero and all(gradient.isfinite().all() for gradient in gradients)
 
         with _perturbed(self.parameters):
             return not any(map(has_gradient, singles)) and has_gradient(batch)
@@ -160,7 +164,7 @@ class ExampleGradients:
         with _perturbed(self.parameters):
             with _without_dropout(self.model):
                 expected = [torch.cat(parts) for parts in zip(*map(self.of_one, singles), strict=True)]
-            for losses in (_vectorised, _next_tokens, _in_turn):
+            for losses in (_losses_with_vmap, _next_token_losses, _losses_row_by_row):
                 try:
                     if self._gives_expected(batch, len(singles), losses, expected):
                         return losses

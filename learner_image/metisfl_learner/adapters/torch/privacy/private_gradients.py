@@ -84,12 +84,12 @@ class PrivateGradients:
     def clipped_sums(self, indices: Sequence[int], privacy: PrivateTraining) -> list[Tensor]:
         """Return the sum of the clipped gradients for each parameter: flat, in at least float32, and in multiples of
         the clipping norm."""
-        sums = [each[0] for each in self._zeros(1)]
+        sums = [zeros[0] for zeros in self._zeros(count=1)]
         parts: Iterator[Gradients]
         if privacy.persons is None:
             parts = (gradients for _, gradients in self._parts(indices))
         else:
-            parts = self._of_persons(indices, privacy.sizes(len(indices)).tolist())
+            parts = self._person_gradients(indices, privacy.sizes(len(indices)).tolist())
         for gradients in parts:
             add_clipped(sums, gradients, privacy.clip_norm)
         return sums
@@ -97,15 +97,15 @@ class PrivateGradients:
     def noisy_mean(self, indices: Sequence[int], privacy: PrivateTraining) -> list[Tensor]:
         """Return the gradient of each parameter for one step on these examples."""
         parameters = self._gradients.parameters
-        unit = privacy.clip_norm
+        clip_norm = privacy.clip_norm
         sums = self.clipped_sums(indices, privacy)
         noise = _noise(privacy, sum(self._sizes), sums[0].device).split(self._sizes)
-        for total, part in zip(sums, noise, strict=True):
+        for total, parameter_noise in zip(sums, noise, strict=True):
             # Once the noise has been added, rounding and underflow reveal nothing.
-            total.add_(part.to(total.dtype).to(total.device)).mul_(unit / privacy.expected_batch_size)
+            total.add_(parameter_noise.to(total.dtype).to(total.device)).mul_(clip_norm / privacy.expected_batch_size)
         return [total.to(p.dtype).view(p.shape) for total, p in zip(sums, parameters, strict=True)]
 
-    def _of_persons(self, indices: Sequence[int], sizes: Sequence[int]) -> Iterator[Gradients]:
+    def _person_gradients(self, indices: Sequence[int], sizes: Sequence[int]) -> Iterator[Gradients]:
         """Yield the mean gradient of each person. `sizes` says how many of `indices` each person has."""
         end = 0
         for first_person in range(0, len(sizes), self._part_size):
@@ -164,6 +164,7 @@ def _has_float64(device: torch.device) -> bool:
 
 
 def _require_private_layers(model: nn.Module) -> None:
+    """Raise ValueError if the model has a layer through which examples would reach it without clipping and noise."""
     if normalises_batches(model) or any(_lacks_statistics(module) for module in model.modules()):
         raise ValueError(
             "BatchNorm mixes the examples of a batch, which differential privacy does not allow: replace it by "
@@ -181,6 +182,7 @@ def _lacks_statistics(module: nn.Module) -> bool:
 
 @contextmanager
 def _constant_buffers(model: nn.Module) -> Iterator[None]:
+    """Raise ValueError after the block if it has changed one of the model's buffers."""
     before = {name: buffer.clone() for name, buffer in model.named_buffers()}
     yield
     for name, buffer in model.named_buffers():

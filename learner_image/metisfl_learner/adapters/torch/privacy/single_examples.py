@@ -53,8 +53,10 @@ class SingleExamples:
         return self._collate([self._dataset[index]])
 
     def spread(self, count: int) -> Iterator[Any]:
-        """Return up to `count` examples from all over the data set, which may be sorted, each as a batch. For
-        trials."""
+        """Return up to `count` examples for trials, each as a batch of one.
+
+        They are drawn at random with a fixed seed, because the data set may be sorted.
+        """
         indices = np.random.default_rng(0).choice(len(self), min(count, len(self)), replace=False)
         return map(self.alone, indices.tolist())
 
@@ -66,7 +68,9 @@ class SingleExamples:
                 yield Part(self._dataset[torch.tensor(rows)], len(rows), range(start, start + len(rows)))
         else:
             for positions, group in groups(map(self.alone, indices), size):
-                yield Part(joined(group), None if _form(group[0]) is None else len(group), positions)
+                batch = joined(group)
+                row_count = None if _form(group[0]) is None else len(group)
+                yield Part(batch, row_count, positions)
 
 
 def groups(singles: Iterable[Any], size: int) -> Iterator[tuple[list[int], list[Any]]]:

@@ -13,7 +13,7 @@ def is_expanded(tensor: Tensor) -> bool:
     """Return whether all elements along an axis are in the same memory."""
     if tensor.layout is not torch.strided or nn.parameter.is_lazy(tensor):
         return False
-    return any(size > 1 and not step for size, step in zip(tensor.shape, tensor.stride(), strict=True))
+    return any(size > 1 and stride == 0 for size, stride in zip(tensor.shape, tensor.stride(), strict=True))
 
 
 def unexpanded(tensor: Tensor, like: Tensor | None = None) -> Tensor:

@@ -24,10 +24,12 @@ def checksums(tensors: Mapping[str, Tensor]) -> dict[str, int]:
 
 
 def changed(before: Mapping[str, int], after: Mapping[str, int]) -> list[str]:
+    """Return the names that have a checksum in both mappings, and whose checksums differ."""
     return [name for name, checksum in after.items() if before.get(name, checksum) != checksum]
 
 
 def _has_plain_values(tensor: Tensor) -> bool:
+    """Return whether the tensor is dense and has its values in its own memory, so that they can be hashed."""
     special = tensor.is_meta or is_packed(tensor) or hasattr(tensor, "__tensor_flatten__")
     return tensor.layout is torch.strided and not special
 

@@ -11,13 +11,16 @@ from torch.nn.modules.lazy import LazyModuleMixin
 
 
 def initialise_lazy_layers(model: nn.Module, evaluate: Callable[[], object]) -> None:
-    """Call `evaluate` once if the model has lazy layers."""
+    """Call `evaluate` once in evaluation mode if the model has lazy layers, so that they create their parameters.
+
+    The modes of all layers are restored afterwards.
+    """
     if any(map(nn.parameter.is_lazy, (*model.parameters(), *model.buffers()))):
-        layers = [layer for layer in model.modules() if isinstance(layer, LazyModuleMixin)]
+        lazy_layers = [layer for layer in model.modules() if isinstance(layer, LazyModuleMixin)]
         with ExitStack() as restore:
             for layer in model.modules():
                 restore.callback(setattr, layer, "training", layer.training)
-            for layer in layers:
+            for layer in lazy_layers:
                 # Parameters that are created in inference mode cannot be trained.
                 layer.initialize_parameters = torch.inference_mode(False)(layer.initialize_parameters)
                 restore.callback(delattr, layer, "initialize_parameters")

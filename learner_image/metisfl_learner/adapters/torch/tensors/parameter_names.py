@@ -17,15 +17,15 @@ from metisfl_learner.adapters.torch.tensors.shards import is_sharded, local
 def parameters_in_state(module: nn.Module) -> dict[str, nn.Parameter]:
     """Return the module's parameters by their names in the state. A tied parameter is included under each of its
     names."""
-    named = dict(module.named_parameters(remove_duplicate=False))
-    known = {memory_of(parameter): parameter for parameter in named.values()}
-    found = {}
+    by_name = dict(module.named_parameters(remove_duplicate=False))
+    by_memory = {memory_of(parameter): parameter for parameter in by_name.values()}
+    parameters = {}
     for name, value in module.state_dict(keep_vars=True).items():
         # If the state has a copy, such as one on the CPU, only its name is left to go by.
-        parameter = value if isinstance(value, nn.Parameter) else known.get(memory_of(value), named.get(name))
+        parameter = value if isinstance(value, nn.Parameter) else by_memory.get(memory_of(value), by_name.get(name))
         if parameter is not None:
-            found[name] = parameter
-    return found
+            parameters[name] = parameter
+    return parameters
 
 
 def first_names(in_state: Mapping[str, nn.Parameter], names: Sequence[str]) -> dict[int, str]:

@@ -21,9 +21,10 @@ class PersonalTensors:
         self._names = names
         self._kept = KeptArrays(context, "personal-tensors", essential=True)
         initial = list(state.weights_of(module, names).values())
-        if self._kept.load(initial) is initial:
+        is_first_start = self._kept.load(initial) is initial  # `load` returns its argument if nothing was saved.
+        if is_first_start:
             self._kept.save(initial)
-        self._like = initial
+        self._initial_values = initial
         self._is_restored = False
 
     def restore(self) -> None:
@@ -35,7 +36,7 @@ class PersonalTensors:
         """Return the values with which the task in progress would evaluate."""
         if not self._is_restored:
             in_module = state.weights_of(self._module, self._names)
-            if not all(map(np.array_equal, in_module.values(), self._like)):
+            if not all(map(np.array_equal, in_module.values(), self._initial_values)):
                 return in_module  # A subclass has trained them in a loop of its own, which saves nothing.
         return self._saved()
 
@@ -44,4 +45,4 @@ class PersonalTensors:
         self._kept.save(list(state.views_of(self._module, self._names).values()))
 
     def _saved(self) -> Weights:
-        return dict(zip(self._names, self._kept.load(self._like), strict=True))
+        return dict(zip(self._names, self._kept.load(self._initial_values), strict=True))

@@ -39,6 +39,7 @@ def plain_state(module: nn.Module) -> dict[str, Tensor] | None:
         plain_classes.add(type(layer))
         if not _is_plain_instance(layer):
             return None
+
         for name, parameter in layer._parameters.items():
             if parameter is not None:
                 state[prefix + name] = parameter
@@ -48,6 +49,8 @@ def plain_state(module: nn.Module) -> dict[str, Tensor] | None:
             if is_expanded(buffer):
                 return None
             state[prefix + name] = buffer
+
+        # Push the children in reverse, so that they are popped in their own order.
         for name, child in reversed(layer._modules.items()):
             if child is not None:
                 unvisited.append((f"{prefix}{name}.", child))
@@ -55,11 +58,13 @@ def plain_state(module: nn.Module) -> dict[str, Tensor] | None:
 
 
 def _is_plain_class(kind: type[nn.Module]) -> bool:
+    """Return whether a module class saves and loads its state with PyTorch's own methods."""
     has_plain_methods = all(getattr(kind, name) is getattr(nn.Module, name) for name in _METHODS)
     return has_plain_methods and getattr(kind, _LOADER) in _PLAIN_LOADERS
 
 
 def _is_plain_instance(layer: nn.Module) -> bool:
+    """Return whether a layer has neither hooks for its state nor instance attributes that replace those methods."""
     attributes = vars(layer)
     if _LOADER in attributes or not attributes.keys().isdisjoint(_METHODS):
         return False

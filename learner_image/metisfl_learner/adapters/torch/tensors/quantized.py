@@ -18,6 +18,7 @@ from metisfl_learner.adapters.torch.tensors.parameter_names import parameters_in
 
 
 def is_packed(parameter: object) -> bool:
+    """Return whether bitsandbytes has quantised this parameter, to 4 bits (`quant_state`) or 8 bits (`SCB`)."""
     return hasattr(parameter, "quant_state") or hasattr(parameter, "SCB")
 
 
@@ -64,12 +65,17 @@ def load_scales(model: nn.Module, scales: Mapping[str, Tensor]) -> None:
 
 
 def _load_into(layer: Any, tensors: Mapping[str, Tensor]) -> None:
-    own = layer.state_dict()
+    """Replace the scales of one 4-bit or 8-bit layer. `tensors` has them by their names within the layer."""
+    layer_state = layer.state_dict()
     if getattr(layer.weight, "quant_state", None) is not None:
-        parts = {name: tensors.get(name, tensor).clone() for name, tensor in own.items() if name.startswith("weight.")}
+        parts = {
+            name: tensors.get(name, tensor).clone()
+            for name, tensor in layer_state.items()
+            if name.startswith("weight.")
+        }
         layer.weight.quant_state = layer.quant_state = layer.weight.quant_state.from_dict(parts, layer.weight.device)
     elif "SCB" in tensors:
-        own["SCB"].copy_(tensors["SCB"])
+        layer_state["SCB"].copy_(tensors["SCB"])
 
 
 def weight_of(name: str) -> str:

@@ -54,14 +54,17 @@ def roles(module: nn.Module, send: Send, *, frozen_scales: bool = True, earlier_
         parameters = dict(module.named_parameters(remove_duplicate=False))
     else:
         parameters = parameters_in_state(module)
+
+    # Find the tensors that training does not change.
     constant = {name for name, parameter in parameters.items() if not parameter.requires_grad}
     if send == "trainable" and not earlier_layout:
         constant.update(name for name, value in state.items() if _is_rounded_by_mean(value))
     if frozen_scales:
         scales = scale_names(module, names)
         constant.update(name for name in scales if not earlier_layout or weight_of(name) in parameters)
+
     # A tensor with two names is sent if one of them is.
-    chosen = {ties.get(name, name) for name in _chosen(names, constant, send)}
+    chosen = {ties.get(name, name) for name in _names_to_send(names, constant, send)}
     sent = []
     frozen = []
     personal = []
@@ -102,6 +105,7 @@ def constant_tensors(module: nn.Module, found: TensorRoles) -> dict[str, Tensor]
 
 
 def warn_of_missing_parameters(module: nn.Module, warn: Callable[[str, str], object]) -> None:
+    """Warn if `state_dict()` leaves out a parameter that needs a gradient."""
     names = [name for name, parameter in parameters_outside_state(module).items() if parameter.requires_grad]
     if names:
         warn(
@@ -121,6 +125,7 @@ def warn_of_other_values(name: str, warn: Callable[[str, str], object]) -> None:
 
 
 def _is_rounded_by_mean(value: object) -> bool:
+    """Return whether `value` is an unsharded tensor with integers so large that averaging could change them."""
     return (
         isinstance(value, Tensor)
         and value.dtype == torch.int64
@@ -129,7 +134,8 @@ def _is_rounded_by_mean(value: object) -> bool:
     )
 
 
-def _chosen(names: list[str], constant: set[str], send: Send) -> list[str]:
+def _names_to_send(names: list[str], constant: set[str], send: Send) -> list[str]:
+    """Return the names that `send` selects. Raises ValueError if it is invalid, or if an entry matches no name."""
     if send == "all":
         return names
     if send == "trainable":

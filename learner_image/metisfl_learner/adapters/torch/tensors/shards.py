@@ -32,7 +32,9 @@ def load_part(tensor: Any, values: Tensor) -> None:
     """Copy this rank's part of the whole `values` into a sharded tensor, without communication."""
     from torch.distributed.tensor import distribute_tensor
 
-    local(tensor).copy_(local(distribute_tensor(values, tensor.device_mesh, tensor.placements, src_data_rank=None)))
+    own_part = local(tensor)
+    distributed = distribute_tensor(values, tensor.device_mesh, tensor.placements, src_data_rank=None)
+    own_part.copy_(local(distributed))
 
 
 def reshard(model: nn.Module) -> None:
@@ -49,8 +51,10 @@ def has_stale_shard(model: nn.Module) -> bool:
     optimiser's steps nor the global model.
     """
     states = [module._get_fsdp_state() for module in _sharded_modules(model)]
-    groups = [group for each in states for group in getattr(each, "_fsdp_param_groups", None) or _only_group(each)]
-    pairs = [(local(p.sharded_param), p._sharded_param_data) for group in groups for p in group.fsdp_params]
+    groups = [group for state in states for group in getattr(state, "_fsdp_param_groups", None) or _only_group(state)]
+    parameters = [parameter for group in groups for parameter in group.fsdp_params]
+    # Pair each shard with the memory that FSDP2 really uses for it.
+    pairs = [(local(parameter.sharded_param), parameter._sharded_param_data) for parameter in parameters]
     return any(shard.numel() and shard.data_ptr() != used.data_ptr() for shard, used in pairs)
 
 

@@ -49,6 +49,7 @@ def load(module: nn.Module, weights: Weights) -> list[str]:
 
 
 def _has_place_for(state: Mapping[str, Tensor], weights: Weights) -> bool:
+    """Return whether `state` has a tensor of the same name and shape for each array."""
     return all(name in state and state[name].shape == np.shape(array) for name, array in weights.items())
 
 
@@ -106,9 +107,9 @@ def _copy_into_state(module: nn.Module, given: Mapping[str, Tensor]) -> None:
 def accepts_own_names(module: nn.Module) -> bool:
     """Return whether `load_state_dict()` knows all names of `state_dict()`. To find out, the module loads its own
     state."""
-    own = module.state_dict()
-    apart = {*scale_names(module, own), *_expanded_buffers(module, own)}
-    tensors = {name: value for name, value in own.items() if name not in apart}
+    state = module.state_dict()
+    loaded_separately = {*scale_names(module, state), *_expanded_buffers(module, state)}
+    tensors = {name: value for name, value in state.items() if name not in loaded_separately}
     return not getattr(module.load_state_dict(tensors, strict=False), "unexpected_keys", ())
 
 
@@ -130,11 +131,11 @@ def tied_names(module: nn.Module) -> dict[str, str]:
     For example, if a language model's output layer shares its weights with the embedding, the result is {"head.weight":
     "embedding.weight"}.
     """
-    first: dict[int, str] = {}
+    first_name_by_id: dict[int, str] = {}
     tied = {}
     for name, value in module.state_dict(keep_vars=True).items():
-        if isinstance(value, Tensor) and (earlier := first.setdefault(id(value), name)) != name:
-            tied[name] = earlier
+        if isinstance(value, Tensor) and (first_name := first_name_by_id.setdefault(id(value), name)) != name:
+            tied[name] = first_name
     return tied
 
 
@@ -148,8 +149,8 @@ def _differing(module: nn.Module, given: Mapping[str, Tensor]) -> list[str]:
     """Return the names under which the module's state does not have these values."""
     state = {name: value for name, value in module.state_dict().items() if name in given and isinstance(value, Tensor)}
     # A lossy codec can give the names of a tied tensor different values, of which it can only have one.
-    arrived = {memory_of(value) for name, value in state.items() if _equal(value, given[name])}
-    return [name for name, value in state.items() if memory_of(value) not in arrived]
+    matching_memory = {memory_of(value) for name, value in state.items() if _equal(value, given[name])}
+    return [name for name, value in state.items() if memory_of(value) not in matching_memory]
 
 
 def _equal(own: Tensor, given: Tensor) -> bool:
@@ -160,7 +161,9 @@ def _equal(own: Tensor, given: Tensor) -> bool:
     if torch.equal(own, given):
         return True
     narrowed = (given.to(dtype).to(own.dtype) for dtype in (own.dtype, torch.float32, torch.bfloat16, torch.float16))
-    return own.is_floating_point() and any(torch.allclose(own, each, 0, 0, equal_nan=True) for each in narrowed)
+    if not own.is_floating_point():
+        return False
+    return any(torch.allclose(own, rounded, rtol=0, atol=0, equal_nan=True) for rounded in narrowed)
 
 
 def _only_copies(module: nn.Module) -> bool:
@@ -177,6 +180,7 @@ def _writable(array: Any) -> Any:
     if not array.flags.c_contiguous or not array.size:
         return array.copy()
     content = array.reshape(-1).view(np.uint8)
+    # In the array interface, "data" is (address, read-only flag). `owner` keeps the original array alive.
     interface = {**content.__array_interface__, "data": (content.ctypes.data, False)}
     writable = np.asarray(SimpleNamespace(__array_interface__=interface, owner=array))
     return writable.view(array.dtype).reshape(array.shape)
