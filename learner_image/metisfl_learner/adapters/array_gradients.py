@@ -43,18 +43,18 @@ class ArrayGradients:
 
     def noisy_mean(self, batch: Array, privacy: PrivateTraining) -> dict[str, Array]:
         """Return the clipped, noisy mean gradient of `batch`, which must be the batch that the task yielded last."""
-        return self._named(privacy.noisy_mean_of_units(self._of_units(batch, privacy), self._size))
+        return self._split_by_tensor(privacy.noisy_mean_of_units(self._unit_gradients(batch, privacy), self._size))
 
     def clipped_sums(self, batch: Array, privacy: PrivateTraining) -> dict[str, Array]:
         """Return the sum of the batch's clipped gradients by tensor name, in the form that `privacy.submit` takes."""
-        return self._named(privacy.clipped_sum_of_units(self._of_units(batch, privacy), self._size))
+        return self._split_by_tensor(privacy.clipped_sum_of_units(self._unit_gradients(batch, privacy), self._size))
 
-    def _of_units(self, batch: Array, privacy: PrivateTraining) -> Iterator[Array]:
+    def _unit_gradients(self, batch: Array, privacy: PrivateTraining) -> Iterator[Array]:
         """Return the flat gradient of each privacy unit (an example or a person) in the batch."""
         model = _read_only(self._model)
-        return (self._flat(model, rows) for rows in privacy.units(batch))
+        return (self._flat_gradient(model, rows) for rows in privacy.units(batch))
 
-    def _named(self, flat: Array) -> dict[str, Array]:
+    def _split_by_tensor(self, flat: Array) -> dict[str, Array]:
         return {name: flat[part].reshape(self._model[name].shape) for name, part in self._slices.items()}
 
     def check(self, examples: int) -> None:
@@ -72,14 +72,14 @@ class ArrayGradients:
         model = _read_only(perturbed)
 
         rows = random.choice(examples, min(examples, _TRIED_EXAMPLES), replace=False)
-        batch_gradient = self._flat(model, rows)
-        if not np.array_equal(batch_gradient, self._flat(model, rows)):
+        batch_gradient = self._flat_gradient(model, rows)
+        if not np.array_equal(batch_gradient, self._flat_gradient(model, rows)):
             return  # Gradients with NaN, dropout or other random numbers cannot be compared.
 
         sum_of_gradients = np.zeros(self._size)
         sum_of_norms = 0.0
         for single_row in rows[:, None]:
-            row_gradient = self._flat(model, single_row)
+            row_gradient = self._flat_gradient(model, single_row)
             sum_of_gradients += row_gradient
             sum_of_norms += float(np.linalg.norm(row_gradient))
 
@@ -91,7 +91,7 @@ class ArrayGradients:
                 f"gradient() of a batch is not the mean of its examples' gradients; it may be that {COMPARING_LOSS}"
             )
 
-    def _flat(self, model: Weights, rows: Array) -> NDArray[np.float64]:
+    def _flat_gradient(self, model: Weights, rows: Array) -> NDArray[np.float64]:
         """Return the gradient of these rows as one float64 vector over all trainable tensors."""
         flat = np.zeros(self._size)
         for name, values in self._gradient(model, rows).items():

@@ -21,24 +21,26 @@ class BestValues:
 
     def __init__(self) -> None:
         self._sanity_checks: list[_Metrics] = []
-        self._all: list[_Metrics] = []
-        self._global: list[_Metrics] = []
+        self._all_validations: list[_Metrics] = []
+        self._global_validations: list[_Metrics] = []
 
     def add_local(self, metrics: Mapping[str, Any], *, sanity_check: bool = False) -> None:
         """Record a validation of the site's own model."""
-        (self._sanity_checks if sanity_check else self._all).append(_numbers(metrics))
+        (self._sanity_checks if sanity_check else self._all_validations).append(_numbers(metrics))
 
     def add_global(self, metrics: Mapping[str, Any], warn: Callable[[str, str], object]) -> None:
         """Record a validation of the global model, and warn if it repeats the best value of the site's own model."""
         latest = _numbers(metrics)
-        self._all.append(latest)
-        self._global.append(latest)
+        self._all_validations.append(latest)
+        self._global_validations.append(latest)
+
+        # Look for a metric `name` that is the running best of another metric, `source`.
         for name, source in permutations(latest, 2):
             # Some modules forget the result of the sanity check, and others do not.
-            histories = (self._all, self._sanity_checks + self._all)
+            histories = (self._all_validations, self._sanity_checks + self._all_validations)
             if not any(_is_best_so_far(name, source, history) for history in histories):
                 continue
-            if not any(_has_value(version, source, latest[name]) for version in self._global):
+            if not any(_has_value(version, source, latest[name]) for version in self._global_validations):
                 warn(
                     "MetricOfLocalModel",
                     f"the metric '{name}' is the best '{source}' of the site's own model, before the mean, and no "
@@ -50,8 +52,8 @@ class BestValues:
 def _is_best_so_far(name: str, source: str, history: Sequence[_Metrics]) -> bool:
     """Return whether the metric `name` always equals the running minimum or maximum of the metric `source`."""
     for better in (min, max):
-        best = accumulate((metrics.get(source, math.nan) for metrics in history), better)
-        if all(_has_value(metrics, name, value) for metrics, value in zip(history, best, strict=True)):
+        running_best = accumulate((metrics.get(source, math.nan) for metrics in history), better)
+        if all(_has_value(metrics, name, value) for metrics, value in zip(history, running_best, strict=True)):
             return True
     return False
 

@@ -18,24 +18,29 @@ def buffers(weights: Weights, given: Collection[str | int] = ()) -> list[str]:
 
     Raises ValueError if one of `given` is not in the model.
     """
-    found = {str(name) for name in given}
-    if unknown := found - weights.keys():
+    buffer_names = {str(name) for name in given}
+    if unknown := buffer_names - weights.keys():
         raise ValueError(f"not_trainable has '{min(unknown)}', which is not the name or index of an array of the model")
-    found.update(filter(_STATISTICS.search, weights))
+    buffer_names.update(filter(_STATISTICS.search, weights))
+
+    # The arrays of a list have only indices as names, so look for runs of arrays that resemble a normalisation layer.
     if all(name.isdecimal() for name in weights):
         names = list(weights)
         arrays = list(weights.values())
         for start in range(len(arrays)):
             if _is_pytorch_statistics(arrays[start : start + 3]):
-                found.update(names[start : start + 3])
+                buffer_names.update(names[start : start + 3])
             elif _is_new_keras_layer(arrays[start : start + 4]):
-                found.update(names[start + 2 : start + 4])
-    return [name for name in weights if name in found]
+                buffer_names.update(names[start + 2 : start + 4])  # The scale and the offset are trained.
+    return [name for name in weights if name in buffer_names]
 
 
 def _is_pytorch_statistics(arrays: Sequence[Any]) -> bool:
     """Return whether these are the mean, the variance and the number of batches of PyTorch's BatchNorm."""
-    return len(arrays) == 3 and _are_vectors(arrays[:2]) and (arrays[2].shape, arrays[2].dtype) == ((), np.int64)
+    if len(arrays) != 3:
+        return False
+    mean, variance, batch_count = arrays
+    return _are_vectors([mean, variance]) and (batch_count.shape, batch_count.dtype) == ((), np.int64)
 
 
 def _is_new_keras_layer(arrays: Sequence[Any]) -> bool:
@@ -47,4 +52,5 @@ def _is_new_keras_layer(arrays: Sequence[Any]) -> bool:
 
 
 def _are_vectors(arrays: Sequence[Any]) -> bool:
+    """Return whether all arrays are floating-point vectors of the same length."""
     return all(array.ndim == 1 and array.shape == arrays[0].shape and array.dtype.kind == "f" for array in arrays)

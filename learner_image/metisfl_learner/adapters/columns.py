@@ -28,14 +28,15 @@ def column_names(train: Any, test: Any) -> dict[str, list[str]]:
     The examples are a tuple, list or dictionary of tables and arrays. Raises ValueError if the held-out tables have
     other columns than the training tables.
     """
-    trained = _of_all_tables(train)
-    held_out = _of_all_tables(test)
-    check_same_columns(trained, held_out)
-    names = trained or held_out
+    train_columns = _columns_of_all_tables(train)
+    test_columns = _columns_of_all_tables(test)
+    check_same_columns(train_columns, test_columns)
+    names = train_columns or test_columns
     return {COLUMNS: names} if names else {}
 
 
-def _of_all_tables(examples: Any) -> list[str]:
+def _columns_of_all_tables(examples: Any) -> list[str]:
+    """Return the names of the columns of all tables with several columns in a tuple, list or dictionary."""
     if isinstance(examples, Mapping):
         examples = [examples[key] for key in sorted(examples)]
     tables = map(columns_of, examples) if isinstance(examples, tuple | list) else ()

@@ -69,27 +69,31 @@ def metric_names(metrics: Mapping[str, Any], warn: Warn) -> dict[str, float]:
     Names that would become equal are spelled out: "ER+" and "ER-" become "ER_plus" and "ER_minus". Raises ValueError if
     they are still equal.
     """
-    names = {name: _allowed(name) for name in metrics}
-    uses = Counter(names.values())
-    spelled = {name: _allowed(_spelled_out(name)) for name in metrics if uses[names[name]] > 1}
+    names = {name: _sanitised(name) for name in metrics}
+    name_counts = Counter(names.values())
+    spelled = {name: _sanitised(_spelled_out(name)) for name in metrics if name_counts[names[name]] > 1}
     if spelled:
-        given = ", ".join(f"'{name}'" for name in spelled)
+        colliding = ", ".join(f"'{name}'" for name in spelled)
         names |= spelled
         if len(set(names.values())) < len(names):
-            raise ValueError(f"the metrics {given} cannot get different names of letters, digits and _; rename them")
+            raise ValueError(
+                f"the metrics {colliding} cannot get different names of letters, digits and _; rename them"
+            )
         warn(
             "MetricsRenamed",
-            f"the metrics {given} would have the same name, and are reported as {', '.join(spelled.values())}; to "
+            f"the metrics {colliding} would have the same name, and are reported as {', '.join(spelled.values())}; to "
             "choose their names, use only letters, digits and _",
         )
     return {names[name]: float(value) for name, value in metrics.items()}
 
 
-def _allowed(name: str) -> str:
+def _sanitised(name: str) -> str:
+    """Replace all characters but ASCII letters and digits with "_", and put "_" before a leading digit."""
     return re.sub(r"^(?=\d)|\W", "_", name, flags=re.ASCII)
 
 
 def _spelled_out(name: str) -> str:
+    """Replace each special character with a word or its code point, so that "ER+" becomes "ER_plus"."""
     parts = re.findall(r"(\w+)|(\W)", name, flags=re.ASCII)
     return "_".join(word or _SPELLED.get(other, f"u{ord(other):x}") for word, other in parts)
 

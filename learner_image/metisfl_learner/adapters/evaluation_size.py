@@ -21,5 +21,7 @@ _BYTES_WITHOUT_TRAINING = 2**24
 def evaluation_size(example_bytes: int, training_size: int | None) -> int:
     """Return the batch size for an evaluation. `example_bytes` is the size of an example's inputs or of its largest
     activation. `training_size` is the batch size of the last training task."""
-    limit = _BYTES_WITHOUT_TRAINING if training_size is None else _BYTES_ABOVE_TRAINING
-    return min(EVALUATION_BATCH, max(training_size or 1, limit // max(1, example_bytes)))
+    limit_bytes = _BYTES_WITHOUT_TRAINING if training_size is None else _BYTES_ABOVE_TRAINING
+    examples_within_limit = limit_bytes // max(1, example_bytes)
+    size = max(training_size or 1, examples_within_limit)
+    return min(EVALUATION_BATCH, size)

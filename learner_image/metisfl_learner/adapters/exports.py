@@ -20,6 +20,7 @@ def require_same_outputs(loaded: Array | None, trained: Array, advice: str, *, c
 
 
 def _are_close(loaded: Array, trained: Array, tolerance: float) -> bool:
+    """Return whether two outputs agree: floats within a relative `tolerance` of the norm, and others exactly."""
     if loaded.shape != trained.shape:
         return False
     if trained.dtype.kind in "biuOSU":
@@ -27,4 +28,5 @@ def _are_close(loaded: Array, trained: Array, tolerance: float) -> bool:
     loaded = loaded.astype(np.float64)
     trained = trained.astype(np.float64)
     finite = np.isfinite(trained)  # masked logits are −inf
-    return bool(np.linalg.norm(loaded[finite] - trained[finite]) <= tolerance * np.linalg.norm(trained[finite]))
+    distance = np.linalg.norm(loaded[finite] - trained[finite])
+    return bool(distance <= tolerance * np.linalg.norm(trained[finite]))

@@ -30,14 +30,15 @@ class KeptArrays:
         saved = self._store(like).load(sum(array.nbytes for array in like))
         if saved is None:
             return like
-        parts = np.split(saved, np.cumsum([array.nbytes for array in like])[:-1])
+        end_offsets = np.cumsum([array.nbytes for array in like])
+        parts = np.split(saved, end_offsets[:-1])
         return [part.view(array.dtype).reshape(array.shape) for part, array in zip(parts, like, strict=True)]
 
     def save(self, arrays: Sequence[Array]) -> None:
-        """Keep the arrays, unless training diverged: their NaN would spoil all later tasks."""
+        """Save the arrays for the next task, unless they have NaN or infinite values, which would spoil later tasks."""
         if arrays and _finite(arrays):
-            flat = [np.ascontiguousarray(array).reshape(-1).view(np.uint8) for array in arrays]
-            self._store(arrays).save(*flat)
+            byte_arrays = [np.ascontiguousarray(array).reshape(-1).view(np.uint8) for array in arrays]
+            self._store(arrays).save(*byte_arrays)
 
     def _store(self, arrays: Sequence[Array]) -> ArrayStore:
         """Return the store for arrays of these dtypes and shapes. Arrays of other kinds have another file."""
@@ -64,7 +65,8 @@ class KeptOptimizer:
         If there is none for this `kind` of optimiser, return `new`, the state before any step.
         """
         digest = _digest(kind, new)
-        if np.array_equal(self._digest.load([digest])[0], digest):
+        saved_digest = self._digest.load([digest])[0]  # This is `digest` itself if nothing was saved.
+        if np.array_equal(saved_digest, digest):
             return self._arrays.load(new)
         self._warn("OptimizerChanged", "the optimizer or its parameters have changed: its state begins at zero")
         return new
@@ -76,6 +78,7 @@ class KeptOptimizer:
 
 
 def _digest(kind: str, arrays: Sequence[Array]) -> Array:
+    """Return the SHA-256 hash of the optimiser's kind and of the arrays' dtypes and shapes, as an array of bytes."""
     described = " ".join([kind, *(f"{array.dtype}{array.shape}" for array in arrays)])
     return np.frombuffer(hashlib.sha256(described.encode()).digest(), np.uint8)
 

@@ -36,15 +36,19 @@ def add_outputs(pooled: PooledMetrics, outputs: Array, targets: Array) -> None:
 
 
 def add_logits(pooled: PooledMetrics, logits: Array, labels: Array) -> None:
-    """Add logits, which have the classes on the last axis. `labels` are the numbers of the classes, and negative ones
-    are ignored. Raises ValueError."""
+    """Add a batch of logits, with the classes on the last axis, to the pooled metrics.
+
+    `labels` are class indices, and negative ones are ignored. Raises ValueError if the shapes do not match.
+    """
     if labels.shape not in (logits.shape[:-1], (*logits.shape[:-1], 1)):
         raise ValueError(f"labels of shape {labels.shape} do not fit logits of shape {logits.shape}")
     counted = labels.reshape(logits.shape[:-1]) >= 0
     logits = logits[counted].astype(np.float64)
     labels = labels[labels >= 0]
+
     pooled.add_classes(labels, logits.argmax(axis=-1), logits.shape[-1])
     pooled.add_class_logits(labels, logits)
     if "perplexity" in pooled.names:
-        own = logits[np.arange(len(labels)), labels.astype(np.int64)]
-        pooled.add_cross_entropy(float((np.logaddexp.reduce(logits, axis=-1) - own).sum()), len(labels))
+        true_class_logits = logits[np.arange(len(labels)), labels.astype(np.int64)]
+        cross_entropies = np.logaddexp.reduce(logits, axis=-1) - true_class_logits
+        pooled.add_cross_entropy(float(cross_entropies.sum()), len(labels))

@@ -123,12 +123,14 @@ class NumpyLearner(Learner):
                 continue
             else:
                 gradients = self._private_gradients(model).noisy_mean(batch, task.privacy)
+
             for name, gradient in gradients.items():
                 if task.proximal_mu:
                     gradient = gradient + task.proximal_mu * (model[name] - weights[name])
                 if task.correction is not None and name in task.correction:
                     gradient = gradient + task.correction[name]
                 model[name] -= _step(task.learning_rate, gradient, model[name])
+
         check_steps(self, task, weights, model)
         measured = self.measure(model, inputs, targets) if task.privacy is None else {}
         metrics = {f"train_{name}": value for name, value in measured.items()}
@@ -143,16 +145,20 @@ class NumpyLearner(Learner):
 
     def _private_gradients(self, model: Weights) -> ArrayGradients:
         inputs, targets = self._train
-        return ArrayGradients(
-            model, self.not_trainable, lambda at, rows: self.gradient(at, inputs[rows], targets[rows])
-        )
+
+        def gradient_of_rows(weights: Weights, rows: Array) -> Mapping[str, Array]:
+            return self.gradient(weights, inputs[rows], targets[rows])
+
+        return ArrayGradients(model, self.not_trainable, gradient_of_rows)
 
 
 def _step(learning_rate: float, gradient: Array, like: Array) -> NDArray[np.generic]:
+    """Return the gradient times the learning rate, in the dtype of `like`."""
     return (learning_rate * np.asarray(gradient)).astype(like.dtype, copy=False)
 
 
 def _length(name: str, examples: Examples) -> int:
+    """Return the number of examples. Raises ValueError if the inputs and the targets differ in length."""
     inputs, targets = examples
     if len(inputs) != len(targets):
         raise ValueError(f"{name} has {len(inputs)} inputs and {len(targets)} targets")

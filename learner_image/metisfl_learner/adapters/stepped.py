@@ -25,14 +25,15 @@ def stepped_tensors() -> Iterator[Mapping[int, Any]]:
     The references are weak. A tensor that is discarded, such as an adversarial example, cannot affect later metrics.
     """
     tensors: WeakValueDictionary[int, Any] = WeakValueDictionary()
-    seen: WeakSet[Any] = WeakSet()
-    thread = threading.get_ident()
+    seen_optimizers: WeakSet[Any] = WeakSet()
+    thread_id = threading.get_ident()
 
     def note_step(optimizer: Any, *_: Any) -> None:
-        if threading.get_ident() == thread and optimizer not in seen:
-            seen.add(optimizer)
+        if threading.get_ident() == thread_id and optimizer not in seen_optimizers:
+            seen_optimizers.add(optimizer)
             tensors.update({id(tensor): tensor for tensor in trained_by(optimizer)})
 
+    # If PyTorch has not been imported, there is no hook to register, and no tensors are collected.
     register = getattr(sys.modules.get("torch.optim.optimizer"), "register_optimizer_step_post_hook", None)
     with register(note_step) if register else nullcontext():
         yield tensors
