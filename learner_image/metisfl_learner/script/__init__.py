@@ -98,7 +98,7 @@ def rounds(
     with refusals(exchange):
         kept = None if keep is None else Kept(keep, exchange.read_settings())
     loop = Loop(exchange, evaluate, kept, ScriptNames(input_names), watches_checkpoints=True)
-    return loop.run(model, send, examples, test_examples, batch_size, None, not_trainable)
+    return loop.run(model, send, examples, test_examples, batch_size=batch_size, not_trainable=not_trainable)
 
 
 def federate(

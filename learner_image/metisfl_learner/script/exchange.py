@@ -127,24 +127,27 @@ class Exchange:
         self.write(_CONTEXT, asdict(context) | {"state_dir": state_dir})
 
     def read_context(self) -> ScriptContext:
-        found = self.read(_CONTEXT)
-        found["parameters"] = Parameters(found["parameters"], ASKED_PARAMETERS)
-        found["state_dir"] = found["state_dir"] and Path(found["state_dir"])
-        found["partition"] = PartitionPlace(**found["partition"])
-        return ScriptContext(**found)
+        values = self.read(_CONTEXT)
+        values["parameters"] = Parameters(values["parameters"], ASKED_PARAMETERS)
+        values["state_dir"] = values["state_dir"] and Path(values["state_dir"])
+        values["partition"] = PartitionPlace(**values["partition"])
+        return ScriptContext(**values)
 
     def write_settings(self, settings: Settings) -> None:
         self.write(_SETTINGS, asdict(settings))
 
     def read_settings(self) -> Settings:
-        found = self.read(_SETTINGS) if _SETTINGS in self.names() else {}
-        return Settings(**{each.name: found[each.name] for each in fields(Settings) if each.name in found})
+        """Read the settings. Unknown ones are ignored and missing ones get defaults, as releases may differ."""
+        values = self.read(_SETTINGS) if _SETTINGS in self.names() else {}
+        known_values = {setting.name: values[setting.name] for setting in fields(Settings) if setting.name in values}
+        return Settings(**known_values)
 
     def names(self) -> list[str]:
         # NFS caches that a file does not exist, but checks a folder again when it is listed.
         return [path.name for path in self.folder.iterdir()]
 
     def write(self, name: str, message: Message) -> None:
+        """Write a message as the JSON file `name`. The file appears atomically."""
         unfinished = self.folder / f"{name}.{os.getpid()}.tmp"
         with renaming(unfinished, self.folder / name):
             unfinished.write_text(json.dumps(message), encoding="utf-8")
@@ -164,7 +167,7 @@ class Exchange:
             file.write(header(specs, {}))
             for array in arrays:
                 file.writelines(piece.data for piece in pieces(np.asarray(array, order="C")))
-                del array
+                del array  # Free it before the next one is produced.
 
     def read_each(self, kind: Tensors) -> Weights:
         """Return the tensors like `read_tensors`, but so that each counts as this process's memory only while the
@@ -181,18 +184,20 @@ class Exchange:
 
 
 class _SeparateMaps(Mapping[str, Array]):
+    """The tensors of a safetensors file. Each lookup creates a memory map of only that tensor."""
+
     def __init__(self, path: Path) -> None:
         self._path = path
         with path.open("rb") as file:
             self._locations = read_header(file).locations
 
     def __getitem__(self, name: str) -> Array:
-        found = self._locations[name]
-        dtype = numpy_dtype(found.tensor.dtype)
-        if not found.nbytes:
-            return np.zeros(found.tensor.shape, dtype)
-        content = np.memmap(self._path, np.uint8, mode="r", offset=found.start, shape=found.nbytes)
-        return np.asarray(content).view(dtype).reshape(found.tensor.shape)
+        location = self._locations[name]
+        dtype = numpy_dtype(location.tensor.dtype)
+        if not location.nbytes:
+            return np.zeros(location.tensor.shape, dtype)
+        content = np.memmap(self._path, np.uint8, mode="r", offset=location.start, shape=location.nbytes)
+        return np.asarray(content).view(dtype).reshape(location.tensor.shape)
 
     def __iter__(self) -> Iterator[str]:
         return iter(self._locations)
@@ -234,4 +239,5 @@ def polls() -> Iterator[float]:
     while True:
         waited = time.monotonic() - started
         yield waited
-        time.sleep(min(0.05, max(0.001, waited / 50)))
+        pause_seconds = min(0.05, max(0.001, waited / 50))
+        time.sleep(pause_seconds)

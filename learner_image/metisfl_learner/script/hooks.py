@@ -9,11 +9,12 @@ def run_early(owner: Any, hook: str, *arguments: Any) -> None:
     """Call a method now, and skip the trainer's next call of it. What the hook does, such as clipping the weights or
     updating their moving average, belongs to the round that ends."""
     result = getattr(owner, hook)(*arguments)
-    own = vars(owner).get(hook)
+    instance_override = vars(owner).get(hook)
 
     def skip(*_: Any, **__: Any) -> Any:
-        if own:
-            setattr(owner, hook, own)
+        """Put the real hook back, and return the result of its early call."""
+        if instance_override:
+            setattr(owner, hook, instance_override)
         else:
             delattr(owner, hook)
         return result

@@ -71,7 +71,7 @@ class Job:
     def __init__(self, command: Command, context: LearnerContext, states: KeptStates | None = None) -> None:
         """Start the command."""
         self._context = context
-        self._number = 0
+        self._request_number = 0
         """The number of the current request; 0 before the first."""
         self._ranks = 1
 
@@ -116,8 +116,8 @@ class Job:
     def description(self, progress: Progress) -> Message:
         """Wait until all ranks have begun their loop, and return rank 0's description of the model and the examples."""
         # The first wait is only for rank 0, whose reply says how many ranks to wait for in the second.
-        self._ranks = self._replies("before its first round", progress)[0]["ranks"]
-        first, *others = self._replies("before its first round", progress)
+        self._ranks = self._wait_for_replies("before its first round", progress)[0]["ranks"]
+        first, *others = self._wait_for_replies("before its first round", progress)
         if any(other["examples"] != first["examples"] for other in others):
             raise self.refusal("the ranks of the script give different examples; it must be the total of the site")
         if any(other["sent"] != first["sent"] for other in others):
@@ -130,23 +130,25 @@ class Job:
 
     def tell(self, request: Message) -> None:
         """Remove the files of the previous request, and write the next request."""
-        replies = [reply_name(self._number, rank) for rank in range(self._ranks)]
-        for name in (request_name(self._number), *replies, cancelled_name(self._number)):
+        replies = [reply_name(self._request_number, rank) for rank in range(self._ranks)]
+        for name in (request_name(self._request_number), *replies, cancelled_name(self._request_number)):
             (self.exchange.folder / name).unlink(missing_ok=True)
-        self._number += 1
-        self.exchange.write(request_name(self._number), request)
+        self._request_number += 1
+        self.exchange.write(request_name(self._request_number), request)
 
     def ask(self, request: Message, when: str, progress: Progress) -> list[Message]:
         """Write a request, and return the replies of all ranks. A cancelled task still waits for them, because one rank
         cannot be interrupted alone."""
         self.tell(request)
-        return self._replies(when, progress)
+        return self._wait_for_replies(when, progress)
 
     def failure(self, message: str) -> ScriptError:
+        """Stop the job, and return the error for the caller to raise."""
         self.stop()
         return ScriptError(message, about_scripts() if "crashed" in message else "")
 
     def refusal(self, message: str) -> ScriptRefusedError:
+        """Stop the job, and return the error to raise if the script cannot take part as it is written."""
         self.stop()
         return ScriptRefusedError(message)
 
@@ -165,9 +167,9 @@ class Job:
     def _stopped(self) -> bool:
         return self._guard.stdin is None or self._guard.stdin.closed
 
-    def _replies(self, when: str, progress: Progress) -> list[Message]:
+    def _wait_for_replies(self, when: str, progress: Progress) -> list[Message]:
         """Wait for the reply of each rank to the current request. `when` says in messages what the script is doing."""
-        wanted = [reply_name(self._number, rank) for rank in range(self._ranks)]
+        reply_names = [reply_name(self._request_number, rank) for rank in range(self._ranks)]
         replies: dict[str, Message] = {}
         deadline = None  # Only a cancelled request has one.
         last_logged = 0.0
@@ -177,35 +179,36 @@ class Job:
             names = self.exchange.names() if self.exchange.folder.exists() else []
             if REFUSAL in names:
                 raise self.refusal(f"the script cannot be federated: {self.exchange.read(REFUSAL)['reason']}")
-            replies |= {name: self.exchange.read(name) for name in wanted if name in names and name not in replies}
+            replies |= {name: self.exchange.read(name) for name in reply_names if name in names and name not in replies}
             self._check_running(replies, status, when)
-            if len(replies) == len(wanted):
+            if len(replies) == len(reply_names):
                 break
 
             if deadline is None and progress.cancelled:
-                (self.exchange.folder / cancelled_name(self._number)).touch()
-                deadline = waited + _HANG_LIMIT_SHARE * max(self._context.cancel_seconds, waited)
+                (self.exchange.folder / cancelled_name(self._request_number)).touch()
+                hang_limit_seconds = max(self._context.cancel_seconds, waited)
+                deadline = waited + _HANG_LIMIT_SHARE * hang_limit_seconds
             if deadline is not None and waited > deadline:
-                silent_ranks = [rank for rank, name in enumerate(wanted) if name not in replies]
-                raise self._hang(silent_ranks, when, waited)
+                silent_ranks = [rank for rank, name in enumerate(reply_names) if name not in replies]
+                raise self._hang_error(silent_ranks, when, waited)
 
-            is_starting = self._number == 0
+            is_starting = self._request_number == 0
             if is_starting and waited - last_logged > _LOG_SECONDS:
                 last_logged = waited
                 self._context.logger.info("waiting for the script to begin its loop (%.0f s)", waited)
 
         self._pass_on_warnings(names)
         self._note_parameters(names)
-        return [replies[name] for name in wanted]
+        return [replies[name] for name in reply_names]
 
     def _check_running(self, replies: dict[str, Message], status: int | None, when: str) -> None:
         """Raise ScriptError if a rank has left its loop, or if the command has ended."""
         if any("left" in reply for reply in replies.values()):
             raise self.failure(self._why_left(when))
         if status is not None:
-            raise self.failure(_ending(status, when, began=self._number > 0))
+            raise self.failure(_describe_ending(status, when, began=self._request_number > 0))
 
-    def _hang(self, silent_ranks: list[int], when: str, waited: float) -> ScriptError:
+    def _hang_error(self, silent_ranks: list[int], when: str, waited: float) -> ScriptError:
         """Warn of ranks that have not replied to a cancelled request, stop the job, and return the error."""
         silent = ", ".join(map(str, silent_ranks))
         message = (
@@ -228,8 +231,9 @@ class Job:
                 parameters.asked.update(self.exchange.read(file)["asked"] if file in files else parameters.keys())
 
     def _why_left(self, when: str) -> str:
+        """Wait briefly for a script that has left its loop to exit, and return a message that says what happened."""
         if (status := self.wait(_STATUS_SECONDS)) is not None:
-            return _ending(status, when, began=True)
+            return _describe_ending(status, when, began=True)
         # `sbatch --wait` asks for the status of its job only every 32 s.
         if (self.exchange.folder / CRASHED).exists():
             return f"the script or one of its ranks crashed {when}, with an exception; see the output of its job"
@@ -255,7 +259,10 @@ def _script_context(context: LearnerContext) -> ScriptContext:
 
 
 def _settings(context: LearnerContext, states: KeptStates | None) -> Settings:
-    settings = Settings(context.evaluator, context.all_trainable, context.earlier_layout)
+    """Return the settings for the script, including where it keeps its state if it can keep any."""
+    settings = Settings(
+        evaluator=context.evaluator, all_trainable=context.all_trainable, earlier_layout=context.earlier_layout
+    )
     if states is None or states.root is None or context.evaluator:
         return settings
     current = states.current()
@@ -268,7 +275,8 @@ def described_status(status: int) -> str:
     return f"exit status {status}" if status > 0 else f"signal {-status} ({signal.strsignal(-status)})"
 
 
-def _ending(status: int | None, when: str, *, began: bool) -> str:
+def _describe_ending(status: int | None, when: str, *, began: bool) -> str:
+    """Return the error message for a command that ended too early. `began` says whether it had begun its loop."""
     if status:
         how = described_status(status)
         return f"the script or one of its ranks crashed {when}, with {how}; its output is in the learner's log"

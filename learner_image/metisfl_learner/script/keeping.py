@@ -25,6 +25,8 @@ _METHODS = (("state_dict", "load_state_dict"), ("get_state", "set_state"), ("get
 
 
 class _Part(NamedTuple):
+    """The functions that read and replace the state of one object."""
+
     get: Callable[[], Any]
     set: Callable[[Any], object]
 
@@ -42,39 +44,41 @@ class Kept:
         self._objects = [each for each in objects if each is not None]
         self._parts = list(map(_part_of, self._objects))
         self._settings = settings
-        self._held = ""
+        self._name_in_memory = ""
         """The name of the state in memory; empty once training has changed it."""
 
     def begin(self, model: Model, rank: int, ranks: int) -> None:
         """Take the model and the rank, and set up the first state. Call this method before the others."""
         self._model = model
         self._file_name = f"rank-{rank}-of-{ranks}"
-        self._outside = model.trained_outside(self._objects)
+        self._tensors_outside_model = model.trained_outside(self._objects)
         """The trained tensors outside the model. They are saved because an optimiser's state does not include them."""
         self._first_state()
 
     def save(self, name: str) -> None:
+        """Save this rank's state in the folder of the state `name`."""
         state = {
             "kinds": self._kinds(),
             "objects": [part.get() for part in self._parts],
             "personal": self._model.personal_state(),
-            "outside": [tensor.detach().cpu() for tensor in self._outside],
+            "outside": [tensor.detach().cpu() for tensor in self._tensors_outside_model],
             "random": {source: part.get() for source, part in _generators(self._model).items()},
         }
+
         self.folder(name).mkdir(parents=True, exist_ok=True)
         with (self.folder(name) / self._file_name).open("wb") as file:
             dump = getattr(sys.modules.get("torch"), "save", pickle.dump)
             dump(state, file)
             file.flush()
             os.fsync(file.fileno())
-        self._held = name
+        self._name_in_memory = name
 
     def restore(self, name: str, *, trains: bool = False) -> None:
         """Load the state `name` before a request, unless it is in memory. `trains` says that the request will change
         it."""
-        if name != self._held:
+        if name != self._name_in_memory:
             self._load(self.folder(name) / self._file_name)
-        self._held = "" if trains else name
+        self._name_in_memory = "" if trains else name
 
     @contextmanager
     def evaluating(self) -> Iterator[None]:
@@ -95,21 +99,27 @@ class Kept:
         return [type(each).__name__ for each in self._objects]
 
     def _load(self, path: Path) -> None:
+        """Load a saved state into the objects, the model's personal tensors and the random generators.
+
+        Raises ValueError if it was saved with other objects or another number of ranks.
+        """
         remedy = f"start the script as before, or remove the folder {path.parents[1].name} from the state directory"
         if not path.exists():
             raise ValueError(f"the kept state was saved with another number of ranks; {remedy}")
+
         with path.open("rb") as file:
-            by_torch = file.read(len(_ZIP)) == _ZIP
+            is_torch_file = file.read(len(_ZIP)) == _ZIP
             file.seek(0)
-            state = sys.modules["torch"].load(file, weights_only=False) if by_torch else pickle.load(file)
+            state = sys.modules["torch"].load(file, weights_only=False) if is_torch_file else pickle.load(file)
         if state["kinds"] != self._kinds():
             raise ValueError(f"the kept state is that of {state['kinds']}, and keep has {self._kinds()}; {remedy}")
+
         try:
             for part, value in zip(self._parts, state["objects"], strict=True):
                 part.set(value)
             self._model.load_personal_state(state["personal"])
             if "outside" in state:
-                for tensor, saved in zip(self._outside, state["outside"], strict=True):
+                for tensor, saved in zip(self._tensors_outside_model, state["outside"], strict=True):
                     tensor.detach().copy_(saved)
         except (ValueError, KeyError, RuntimeError) as error:
             # The original message may quote a value.
@@ -125,6 +135,7 @@ def generators_of(loader: Any) -> list[Any]:
 
 
 def _part_of(kept: Any) -> _Part:
+    """Return the functions that read and replace the state of an object in `keep`. Raises TypeError if it has none."""
     if isinstance(kept, np.random.Generator):
         return _Part(lambda: kept.bit_generator.state, partial(setattr, kept.bit_generator, "state"))
     if isinstance(kept, dict):
@@ -148,11 +159,11 @@ def _replace_items(kept: dict[Any, Any], items: dict[Any, Any]) -> None:
 
 def _generators(model: Model) -> dict[str, _Part]:
     """Return the global random generators and those of the model's devices, by name."""
-    found = {"python": _part_of(random), "numpy": _part_of(np.random)}
+    generators = {"python": _part_of(random), "numpy": _part_of(np.random)}
     if (torch := sys.modules.get("torch")) is not None:
-        found["torch"] = _part_of(torch.default_generator)
+        generators["torch"] = _part_of(torch.default_generator)
         if torch.cuda.is_initialized():
-            found["cuda"] = _Part(torch.cuda.get_rng_state, torch.cuda.set_rng_state)
+            generators["cuda"] = _Part(torch.cuda.get_rng_state, torch.cuda.set_rng_state)
     for number, generator in enumerate(model.device_generators()):
-        found[f"device-{number}"] = _part_of(generator)
-    return found
+        generators[f"device-{number}"] = _part_of(generator)
+    return generators

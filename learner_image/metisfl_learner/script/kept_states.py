@@ -52,8 +52,8 @@ class KeptStates:
         assert self.root is not None
         now = self._context.timeline.now
         # After an early training, the round before it is not committed yet.
-        length = 3 if now and now.overlaps else 2
-        history = [name, *self._history()][:length]
+        states_to_keep = 3 if now and now.overlaps else 2
+        history = [name, *self._history()][:states_to_keep]
         self._names.save(np.frombuffer(" ".join(history).encode(), np.uint8))
         for folder in self.root.iterdir():
             if folder.name not in (*history, self.initial):

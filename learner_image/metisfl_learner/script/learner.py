@@ -86,11 +86,15 @@ class ScriptLearner(Learner):
 
         self._frozen_pending = False
         """Whether the frozen tensors must be written for the script with the next request."""
-        self._evaluated: Progress | None = None
+        self._task_in_folder: Progress | None = None
         """Identifies the task whose model is already in the folder."""
-        self._marker = context.state_dir and context.state_dir / "script-trained"
+        self._trained_marker = context.state_dir and context.state_dir / "script-trained"
         """The file that names the federation for which the script has trained; None without a state directory."""
-        has_trained = self._marker and self._marker.exists() and self._marker.read_text() == context.federation_uid
+        has_trained = (
+            self._trained_marker
+            and self._trained_marker.exists()
+            and self._trained_marker.read_text() == context.federation_uid
+        )
         # The marker is lost with the state directory. If the script keeps state, LearnerStateLost reports that.
         if has_trained or (context.state_warnings.has_contributed and not self._keeps):
             self._warn_of_restart()
@@ -105,7 +109,8 @@ class ScriptLearner(Learner):
         context.layouts.differ = described.get("has_earlier_layout", False)
         context.layouts.can_mix = described.get("can_mix_layouts", False)
         # Without a model, all_trainable implies plain_mean, in which statistics are treated like other tensors.
-        if context.layouts.differ and (context.earlier_layout or (context.all_trainable and not context.plain_mean)):
+        trains_statistics = context.all_trainable and not context.plain_mean
+        if context.layouts.differ and (context.earlier_layout or trains_statistics):
             warn_of_earlier_layout(context)
 
     @classmethod
@@ -157,19 +162,19 @@ class ScriptLearner(Learner):
                 "would count; train the model through DistributedDataParallel"
             )
 
-        if self._marker:
-            self._marker.write_text(self.context.federation_uid)
+        if self._trained_marker:
+            self._trained_marker.write_text(self.context.federation_uid)
         self._warn_of_ignored(task, rank_0_reply)
         self._count_used_rows(task, rank_0_reply, epochs)
 
         trained = self._read(Tensors.TRAINED, self._described["sent"])
         check_steps(self, task, weights, trained)
         if self._keeps:
-            self._keep(state, trained)
+            self._commit_state(state, trained)
 
         batches, passes = self._work_done(task, rank_0_reply["steps"], epochs)
         metrics = metric_names(training_metrics([rank_0_reply, *other_replies]), self.context.warn)
-        return TrainingResult(trained, self.train_examples, batches, metrics, passes)
+        return TrainingResult(trained, self.train_examples, batches=batches, metrics=metrics, epochs=passes)
 
     def _count_used_rows(self, task: TrainingTask, reply: Message, epochs: int) -> None:
         """Add the script's steps to `task.usage`, if their number and size are known."""
@@ -178,7 +183,8 @@ class ScriptLearner(Learner):
         if task.usage is None or not steps or not batch_size:
             return
         follows_steps = task.steps and "steps" in reply["read"]
-        for size in _batch_sizes(self.train_examples, batch_size, steps, None if follows_steps else epochs):
+        whole_epochs = None if follows_steps else epochs
+        for size in _batch_sizes(self.train_examples, batch_size, steps, whole_epochs):
             task.usage.add_next(size, self.train_examples)
 
     def _work_done(self, task: TrainingTask, counted_steps: int, epochs: int) -> tuple[int | None, float]:
@@ -197,7 +203,7 @@ class ScriptLearner(Learner):
 
     def evaluate_before_training(self, weights: Weights, task: TrainingTask) -> Evaluation:
         evaluation = self.evaluate_without_training(weights, task.progress)
-        self._evaluated = task.progress
+        self._task_in_folder = task.progress
         return evaluation
 
     def evaluate_without_training(self, weights: Weights, progress: Progress) -> Evaluation:
@@ -219,7 +225,7 @@ class ScriptLearner(Learner):
         frozen = {name: model[name] for name in self._frozen if name not in self.ties}
         if not all(np.array_equal(array, self._frozen[name]) for name, array in frozen.items()):
             self.load_frozen_weights(frozen)
-        request = {"kind": "end"} | self._provide(weights, Progress())
+        request = {"kind": "end"} | self._provide_model(weights, Progress())
         self._job.tell(request)
         self._ended = True
 
@@ -230,7 +236,11 @@ class ScriptLearner(Learner):
             self._job.wait(5)
 
     def _ask(self, request: Message, weights: Weights, when: str, progress: Progress) -> list[Message]:
-        request = request | self._provide(weights, progress)
+        """Give the script these weights and a request, and return the replies of all ranks.
+
+        Raises TaskCancelled if the task was cancelled in the meantime.
+        """
+        request = request | self._provide_model(weights, progress)
         if request["kind"] == "train":
             self._untrained_state = None
         replies = self._job.ask(request, when, progress)
@@ -238,10 +248,13 @@ class ScriptLearner(Learner):
             raise TaskCancelled
         return replies
 
-    def _provide(self, weights: Weights, progress: Progress) -> Message:
-        """Write the model for the next request to a running script. Returns the request's fields that describe it."""
-        task_in_folder = self._evaluated
-        self._evaluated = None
+    def _provide_model(self, weights: Weights, progress: Progress) -> Message:
+        """Write the model for the next request, and return the fields of the request that describe it.
+
+        The script is restarted first if it is not running.
+        """
+        task_in_folder = self._task_in_folder
+        self._task_in_folder = None
         if not self._job.running:
             task_in_folder = None
             self._restart(progress)
@@ -273,7 +286,7 @@ class ScriptLearner(Learner):
             return False
         return self._untrained_state not in (None, self._states.current())
 
-    def _keep(self, name: str, trained: Weights) -> None:
+    def _commit_state(self, name: str, trained: Weights) -> None:
         """Commit the state `name`, unless the training has diverged: its NaN would spoil all later rounds."""
         if all(np.isfinite(array).all() for array in trained.values()):
             self._states.commit(name)
@@ -281,14 +294,18 @@ class ScriptLearner(Learner):
             self._untrained_state = ""
 
     def _restart(self, progress: Progress) -> None:
+        """Start the script again. Raises ScriptRefusedError if it now describes another model or other examples."""
         self._job.close()
         self._start()
         self._warn_of_restart()
-        # The number of ranks may change with a restart.
-        if self._job.description(progress) | {"ranks": 0} != self._described | {"ranks": 0}:
+
+        # The number of ranks may change with a restart, so it is masked in the comparison.
+        description = self._job.description(progress)
+        if description | {"ranks": 0} != self._described | {"ranks": 0}:
             raise self._job.refusal(
                 "the restarted script has other tensors, examples or names; start the learner again"
             )
+
         earlier = self._examples
         self._examples = self._job.examples()
         if earlier and self._examples:
@@ -296,6 +313,7 @@ class ScriptLearner(Learner):
         self._frozen_pending = bool(self._frozen)
 
     def _read(self, kind: Tensors, names: Iterable[str]) -> Weights:
+        """Read these tensors from the script's file. A tied tensor is stored only under its first name."""
         tensors = self._job.exchange.read_tensors(kind)
         return {name: tensors[self.ties.get(name, name)] for name in names}
 
@@ -313,6 +331,7 @@ class ScriptLearner(Learner):
         )
 
     def _warn_of_ignored(self, task: TrainingTask, reply: Message) -> None:
+        """Warn of the settings in `spec.training` that were set, and that the script has neither read nor matched."""
         ignored = {
             "steps": task.steps and reply["steps"] != task.steps and "steps" not in reply["read"],
             "batchSize": task.batch_size not in (DEFAULT_BATCH_SIZE, self._described["batch_size"]),
@@ -349,7 +368,7 @@ def _batch_sizes(examples: int, size: int, steps: int, epochs: int | None) -> li
     If the count of steps shows that each epoch had one step more than its full batches, that step gets the remaining
     examples.
     """
-    whole, rest = divmod(examples, size)
-    if epochs and rest and steps == epochs * (whole + 1):
-        return ([size] * whole + [rest]) * epochs
+    full_batches, remainder = divmod(examples, size)
+    if epochs and remainder and steps == epochs * (full_batches + 1):
+        return ([size] * full_batches + [remainder]) * epochs
     return [size] * steps

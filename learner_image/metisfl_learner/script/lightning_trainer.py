@@ -26,11 +26,11 @@ _REFUSED_CALLBACKS = {
 def add_rounds(trainer: Any, exchange: Exchange, *, keep: bool, send: Any, input_names: GivenNames) -> None:
     """Add the callback that runs the rounds to a trainer. Raises ValueError for a trainer that cannot be federated."""
     with refusals(exchange):
-        _check(trainer)
+        _require_supported(trainer)
     # Lightning has two packages, each of which only accepts its own callbacks.
     package = type(trainer.fit_loop).__module__.partition(".loops.")[0]
-    callback = type("Rounds", (_Rounds, importlib.import_module(package).Callback), {})
-    trainer.callbacks.insert(0, callback(exchange, keep, send, ScriptNames(input_names)))
+    callback_class = type("Rounds", (_Rounds, importlib.import_module(package).Callback), {})
+    trainer.callbacks.insert(0, callback_class(exchange, keep, send, ScriptNames(input_names)))
 
 
 class _Rounds:
@@ -46,31 +46,33 @@ class _Rounds:
         self._position: dict[str, Any] = {}
         """Lightning's counters at the end of the last round. They are kept, and only applied after a restart."""
         self._best_values = BestValues()
-        self._evaluates_version = False
+        self._is_evaluating_global_model = False
 
     def on_train_start(self, trainer: Any, module: Any) -> None:
         with refusals(self._exchange):
-            _check(trainer)  # The module may have added callbacks.
+            _require_supported(trainer)  # The module may have added callbacks.
             loader = _one_loader(trainer.train_dataloader, "training")
-            held_out = _held_out(trainer)
+            held_out = _validation_loader(trainer)
 
         examples = count_examples(loader)
-        size, smallest = step_sizes(loader, examples, trainer.num_training_batches, trainer.accumulate_grad_batches)
+        step_size, smallest_step_size = step_sizes(
+            loader, examples, trainer.num_training_batches, trainer.accumulate_grad_batches
+        )
         stateful = self._stateful_objects(trainer, loader)
         kept = Kept(stateful, self._exchange.read_settings()) if self._keep else None
 
         # Join the federation, and wait for the first round. A kept position means that the script was restarted.
         evaluate = partial(self._evaluate, trainer) if count_examples(held_out) else None
         self._loop = Loop(self._exchange, evaluate, kept, self._names)
-        self._epochs = self._loop.run(module, self._send, loader, held_out, size, smallest)
+        self._epochs = self._loop.run(module, self._send, loader, held_out, step_size, smallest_step_size)
         self._advance(trainer)
         if self._position and not self._ended:
-            self._continue(trainer)
+            self._restore_position(trainer)
 
         # Run after the other callbacks, which may still change the weights at the end of a round, but before the
         # checkpoints, so that they get the global model.
         checkpoints = trainer.checkpoint_callbacks
-        others = [each for each in trainer.callbacks if each is not self and each not in checkpoints]
+        others = [callback for callback in trainer.callbacks if callback is not self and callback not in checkpoints]
         trainer.callbacks = [*others, self, *checkpoints]
 
     def _stateful_objects(self, trainer: Any, loader: Any) -> list[Any]:
@@ -113,31 +115,34 @@ class _Rounds:
         self._loop.load_published_again()
 
     def on_validation_end(self, trainer: Any, module: Any) -> None:
-        if not self._evaluates_version:
+        if not self._is_evaluating_global_model:
             self._best_values.add_local(trainer.callback_metrics, sanity_check=trainer.sanity_checking)
 
     def _evaluate(self, trainer: Any) -> dict[str, Any]:
         """Run a validation, and return the metrics that the module logs, as the mean of all ranks."""
+        # The validation runs in the middle of training, so the state that it changes is restored afterwards.
         connector = trainer._logger_connector
         first_iteration = connector._first_loop_iter
         trainer.validating = True
-        self._evaluates_version = True
+        self._is_evaluating_global_model = True
         (metrics,) = trainer.fit_loop.epoch_loop.val_loop.run() or [{}]
-        self._evaluates_version = False
+        self._is_evaluating_global_model = False
         connector._first_loop_iter = first_iteration
         trainer.training = True
+
         self._best_values.add_global(metrics, self._loop.warn)
         device = trainer.strategy.root_device
         return {name: trainer.strategy.reduce(metrics[name].to(device, copy=True)) for name in sorted(metrics)}
 
     def _note_position(self, trainer: Any) -> None:
+        """Record Lightning's counters at the end of a round, so that they are saved with the script's state."""
         self._position.update(
             epochs=trainer.current_epoch + bool(trainer.is_last_batch),
-            counters=[each.state_dict() for each in _counters(trainer)],
+            counters=[counter.state_dict() for counter in _counters(trainer)],
             epoch_ended=self._steps_left is None,
         )
 
-    def _continue(self, trainer: Any) -> None:
+    def _restore_position(self, trainer: Any) -> None:
         """Restore Lightning's counters after a restart. In any epoch but the first, Lightning also shuffles with the
         restored random numbers."""
         if trainer.ckpt_path:
@@ -181,10 +186,11 @@ def _has_own_state(callback: Any) -> bool:
     return not callback.state_dict.__module__.startswith(("lightning.", "pytorch_lightning."))
 
 
-def _held_out(trainer: Any) -> Any:
+def _validation_loader(trainer: Any) -> Any:
     """Return the DataLoader of the validation, or an empty tuple if there is no validation."""
     if not trainer.enable_validation:
         return ()
+    # The float 1.0 means all batches, but the integer 1 means one batch.
     if trainer.limit_val_batches != 1.0 or isinstance(trainer.limit_val_batches, int):
         raise ValueError("limit_val_batches would report the metrics of a part as those of all examples; pass a Subset")
     trainer.validating = True
@@ -194,6 +200,10 @@ def _held_out(trainer: Any) -> Any:
 
 
 def _one_loader(loader: Any, purpose: str) -> Any:
+    """Return the DataLoader, unpacking a list of one for validation.
+
+    Raises ValueError unless it is a single DataLoader whose data set has a length.
+    """
     if isinstance(loader, list | tuple) and len(loader) == 1 and purpose == "validation":
         (loader,) = loader
     if not isinstance(getattr(loader, "dataset", None), Sized):
@@ -201,7 +211,8 @@ def _one_loader(loader: Any, purpose: str) -> Any:
     return loader
 
 
-def _check(trainer: Any) -> None:
+def _require_supported(trainer: Any) -> None:
+    """Raise ValueError if one of the trainer's callbacks or its strategy cannot be federated."""
     for callback in trainer.callbacks:
         for kind in type(callback).__mro__:
             if reason := _REFUSED_CALLBACKS.get(kind.__name__):

@@ -167,15 +167,19 @@ class Loop:
         continue over the ends of epochs, `smallest_batch` is the size of an epoch's last step."""
         complete(trained, self._evaluate)
         with refusals(self._exchange):
-            described = LearnerExamples(_described("examples", examples), _described("test_examples", test_examples))
+            described = LearnerExamples(
+                _describe_examples("examples", examples), _describe_examples("test_examples", test_examples)
+            )
             counts = {"examples": described.train.count, "test_examples": described.test.count}
             if described.test.count and self._evaluate is None:
                 raise ValueError("test_examples is given without evaluate, the function that returns their metrics")
             if self._evaluate is not None and not described.test.count:
                 raise ValueError("evaluate is given without test_examples, the number of examples that it uses")
-            size = None if batch_size is None else _count("batch_size", batch_size, least=1)
+
+            size = None if batch_size is None else _checked_count("batch_size", batch_size, least=1)
             self._model = model = model_of(trained, send, not_trainable, self._settings)
             self._join(model, described, {**counts, "batch_size": size, "smallest_batch": smallest_batch or size})
+
         if self._watches_checkpoints:
             model.watch_checkpoints()
         try:
@@ -200,6 +204,7 @@ class Loop:
             self._send_warnings(self._model)
 
     def _serve(self, model: Model) -> Iterator[Epoch]:
+        """Answer the learner's requests until the last one, and yield the epochs of its training requests."""
         for number in count(1):
             request = self._receive(number, model)
             if request["kind"] == "end":
@@ -214,7 +219,8 @@ class Loop:
                 with model.evaluating(), self._kept.evaluating() if self._kept else nullcontext():
                     metrics = self._evaluate()
                 with refusals(self._exchange):
-                    self._reply(number, _optional_evaluation(metrics) if self._rank else _evaluation(metrics))
+                    reply = _evaluation(metrics) if self._rank == 0 else _optional_evaluation(metrics)
+                    self._reply(number, reply)
 
     def _join(self, model: Model, examples: LearnerExamples, counts: Message) -> None:
         """Claim this process's rank, begin to watch the learner, and send it the initial model and its description."""
@@ -260,6 +266,7 @@ class Loop:
         request = self._exchange.read(request_name(number))
         if request["kind"] == "abort":
             raise SystemExit(f"metisfl: {request['reason']}")
+
         with refusals(self._exchange):
             if self._kept is not None:
                 self._kept.restore(request["restore"], trains=request["kind"] == "train")
@@ -276,9 +283,10 @@ class Loop:
         shared = _Round(request["settings"], lambda: cancelled_name(number) in self._exchange.names())
         epochs = request["epochs"]
         model.begin_training()
+        earlier_epochs = (request["round"] - 1) * epochs
         try:
             for index in range(epochs):
-                yield Epoch((request["round"] - 1) * epochs + index, request["round"], shared)
+                yield Epoch(earlier_epochs + index, request["round"], shared)
         except GeneratorExit:  # The script has left its loop, by a break or an exception.
             with suppress(OSError):
                 self._reply(number, {"left": True})
@@ -297,6 +305,7 @@ class Loop:
         model.load(self._exchange.read_each(kind) if model.sharded else self._exchange.read_tensors(kind))
 
     def _send(self, kind: Tensors, model: Model, names: Sequence[str]) -> None:
+        """Write these tensors for the learner. Only rank 0 writes, but all ranks must call this method."""
         specs = widest_first(model.specs([name for name in names if name not in model.ties]))
         arrays = model.arrays([spec.name for spec in specs])
         if self._rank == 0:
@@ -326,14 +335,14 @@ def refusals(exchange: Exchange) -> Iterator[None]:
         raise
 
 
-def _described(name: str, examples: Any) -> ExampleSet:
+def _describe_examples(name: str, examples: Any) -> ExampleSet:
     """Describe the data that a script has passed, or only its number of examples."""
     if isinstance(examples, Sized) and not isinstance(examples, str) and getattr(examples, "ndim", 1) > 0:
         return ExampleSet.of(examples, count_examples(examples))
-    return ExampleSet(_count(name, examples))
+    return ExampleSet(_checked_count(name, examples))
 
 
-def _count(name: str, value: Any, least: int = 0) -> int:
+def _checked_count(name: str, value: Any, least: int = 0) -> int:
     if not isinstance(value, Integral) or int(value) < least:
         raise ValueError(f"{name} must be a whole number of at least {least}, such as len(dataset)")
     return int(value)
@@ -352,7 +361,7 @@ def _evaluation(result: Mapping[str, Any] | Evaluation) -> Message:
     if not isinstance(result, Evaluation):
         return {"metrics": _numbers(result)}
     return {
-        "examples": _count("the examples of an Evaluation", result.examples, least=1),
+        "examples": _checked_count("the examples of an Evaluation", result.examples, least=1),
         "metrics": _numbers(result.metrics),
         "metric_examples": {name: int(examples) for name, examples in result.metric_examples.items()},
         "sums": {name: np.asarray(sums).tolist() for name, sums in result.sums.items()},

@@ -113,10 +113,10 @@ class Arrays:
     can_mix_layouts = False
 
     def __init__(self, arrays: dict[str, Any], not_trainable: Collection[str], settings: Settings) -> None:
-        other = [name for name, array in arrays.items() if not isinstance(array, np.ndarray)]
-        if other:
+        not_arrays = [name for name, array in arrays.items() if not isinstance(array, np.ndarray)]
+        if not_arrays:
             raise TypeError(
-                f"'{other[0]}' is not a NumPy array; with PyTorch, pass the module instead of its state, and put "
+                f"'{not_arrays[0]}' is not a NumPy array; with PyTorch, pass the module instead of its state, and put "
                 "several modules into a torch.nn.ModuleDict"
             )
         self._arrays = arrays
@@ -138,7 +138,7 @@ class Arrays:
             self.not_trainable = []
         self.ties: Mapping[str, str] = _ties(arrays)
         self.warnings: dict[str, str] = {}
-        self._constants = self._checksums(self.frozen)
+        self._frozen_checksums = self._checksums(self.frozen)
 
     def specs(self, names: Collection[str]) -> list[TensorSpec]:
         arrays = zip(names, self.arrays(names), strict=True)
@@ -148,6 +148,7 @@ class Arrays:
         return (np.asarray(self._arrays[name]) for name in names)
 
     def load(self, weights: Weights) -> None:
+        """Copy the weights into the script's arrays, and make tied names share one array again."""
         for name, values in weights.items():
             if name not in self.frozen:
                 if not _is_writable(self._arrays[name]):
@@ -192,10 +193,12 @@ class Arrays:
 
     def _require_same_arrays(self) -> None:
         """Raise ValueError if the script has added or removed an array, or has changed a frozen one."""
-        if other := self._arrays.keys() ^ {*self.sent, *self.frozen}:
-            raise ValueError(f"array '{min(other)}' was added or removed in the loop; build the model before the loop")
+        if added_or_removed := self._arrays.keys() ^ {*self.sent, *self.frozen}:
+            raise ValueError(
+                f"array '{min(added_or_removed)}' was added or removed in the loop; build the model before the loop"
+            )
         for name, checksum in self._checksums(self.frozen).items():
-            if checksum != self._constants[name]:
+            if checksum != self._frozen_checksums[name]:
                 raise ValueError(
                     f"the script has changed array '{name}', which is frozen and not sent, because it was read-only or "
                     "had integers of 2^40 or more; pass a copy from np.array(), and name such integers in not_trainable"
@@ -219,6 +222,7 @@ class Arrays:
         return {name: _checksum(self._arrays[name]) for name in names}
 
     def _load_frozen(self, name: str, values: Array) -> None:
+        """Overwrite a frozen array, which may be read-only, and update the checksums of all its names."""
         array = self._arrays[name]
         writeable = array.flags.writeable
         try:
@@ -231,13 +235,13 @@ class Arrays:
         array[...] = values
         array.flags.writeable = writeable
         tied = [second for second, first in self.ties.items() if first == name]
-        self._constants |= self._checksums([name, *tied])
+        self._frozen_checksums |= self._checksums([name, *tied])
 
 
 def _ties(arrays: dict[str, Any]) -> dict[str, str]:
     """Map each further name of an array to its first name."""
-    first = {id(array): name for name, array in reversed(arrays.items())}
-    return {name: first[id(array)] for name, array in arrays.items() if first[id(array)] != name}
+    first_name_by_id = {id(array): name for name, array in reversed(arrays.items())}
+    return {name: first_name_by_id[id(array)] for name, array in arrays.items() if first_name_by_id[id(array)] != name}
 
 
 def _is_writable(array: Any) -> bool:

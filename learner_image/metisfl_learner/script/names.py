@@ -28,14 +28,16 @@ class ScriptNames:
         Raises ValueError if the given names have the wrong form.
         """
         if self.given is None:
-            return InputNames.of(self._found(model, examples))
+            return InputNames.of(self._detected_names(model, examples))
         given = InputNames.of(self.given)
-        if not self.given:
+        if not self.given:  # An empty dictionary declares no names at all.
             return given
-        others = {kind: names for kind, names in self._found(model, examples).items() if kind not in self.given}
+        others = {
+            kind: names for kind, names in self._detected_names(model, examples).items() if kind not in self.given
+        }
         return given.extended_by(InputNames.of(others))
 
-    def _found(self, model: Model, examples: LearnerExamples) -> dict[str, Iterable[str]]:
+    def _detected_names(self, model: Model, examples: LearnerExamples) -> dict[str, Iterable[str]]:
         if model.personal:
             return {}  # Sites with personal layers may differ on purpose.
         return {

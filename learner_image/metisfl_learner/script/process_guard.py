@@ -34,18 +34,21 @@ _SlurmJob = tuple[str, str]
 
 
 def main(folder: Path, command: list[str]) -> None:
+    """Run the command until standard input closes or SIGTERM arrives, then end its processes and Slurm jobs."""
     if sys.platform == "linux":
         # Processes whose launcher has died become children of this one, so that they are still found.
         ctypes.CDLL(None).prctl(_PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0)
     stopped = threading.Event()
     signal.signal(signal.SIGTERM, lambda *_: stopped.set())
+
     began = time.time()
-    slurm = Path(command[0]).name == "sbatch"
-    output = subprocess.PIPE if slurm else None
+    is_sbatch = Path(command[0]).name == "sbatch"
+    output = subprocess.PIPE if is_sbatch else None
     process = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=output, process_group=0)
     jobs: set[_SlurmJob] = set()
     reader = threading.Thread(target=_find_jobs, args=(process.stdout or (), jobs), daemon=True)
     reader.start()
+
     try:
         _watch(process, folder, stopped)
     finally:
@@ -53,6 +56,7 @@ def main(folder: Path, command: list[str]) -> None:
         finished = process.poll() == 0 and (folder / "rank-0").exists()
         _end(process)
         reader.join(1)
+
         # Ending `sbatch --wait` does not cancel its job.
         if not jobs and not finished:
             jobs = _jobs_of_session(began)
@@ -64,14 +68,14 @@ def main(folder: Path, command: list[str]) -> None:
 
 def _watch(process: subprocess.Popen[bytes], folder: Path, stopped: threading.Event) -> None:
     """Record the command's exit status and the learner's signs of life, until `stopped` or the end of the input."""
-    touched = 0.0
+    last_touched = 0.0
     while not stopped.is_set() and not _input_closes_within(0.1):
         with suppress(OSError):
             if process.returncode is None and process.poll() is not None:
                 (folder / f"{STATUS}.tmp").write_text(str(process.returncode))
                 (folder / f"{STATUS}.tmp").replace(folder / STATUS)
-            if time.monotonic() - touched > 5:
-                touched = time.monotonic()
+            if time.monotonic() - last_touched > 5:
+                last_touched = time.monotonic()
                 os.utime(folder / "alive")
 
 
@@ -85,7 +89,9 @@ def _find_jobs(lines: Iterable[bytes], jobs: set[_SlurmJob]) -> None:
     """Add the jobs that the output of sbatch names, also with --parsable, to `jobs`, and pass the output on."""
     for line in lines:
         if found := re.fullmatch(rb"(?:Submitted batch job )?(\d+)(?:(?:;| on cluster )(\S+))?\s*", line):
-            jobs.add(((found[2] or b"").decode(), found[1].decode()))
+            job_id = found[1].decode()
+            cluster = (found[2] or b"").decode()
+            jobs.add((cluster, job_id))
         with suppress(OSError):
             os.write(1, line)
 
@@ -124,14 +130,14 @@ def _slurm(*command: str) -> str:
 
 def _end(process: subprocess.Popen[bytes]) -> None:
     """End the process and all descendants with SIGTERM, and with SIGKILL if they outlast the grace period."""
-    for number in (signal.SIGTERM, signal.SIGKILL):
+    for signal_number in (signal.SIGTERM, signal.SIGKILL):
         # torchrun starts each rank in a process group of its own.
         targets = _descendants()
         if not targets and process.poll() is None:
-            targets = [-process.pid]
+            targets = [-process.pid]  # A negative id signals the whole process group.
         for target in targets:
             with suppress(OSError):
-                os.kill(target, number)
+                os.kill(target, signal_number)
         deadline = time.monotonic() + GRACE_SECONDS
         while (process.poll() is None or _descendants()) and time.monotonic() < deadline:
             time.sleep(0.05)

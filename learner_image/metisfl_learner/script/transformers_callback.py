@@ -42,7 +42,7 @@ class Rounds(TrainerCallback):
         self._last_step: int | None = None
         """The last step of the current round; None after the last round."""
         with refusals(exchange):
-            _check(trainer)
+            _require_supported(trainer)
         self._settings = exchange.read_settings()
         self._keeps = keep and bool(self._settings.states)
         if self._keeps and self._settings.current_state:
@@ -50,39 +50,40 @@ class Rounds(TrainerCallback):
 
     def on_train_begin(self, args: Any, state: Any, control: Any, **given: Any) -> None:
         trainer = self._trainer
-        train = _as_read(trainer.train_dataset, args)
-        test = _as_read(trainer.eval_dataset or [], args)
+        train = _wrap_in_loader(trainer.train_dataset, args)
+        test = _wrap_in_loader(trainer.eval_dataset or [], args)
         train_examples = count_examples(train)
         test_examples = count_examples(test)
 
         # Find the sizes of a full step and of the smallest step, and the number of steps in an epoch.
         loader = given["train_dataloader"]
         batches_per_step = args.gradient_accumulation_steps
-        size, smallest = step_sizes(loader, train_examples, len(loader), batches_per_step)
-        if size and smallest:  # Some trainers of TRL divide a loader's batch into several steps.
+        step_size, smallest_step_size = step_sizes(loader, train_examples, len(loader), batches_per_step)
+        if step_size and smallest_step_size:  # Some trainers of TRL divide a loader's batch into several steps.
             configured_size = args.train_batch_size * args.world_size * batches_per_step
-            size = min(size, configured_size)
-            smallest = min(smallest, configured_size)
+            step_size = min(step_size, configured_size)
+            smallest_step_size = min(smallest_step_size, configured_size)
         self._epoch_steps = math.ceil(len(loader) / batches_per_step)
 
         # Join the federation, and wait for the first round.
         kept = _KeptTrainer(trainer, loader, self._settings) if self._keeps else None
         names = ScriptNames(self._input_names, _tokenizer(trainer))
         self._loop = Loop(self._exchange, self._evaluate if test_examples else None, kept, names)
-        self._epochs = self._loop.run(trainer.model, self._send, train, test, size, smallest)
+        self._epochs = self._loop.run(trainer.model, self._send, train, test, step_size, smallest_step_size)
         self._advance(state, control)
         is_resumed = kept and self._settings.current_state and state.global_step
         if is_resumed and self._last_step is not None:
-            self._continue(args, state, loader)
+            self._finish_restart(args, state, loader)
 
         # Move this callback to the end, because others may still change the weights at the end of a round.
         handler = trainer.callback_handler
-        others = [each for each in handler.callbacks if each is not self]
+        others = [callback for callback in handler.callbacks if callback is not self]
         handler.callbacks = [*others, self]
 
     def on_step_end(self, args: Any, state: Any, control: Any, **_: Any) -> None:
         if state.global_step == self._last_step:
-            if state.epoch % 1 == 0:
+            is_end_of_epoch = state.epoch % 1 == 0  # `state.epoch` has a fractional part within an epoch.
+            if is_end_of_epoch:
                 run_early(self._trainer.callback_handler, "on_epoch_end", args, state, control)
             self._advance(state, control)
 
@@ -95,7 +96,7 @@ class Rounds(TrainerCallback):
                 )
         self._loop.load_published_again()
 
-    def _continue(self, args: Any, state: Any, loader: Any) -> None:
+    def _finish_restart(self, args: Any, state: Any, loader: Any) -> None:
         """After a restart, repeat the Trainer's own evaluation if one was due at the restored step.
 
         The state was saved before that evaluation, which draws random numbers and gives ReduceLROnPlateau its metric.
@@ -109,10 +110,11 @@ class Rounds(TrainerCallback):
         flow.on_step_end(args, state, due)
         if not within_epoch:
             flow.on_epoch_end(args, state, due)
-        load = trainer._load_rng_state
+
+        load_rng_state = trainer._load_rng_state
 
         def load_and_evaluate(folder: str) -> None:
-            load(folder)
+            load_rng_state(folder)
             trainer._evaluate(None, None)
 
         if due.should_evaluate:
@@ -149,6 +151,7 @@ class Rounds(TrainerCallback):
                 )
 
     def _evaluate(self) -> dict[str, float]:
+        """Run the Trainer's evaluation, and return its metrics without "eval_" and without timings and token counts."""
         metrics = self._trainer.evaluate()
         wanted = (name for name in metrics if name.startswith("eval_") and not name.endswith(_NOT_METRICS))
         return {name.removeprefix("eval_").replace("/", "_").replace("-", "_"): metrics[name] for name in wanted}
@@ -177,19 +180,20 @@ class _KeptTrainer(Kept):
         """Do nothing. A running Trainer cannot go back in its data, so it continues after a cancelled round."""
 
     def _first_state(self) -> None:
+        """Load the kept state if the Trainer has resumed from it, and otherwise save the initial state."""
         if self._settings.current_state and self._trainer.state.global_step:
             super().restore(self._settings.current_state)
         else:
             super()._first_state()
 
 
-def _as_read(dataset: Any, args: Any) -> Any:
+def _wrap_in_loader(dataset: Any, args: Any) -> Any:
     """Wrap a data set in a DataLoader that has workers if the Trainer's has.
 
     Fingerprints of the examples are then computed in the same kind of process.
     """
     if isinstance(dataset, dict) and all(isinstance(name, str) for name in dataset):
-        return {name: _as_read(part, args) for name, part in dataset.items()}
+        return {name: _wrap_in_loader(part, args) for name, part in dataset.items()}
     return DataLoader(dataset, num_workers=min(1, args.dataloader_num_workers))
 
 
@@ -197,7 +201,7 @@ def _tokenizer(trainer: Any) -> Any:
     """Return the tokenizer of the Trainer, of its processor, or of its collator; None if there is none."""
     processor = getattr(trainer, "processing_class", None)
     candidates = (processor, getattr(processor, "tokenizer", None), getattr(trainer.data_collator, "tokenizer", None))
-    return next((each for each in candidates if hasattr(each, "get_vocab")), None)
+    return next((candidate for candidate in candidates if hasattr(candidate, "get_vocab")), None)
 
 
 def _resume(trainer: Any, folder: Path) -> None:
@@ -212,9 +216,11 @@ def _resume(trainer: Any, folder: Path) -> None:
     trainer.train = resumed
 
 
-def _check(trainer: Any) -> None:
+def _require_supported(trainer: Any) -> None:
+    """Raise ValueError if the Trainer has a setting or a data set that cannot be federated."""
     plugin = getattr(trainer.accelerator.state, "fsdp_plugin", None)
-    if trainer.is_deepspeed_enabled or (trainer.is_fsdp_enabled and getattr(plugin, "fsdp_version", 1) != 2):
+    is_fsdp2 = getattr(plugin, "fsdp_version", 1) == 2
+    if trainer.is_deepspeed_enabled or (trainer.is_fsdp_enabled and not is_fsdp2):
         raise ValueError(
             "FSDP1 and DeepSpeed keep their own copies of the weights, which would ignore the global model; use FSDP2"
         )
