@@ -52,19 +52,20 @@ def describing(batch: Any) -> Iterator[None]:
     try:
         yield
     except Exception as error:
-        if not _has_batch(error):
-            error.add_note(_BATCH + _shapes(batch))
+        if not _has_batch_note(error):
+            error.add_note(_BATCH + _describe_shapes(batch))
         raise
 
 
 def advise(error: BaseException, learner: Learner | None = None) -> None:
     """Add the user's line, the shapes of the data and the likely remedy to an error, as far as they are known."""
     remedy = _remedy(error)
-    if learner is not None and not _has_batch(error):
+    if learner is not None and not _has_batch_note(error):
         with suppress(Exception):  # The learner may be incomplete, and its own error matters more.
             train, _ = documented(learner).example_sets()
             if isinstance(train, tuple | Mapping):
-                error.add_note(f"the training examples: {_shapes(train)}")
+                error.add_note(f"the training examples: {_describe_shapes(train)}")
+
     line = _raising_line(error)
     if not line and remedy and learner is not None:
         line = _constructor_line(learner)
@@ -75,38 +76,48 @@ def advise(error: BaseException, learner: Learner | None = None) -> None:
 
 
 def _remedy(error: BaseException) -> str:
+    """Return advice on how to fix the error, or an empty string if it is not a known mistake."""
     if isinstance(error, AttributeError) and isinstance(error.obj, Learner):
-        base = next(each for each in type(error.obj).__mro__ if each.__module__.startswith("metisfl_learner."))
-        # If the user's own line lacks another attribute, that is more likely a typing error.
-        if error.name == "context" or not users_frames(traceback.extract_tb(error.__traceback__)[-1:]):
+        base = next(cls for cls in type(error.obj).__mro__ if cls.__module__.startswith("metisfl_learner."))
+        # A missing attribute suggests that the base class's constructor was not called. But if the user's own line
+        # reads an attribute other than `context`, a typing error is more likely.
+        if error.name == "context" or not _is_raised_in_users_code(error):
             parameters = inspect.signature(base).parameters.values()
-            required = ", ".join(each.name for each in parameters if each.default is each.empty)
+            required = ", ".join(parameter.name for parameter in parameters if parameter.default is parameter.empty)
             return (
                 f"the constructor of {type(error.obj).__name__} must call that of {base.__name__}: "
                 f"super().__init__({required}{'' if base is Learner else ', …'})"
             )
+
     text = f"{type(error).__name__}: {error}"
     return next((advice for pattern, advice in _ADVICE.items() if re.search(pattern, text)), "")
 
 
-def _has_batch(error: BaseException) -> bool:
+def _is_raised_in_users_code(error: BaseException) -> bool:
+    innermost_frame = traceback.extract_tb(error.__traceback__)[-1:]
+    return bool(users_frames(innermost_frame))
+
+
+def _has_batch_note(error: BaseException) -> bool:
     return any(note.startswith(_BATCH) for note in getattr(error, "__notes__", ()))
 
 
-def _shapes(data: Any) -> str:
+def _describe_shapes(data: Any) -> str:
+    """Describe the dtype and shape of an array, or of each array in a tuple, list or dictionary."""
     if hasattr(data, "shape"):
         dtype = str(getattr(data, "dtype", type(data).__name__)).removeprefix("torch.")
         return f"{dtype} of shape {tuple(data.shape)}"
     if isinstance(data, Mapping):
-        return listed(f"{name}: {_shapes(part)}" for name, part in data.items())
-    return listed(map(_shapes, data)) if isinstance(data, tuple | list) else type(data).__name__
+        return listed(f"{name}: {_describe_shapes(part)}" for name, part in data.items())
+    return listed(map(_describe_shapes, data)) if isinstance(data, tuple | list) else type(data).__name__
 
 
 def _raising_line(error: BaseException) -> str:
+    """Quote the innermost line of the user's code in the error's traceback. The result is empty if there is none."""
     if isinstance(error, SyntaxError) and error.filename:
-        return _quoted(error.filename, error.lineno, error.text)
+        return _quote_line(error.filename, error.lineno, error.text)
     frames = users_frames(traceback.extract_tb(error.__traceback__))
-    return _quoted(frames[-1].filename, frames[-1].lineno, frames[-1].line) if frames else ""
+    return _quote_line(frames[-1].filename, frames[-1].lineno, frames[-1].line) if frames else ""
 
 
 def _constructor_line(learner: Learner) -> str:
@@ -116,12 +127,12 @@ def _constructor_line(learner: Learner) -> str:
     """
     constructor = type(learner).__init__
     try:
-        lines, first = inspect.getsourcelines(constructor)
+        lines, first_line_number = inspect.getsourcelines(constructor)
     except (OSError, TypeError):
         return ""
     index = next((index for index, line in enumerate(lines) if ".__init__(" in line), 0)
-    return _quoted(inspect.getfile(constructor), first + index, lines[index])
+    return _quote_line(inspect.getfile(constructor), first_line_number + index, lines[index])
 
 
-def _quoted(file: str, number: int | None, text: str | None) -> str:
+def _quote_line(file: str, number: int | None, text: str | None) -> str:
     return f"{Path(file).name}, line {number}: {text.strip()}" if text else f"{Path(file).name}, line {number}"

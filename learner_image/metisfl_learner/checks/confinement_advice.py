@@ -21,11 +21,15 @@ _UNREACHABLE = re.compile("Network is unreachable|in name resolution|ConnectionR
 
 def with_advice(message: str, details: str = "") -> str:
     """Add advice to a message if this process is confined, and the message or its details are about a denied access."""
-    if LearnerVariable.CONFINEMENT not in os.environ or _FILES in message or _NETWORK in message:
+    is_confined = LearnerVariable.CONFINEMENT in os.environ
+    has_advice = _FILES in message or _NETWORK in message
+    if not is_confined or has_advice:
         return message
+
     text = message + details
     if _DENIED.search(text):
-        return f"{message}. {_FILES}" if os.sep in message else f"{message}. {_NETWORK}. {_FILES}"
+        names_a_path = os.sep in message
+        return f"{message}. {_FILES}" if names_a_path else f"{message}. {_NETWORK}. {_FILES}"
     return f"{message}. {_NETWORK}" if _UNREACHABLE.search(text) else message
 
 

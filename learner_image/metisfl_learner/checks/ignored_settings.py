@@ -34,8 +34,11 @@ def given_settings(task: TrainingTask) -> list[str]:
 
 
 def _is_given(task: TrainingTask, name: str) -> bool:
+    """Return whether the federation has set the task's attribute `name`, and it is up to the learner to apply it."""
     if name == "learning_rate":
-        is_used_anyway = task.correction is not None or (task.privacy is not None and task.privacy.is_shared)
+        # SCAFFOLD and shared noise use the learning rate outside of the learner's own optimiser.
+        has_shared_noise = task.privacy is not None and task.privacy.is_shared
+        is_used_anyway = task.correction is not None or has_shared_noise
         return not is_used_anyway and not is_same(task.learning_rate, DEFAULT_LEARNING_RATE)
     if task.privacy is not None:
         return False  # The other settings have determined the samples.
@@ -71,7 +74,7 @@ class ParameterCheck:
         self._context = context
         self._awaits_training = not context.evaluator
         self._awaits_evaluation = evaluates
-        self._named: list[str] = []
+        self._reported_unread: list[str] = []
 
     def after_training(self) -> None:
         self._awaits_training = False
@@ -82,13 +85,16 @@ class ParameterCheck:
         self._check()
 
     def _check(self) -> None:
+        """Add, update or withdraw the warning about unread parameters, once the learner has trained and evaluated."""
         parameters = self._context.parameters
         if self._awaits_training or self._awaits_evaluation or not isinstance(parameters, Parameters):
             return
+
         unread = sorted(parameters.keys() - parameters.asked)
-        if unread == self._named:
+        if unread == self._reported_unread:
             return
-        self._named = unread
+        self._reported_unread = unread
+
         if not unread:
             self._context.warnings.add("ParameterNotRead", "", withdrawn=True)
             return

@@ -26,7 +26,7 @@ _RATIO = 4
 
 def has_lost_steps(received: Weights, trained: Weights, trainable: Iterable[str]) -> bool:
     """Return whether training has changed small weights of the 16-bit tensors among `trainable`, but few large ones."""
-    small = large = 0
+    small_changed = large_changed = 0
     for name in trainable:
         before = np.asarray(received[name])
         if before.dtype.itemsize != 2 or not is_float(before.dtype):
@@ -34,11 +34,13 @@ def has_lost_steps(received: Weights, trained: Weights, trainable: Iterable[str]
         after = np.asarray(trained[name])
         if after.shape != before.shape:
             continue  # The result will be refused with its own message.
+
         sample = np.random.default_rng(0).choice(before.size, min(before.size, _SAMPLE), replace=False)
         sample = sample[before.flat[sample] != 0]  # Any step changes a zero.
         by_magnitude = sample[np.argsort(np.abs(before.flat[sample].astype(np.float32)))]
         changed = before.flat[by_magnitude] != after.flat[by_magnitude]
         half = len(changed) // 2
-        small += int(changed[:half].sum())
-        large += int(changed[half:].sum())
-    return small >= max(_FEWEST_CHANGES, _RATIO * large)
+        small_changed += int(changed[:half].sum())
+        large_changed += int(changed[half:].sum())
+
+    return small_changed >= max(_FEWEST_CHANGES, _RATIO * large_changed)

@@ -28,17 +28,18 @@ def check_steps(
     It also warns of integers that are too large for a mean. Adapters call this after training. `without_terms` names
     the tensors to whose gradients the task's terms were never added.
     """
-    large = next((name for name in trained if has_large_integers(trained[name])), None)
-    if large:
+    large_tensor = next((name for name in trained if has_large_integers(trained[name])), None)
+    if large_tensor:
         learner.context.warn(
             "IntegersRounded",
-            f"'{large}' has integers of 2^40 or more, which a mean may change even if all learners send the same; "
-            "if it is constant, make it a frozen tensor, with PyTorch by send='trainable'",
+            f"'{large_tensor}' has integers of 2^40 or more, which a mean may change even if all learners send the "
+            "same; if it is constant, make it a frozen tensor, with PyTorch by send='trainable'",
         )
     if task.privacy is not None and task.privacy.is_shared:
         return  # The controller takes the step.
-    fixed = set(learner.not_trainable)
-    trainable = [name for name in trained if name in received and name not in fixed]
+
+    not_trainable = set(learner.not_trainable)
+    trainable = [name for name in trained if name in received and name not in not_trainable]
     if trainable and not any(_differ(received[name], trained[name]) for name in trainable):
         learner.context.warn(
             "NoStepTaken",
@@ -46,6 +47,7 @@ def check_steps(
             "first rounds. Otherwise, check the learning rate and its schedule, and that the optimizer takes steps",
         )
         return
+
     # In later rounds, small steps are the normal end of a schedule or of a training that has converged.
     if task.round == 1 and has_lost_steps(received, trained, trainable):
         learner.context.warn(
@@ -54,10 +56,11 @@ def check_steps(
             "the learning rate is still warming up, load the trainable tensors in float32, for example with "
             "from_pretrained(dtype=torch.float32), and use mixed precision for speed",
         )
-    missed = (name for name in trainable if name in without_terms and _differ(received[name], trained[name]))
-    if (asked := _asked_terms(task)) and (tensor := next(missed, None)):
+
+    missed_tensors = (name for name in trainable if name in without_terms and _differ(received[name], trained[name]))
+    if (asked_terms := _asked_terms(task)) and (tensor := next(missed_tensors, None)):
         remedy = "take the steps with the optimizer of Keras's compile(), or with Lightning's self.optimizers()"
-        _warn_of_terms(learner.context, asked, f"it was never added to the gradients of '{tensor}'; {remedy}")
+        _warn_of_terms(learner.context, asked_terms, f"it was never added to the gradients of '{tensor}'; {remedy}")
 
 
 def warn_of_unused_optimizer(context: LearnerContext) -> None:
@@ -99,30 +102,35 @@ def observed_task(context: LearnerContext, task: TrainingTask) -> Iterator[Train
     A setting, or a FedProx or SCAFFOLD term, that was never read cannot have been applied. `supports` does not show
     this, because a subclass of an adapter inherits it even if it has its own training loop.
     """
-    asked = _asked_terms(task)
-    given = given_settings(task)
-    if not asked and not given:
+    asked_terms = _asked_terms(task)
+    settings = given_settings(task)
+    if not asked_terms and not settings:
         yield task
         return
-    read: set[str] = set()
+    read_names: set[str] = set()
 
     class ObservedTask(TrainingTask):
         def __getattribute__(self, name: str) -> Any:
-            read.update(asked + given if name == "__dict__" else [name])
+            if name == "__dict__":  # `vars(task)` reads all attributes at once.
+                read_names.update(asked_terms + settings)
+            else:
+                read_names.add(name)
             return super().__getattribute__(name)
 
     yield ObservedTask(**{field.name: getattr(task, field.name) for field in fields(task)})
-    unread = [name for name in asked if name not in read]
-    if unread:
-        _warn_of_terms(context, unread, f"train() never read task.{unread[0]}; apply it in each step")
-    if "epochs" in read:
-        read.add("steps")  # A task with steps also has the number of epochs that they take.
-    for name in given:
-        if name not in read:
+
+    unread_terms = [name for name in asked_terms if name not in read_names]
+    if unread_terms:
+        _warn_of_terms(context, unread_terms, f"train() never read task.{unread_terms[0]}; apply it in each step")
+    if "epochs" in read_names:
+        read_names.add("steps")  # A task with steps also has the number of epochs that they take.
+    for name in settings:
+        if name not in read_names:
             warn_if_given(context, task, name, f"the learner trains with its own settings, and never reads task.{name}")
 
 
 def _asked_terms(task: TrainingTask) -> list[str]:
+    """Return the names of the task's attributes that ask for a FedProx or SCAFFOLD term."""
     terms = []
     if task.proximal_mu:
         terms.append("proximal_mu")

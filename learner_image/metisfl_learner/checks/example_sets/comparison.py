@@ -38,13 +38,13 @@ def compare_with_earlier(examples: LearnerExamples, earlier: LearnerExamples, wa
     Examples that were only added, removed or scaled anew cause no warning.
     """
     compare_classes(examples.train, earlier.train, "those before the restart", warn)
-    suspects = _suspects(examples, earlier)
-    if suspects > _TOLERATED_SHARE * examples.test.count and _is_another_split(examples, earlier):
+    possibly_moved = _max_moved_to_test(examples, earlier)
+    if possibly_moved > _TOLERATED_SHARE * examples.test.count and _is_another_split(examples, earlier):
         warn(
             "SplitChanged",
             "the held-out examples have changed since the last start, so the model may have been trained on them, and "
             "metrics can be too good; divide the data with a fixed seed, and start a new run",
-            private=f"up to {suspects} of {examples.test.count}",
+            private=f"up to {possibly_moved} of {examples.test.count}",
         )
 
 
@@ -101,20 +101,24 @@ def shared_examples(part: ExampleSet, whole: ExampleSet) -> int:
 
 
 def _duplicated_share(fingerprints: Fingerprints) -> float:
+    """Return the fraction of the fingerprints that occur more than once."""
     _, counts = np.unique(fingerprints, return_counts=True)
     return float(counts[counts > 1].sum() / len(fingerprints))
 
 
-def _suspects(examples: LearnerExamples, earlier: LearnerExamples) -> int:
+def _max_moved_to_test(examples: LearnerExamples, earlier: LearnerExamples) -> int:
     """Return an upper bound on the number of examples that have moved from the training set to the held-out set.
 
     A moved example is both new in the held-out set and missing from the training set.
     """
-    gained = _count_only_in(examples.test, earlier.test)
-    lost = _count_only_in(earlier.train, examples.train)
-    if examples.train.count and not examples.train.fingerprints.size and examples.test.fingerprints.size:
-        lost = max(lost, earlier.test.count + gained - examples.test.count)  # Replaced examples may have been swapped.
-    return min(gained, lost)
+    new_in_test = _count_only_in(examples.test, earlier.test)
+    missing_from_train = _count_only_in(earlier.train, examples.train)
+    train_lacks_fingerprints = examples.train.count > 0 and not examples.train.fingerprints.size
+    if train_lacks_fingerprints and examples.test.fingerprints.size:
+        # Each example that has left the held-out set may have been swapped with a training example.
+        missing_from_test = earlier.test.count + new_in_test - examples.test.count
+        missing_from_train = max(missing_from_train, missing_from_test)
+    return min(new_in_test, missing_from_train)
 
 
 def _is_another_split(examples: LearnerExamples, earlier: LearnerExamples) -> bool:
@@ -122,19 +126,19 @@ def _is_another_split(examples: LearnerExamples, earlier: LearnerExamples) -> bo
 
     The best available evidence decides: first fingerprints, then the numbers of examples, then trends (see `trends`).
     """
-    gained = _only_in(examples.test.fingerprints, earlier.test.fingerprints)
-    lost = _only_in(earlier.train.fingerprints, examples.train.fingerprints)
-    moved = len(gained) - len(_only_in(gained, lost))
+    new_in_test = _only_in(examples.test.fingerprints, earlier.test.fingerprints)
+    missing_from_train = _only_in(earlier.train.fingerprints, examples.train.fingerprints)
+    moved = len(new_in_test) - len(_only_in(new_in_test, missing_from_train))  # the size of their intersection
     if moved > _TOLERATED_SHARE * examples.test.count:
         return True
     if _common_share(examples.test.fingerprints, earlier.test.fingerprints) > _RECOGNISED_SHARE:
         return False
 
     # The fingerprints do not decide, so compare the numbers of examples.
-    growth = examples.test.count - earlier.test.count
-    has_same_total = growth == earlier.train.count - examples.train.count
+    test_growth = examples.test.count - earlier.test.count
+    has_same_total = test_growth == earlier.train.count - examples.train.count
     is_train_recognised = _common_share(examples.train.fingerprints, earlier.train.fingerprints) > _RECOGNISED_SHARE
-    if has_same_total and growth > 0 and not is_train_recognised:
+    if has_same_total and test_growth > 0 and not is_train_recognised:
         return True
 
     # The numbers do not decide either, so compare the trends.
@@ -142,15 +146,17 @@ def _is_another_split(examples: LearnerExamples, earlier: LearnerExamples) -> bo
         return False
     if _common_share(examples.test.trends, earlier.test.trends) > _TOLERATED_SHARE:
         return False
-    if has_same_total and not growth:
+    if has_same_total and not test_growth:
         return True
     # A split by date moves on when examples are added, so all held-out examples can be new.
     return _common_share(examples.train.trends, earlier.train.trends) <= _TOLERATED_SHARE
 
 
 def _count_only_in(one: ExampleSet, other: ExampleSet) -> int:
-    """Return how many examples of `one` are not in `other`, counting duplicates. Without fingerprints, a lower
-    bound."""
+    """Return how many examples of `one` are not in `other`, counting duplicates.
+
+    If either set has no fingerprints, the result is a lower bound: the difference of their sizes.
+    """
     if not (one.fingerprints.size and other.fingerprints.size):
         return max(0, one.count - other.count)
     return len(_only_in(one.fingerprints, other.fingerprints))
@@ -164,7 +170,8 @@ def _common_share(one: Fingerprints, other: Fingerprints) -> float:
 
 def _only_in(one: Fingerprints, other: Fingerprints) -> Fingerprints:
     """Return the values of `one` that `other` lacks, counting duplicates."""
-    values, kinds = np.unique(np.concatenate([one, other]), return_inverse=True)
+    values, value_indices = np.unique(np.concatenate([one, other]), return_inverse=True)
+    # Count each value with +1 for an occurrence in `one`, and -1 for an occurrence in `other`.
     signs = np.repeat([1, -1], [len(one), len(other)])
-    surplus = np.bincount(kinds, signs, len(values)).clip(min=0)
+    surplus = np.bincount(value_indices, weights=signs, minlength=len(values)).clip(min=0)
     return np.repeat(values, surplus.astype(np.int64))

@@ -42,9 +42,9 @@ class ExampleSet:
             return data
         described = cls(count)
         try:
-            of_keras = getattr(data, "class_names", None) or ()
-            described = replace(described, classes=tuple(map(str, class_names(data) or of_keras)))
-            # Otherwise, the learner uses an unknown part of the data, or the items are batches.
+            keras_classes = getattr(data, "class_names", None) or ()
+            described = replace(described, classes=tuple(map(str, class_names(data) or keras_classes)))
+            # If the counts differ, the learner uses an unknown part of the data, or the items are batches.
             if count_examples(data) == count:
                 described = replace(described, fingerprints=fingerprints_of(data))
                 described = replace(described, trends=trends_of(data))
@@ -63,13 +63,13 @@ class LearnerExamples:
     def save(self, path: Path) -> None:
         """Write a file that only its owner can read. Raises OSError."""
         with replacing(path, PRIVATE) as file:
-            for each in (self.train, self.test):
-                np.save(file, each.count)
-                np.save(file, np.array(each.classes, str))
-                np.save(file, each.fingerprints)
+            for example_set in (self.train, self.test):
+                np.save(file, example_set.count)
+                np.save(file, np.array(example_set.classes, str))
+                np.save(file, example_set.fingerprints)
             # The trends come last, so that a learner and its script can have different releases.
-            for each in (self.train, self.test):
-                np.save(file, each.trends)
+            for example_set in (self.train, self.test):
+                np.save(file, example_set.trends)
 
     @classmethod
     def load(cls, path: Path) -> Self:
@@ -81,8 +81,8 @@ class LearnerExamples:
                 classes = np.load(file)
                 fingerprints = np.load(file)
                 sets.append(ExampleSet(int(count), tuple(classes.tolist()), fingerprints))
-            if file.peek(1):
-                sets = [replace(each, trends=np.load(file)) for each in sets]
+            if file.peek(1):  # Files of earlier releases end here, without trends.
+                sets = [replace(example_set, trends=np.load(file)) for example_set in sets]
         return cls(*sets)
 
 
@@ -101,5 +101,6 @@ def class_names(dataset: Any) -> list[str]:
     features = getattr(dataset, "features", None)
     if isinstance(features, Mapping):
         label = next((features[name] for name in TARGETS if name in features), None)
-        return list(getattr(getattr(label, "feature", label), "names", ()))  # labels of tokens are a list
+        class_label = getattr(label, "feature", label)  # With a label for each token, the column is a list of labels.
+        return list(getattr(class_label, "names", ()))
     return []

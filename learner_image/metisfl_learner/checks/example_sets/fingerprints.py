@@ -74,7 +74,7 @@ def fingerprints_of(data: Any) -> Fingerprints:
 
     Raises NoFingerprintsError, and whatever the data set raises.
     """
-    return _fingerprints(data, None, {})
+    return _fingerprints(data, loader=None, known={})
 
 
 def _fingerprints(data: Any, loader: Any, known: dict[int, Fingerprints]) -> Fingerprints:
@@ -86,6 +86,7 @@ def _fingerprints(data: Any, loader: Any, known: dict[int, Fingerprints]) -> Fin
 
 
 def _new_fingerprints(data: Any, loader: Any, known: dict[int, Fingerprints]) -> Fingerprints:
+    """Compute the fingerprints of `data` in the way that suits its type. The arguments are as in `_fingerprints`."""
     if count_examples(data) > _MAX_EXAMPLES:
         raise NoFingerprintsError("there are too many examples")
     if is_loader(data):
@@ -99,10 +100,10 @@ def _new_fingerprints(data: Any, loader: Any, known: dict[int, Fingerprints]) ->
     if has_data_sets(data):
         return np.concatenate([_fingerprints(part, loader, known) for part in data.values()])
     if is_torch(data, "TensorDataset"):
-        return _of_columns(list(data.tensors))
+        return _fingerprints_of_columns(list(data.tensors))
     if isinstance(data, tuple | Mapping) or is_array(data):
-        return _of_columns(columns_of(data))
-    return as_loader_reads(_of_data_set, data, loader)
+        return _fingerprints_of_columns(columns_of(data))
+    return as_loader_reads(_fingerprints_of_data_set, data, loader)
 
 
 def _sampled_parts(data: Any) -> set[int]:
@@ -123,10 +124,12 @@ def is_array(data: Any) -> bool:
 
 
 def has_data_sets(data: Any) -> bool:
+    """Return whether `data` is a dictionary of data sets, as opposed to a dictionary of arrays."""
     return isinstance(data, Mapping) and not any(map(is_array, columns_of(data)))
 
 
 def columns_of(data: Any) -> list[Any]:
+    """Flatten nested tuples and dictionaries into a list of their values, leaving out None."""
     if isinstance(data, Mapping):
         data = tuple(data.values())
     if isinstance(data, tuple):
@@ -138,16 +141,17 @@ def _shape(column: Any) -> tuple[int, ...]:
     return tuple(column.shape) if is_array(column) else (len(column),)
 
 
-def _of_columns(columns: list[Any]) -> Fingerprints:
+def _fingerprints_of_columns(columns: list[Any]) -> Fingerprints:
     """Return a hash of each row of these columns. If they are too large or not dense, identify rows by position."""
     rows = _shape(columns[0])[0]
-    values = sum(math.prod(_shape(column)) for column in columns)
+    value_count = sum(math.prod(_shape(column)) for column in columns)
     are_dense = all(hasattr(column, "__array__") for column in columns)
-    if are_dense and rows <= _MAX_HASHED_ROWS and values <= _MAX_HASHED_VALUES:
+    are_small_enough = rows <= _MAX_HASHED_ROWS and value_count <= _MAX_HASHED_VALUES
+    if are_dense and are_small_enough:
         arrays = [_without_objects(as_array(column)) for column in columns]
         if not any(array.dtype.hasobject for array in arrays):
             return np.fromiter(map(_hash_row, zip(*arrays, strict=True)), np.uint64, rows)
-    return _by_position(lambda row: [column[row : row + 1] for column in columns], rows)
+    return _fingerprints_by_position(lambda row: [column[row : row + 1] for column in columns], rows)
 
 
 def _without_objects(array: NDArray[Any]) -> NDArray[Any]:
@@ -166,8 +170,8 @@ def _hash_row(row: tuple[Any, ...]) -> int:
     return xxh3_64_intdigest(b"".join([part.tobytes() for part in row]))
 
 
-def _of_data_set(dataset: Any) -> Fingerprints:
-    return _by_position(dataset.__getitem__, len(dataset))
+def _fingerprints_of_data_set(dataset: Any) -> Fingerprints:
+    return _fingerprints_by_position(dataset.__getitem__, len(dataset))
 
 
 def as_loader_reads(describe: Callable[[Any], Fingerprints], dataset: Any, loader: Any) -> Fingerprints:
@@ -190,7 +194,7 @@ def as_loader_reads(describe: Callable[[Any], Fingerprints], dataset: Any, loade
     return np.asarray(fingerprints)
 
 
-def _by_position(read: Callable[[int], Any], count: int) -> Fingerprints:
+def _fingerprints_by_position(read: Callable[[int], Any], count: int) -> Fingerprints:
     """Return fingerprints for `count` examples without reading them all: each one's position plus a hash of a sample.
 
     Raises NoFingerprintsError if the sampled examples are all equal, or differ when they are read again.
@@ -224,6 +228,10 @@ def fixed_random_numbers() -> Iterator[None]:
 
 
 def _hash_value(value: Any) -> int:
+    """Return a 64-bit hash of a plain value, an array, or a nested container of these.
+
+    Raises NoFingerprintsError for any other object.
+    """
     if isinstance(value, PlainValue):
         return xxh3_64_intdigest(repr(value).encode())
     if isinstance(value, Mapping):
@@ -239,6 +247,7 @@ def _hash_value(value: Any) -> int:
 
 
 def as_array(value: Any) -> NDArray[Any]:
+    """Convert a tensor, a sparse matrix or an array-like value to a dense NumPy array."""
     if hasattr(value, "detach"):
         value = value.detach().cpu()
         if "bfloat16" in str(value.dtype):

@@ -42,13 +42,13 @@ class TrainedExamples:
 
 def compare_with_peers(examples: LearnerExamples, context: LearnerContext, folder: Path) -> None:
     """Compare with the other learners of a local run, which share `folder`."""
-    own = folder / context.federation / f"{context.learner_id}.examples"
+    own_file = folder / context.federation / f"{context.learner_id}.examples"
     with _failures_logged(context):
-        own.parent.mkdir(exist_ok=True)
+        own_file.parent.mkdir(exist_ok=True)
         # Each learner writes before it reads, so that of any two, at least one sees the other.
-        examples.save(own)
-        for file in sorted(set(folder.glob("*/*.examples")) - {own}):
-            name = file.stem if file.parent == own.parent else f"{file.stem} of {file.parent.name}"
+        examples.save(own_file)
+        for file in sorted(set(folder.glob("*/*.examples")) - {own_file}):
+            name = file.stem if file.parent == own_file.parent else f"{file.stem} of {file.parent.name}"
             peer = LearnerExamples.load(file)
             compare_with_peer(examples, peer, name, context.warn)
 

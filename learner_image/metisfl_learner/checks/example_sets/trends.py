@@ -51,19 +51,19 @@ def trends_of(data: Any) -> Fingerprints:
     if has_data_sets(data):
         return trends_of(next(iter(data.values())))
     loader = data if is_loader(data) else None
-    data, positions = _source(data)
+    data, positions = _source_and_positions(data)
     if is_torch(data, "TensorDataset"):
         data = tuple(data.tensors)
     if isinstance(data, tuple | Mapping) or is_array(data):
         return _trends(partial(_row, columns_of(data)), positions, _END_ROWS)
-    return as_loader_reads(partial(_of_data_set, positions), data, loader)
+    return as_loader_reads(partial(_trends_of_data_set, positions), data, loader)
 
 
-def _source(data: Any) -> tuple[Any, Sequence[int]]:
+def _source_and_positions(data: Any) -> tuple[Any, Sequence[int]]:
     """Return the data set that holds the examples of `data`, and their positions in it."""
     if not is_loader(data) and not is_torch(data, "Subset"):
         return data, range(count_examples(data))
-    source, positions = _source(data.dataset)
+    source, positions = _source_and_positions(data.dataset)
     indices = chosen_indices(data) if is_loader(data) else data.indices
     if indices is None:
         return source, positions
@@ -74,7 +74,7 @@ def _row(columns: list[Any], row: int) -> list[Any]:
     return [column[row : row + 1] for column in columns]
 
 
-def _of_data_set(positions: Sequence[int], dataset: Any) -> Fingerprints:
+def _trends_of_data_set(positions: Sequence[int], dataset: Any) -> Fingerprints:
     def read(position: int) -> Any:
         with fixed_random_numbers():
             return dataset[position]
@@ -86,12 +86,13 @@ def _trends(read: Callable[[int], Any], positions: Sequence[int], at_each_end: i
     """Return the trends at both ends of `positions`: one hash for each window of consecutive examples."""
     if len(positions) > 2 * at_each_end:
         positions = [*positions[:at_each_end], *positions[-at_each_end:]]
-    examples = [_numbers(read(position)) for position in positions]
+    examples = [_sample_values(read(position)) for position in positions]
     directions = [_directions(*pair) for pair in pairwise(examples)]
 
     # The fewer values an example has, the more steps a window needs to have enough directions.
     width = max(1, min(map(len, examples)))
-    steps = min(max(math.ceil(_DIRECTIONS / width), _MIN_STEPS), _MAX_STEPS)
+    needed_steps = math.ceil(_DIRECTIONS / width)
+    steps = min(max(needed_steps, _MIN_STEPS), _MAX_STEPS)
     windows = (directions[start : start + steps] for start in range(len(directions) - steps + 1))
     return np.array([xxh3_64_intdigest(b"".join(window)) for window in windows], np.uint64)
 
@@ -105,17 +106,17 @@ def _directions(earlier: NDArray[np.float64], later: NDArray[np.float64]) -> byt
     return rises.tobytes() + falls.tobytes()
 
 
-def _numbers(value: Any) -> NDArray[np.float64]:
-    """Return some values of an example. A text counts as the bytes of its hash."""
+def _sample_values(value: Any) -> NDArray[np.float64]:
+    """Return a sample of an example's values as one vector. A text is represented by the bytes of its hash."""
     if isinstance(value, int | float):
         return np.array([value], np.float64)
     if isinstance(value, PlainValue):
         return np.array(list(xxh3_128_digest(repr(value).encode())), np.float64)
     if isinstance(value, Mapping):
-        return _numbers([value[key] for key in sorted(value, key=str)])
+        return _sample_values([value[key] for key in sorted(value, key=str)])
     if isinstance(value, tuple | list):
-        return np.concatenate([np.empty(0), *map(_numbers, value[:_VALUES])])
+        return np.concatenate([np.empty(0), *map(_sample_values, value[:_VALUES])])
     array = as_array(value).reshape(-1)
     if array.size > _VALUES:
         array = array[np.linspace(0, array.size - 1, _VALUES).astype(np.int64)]
-    return array.astype(np.float64) if array.dtype.kind in "biuf" else _numbers(array.tolist())
+    return array.astype(np.float64) if array.dtype.kind in "biuf" else _sample_values(array.tolist())
