@@ -46,6 +46,8 @@ def declare(learner: Learner, name: str, found: Mapping[str, Any]) -> None:
 
 
 class _View:
+    """Forwards attribute lookups to a learner, but substitutes the base class's member for one of the wrong form."""
+
     def __init__(self, learner: Learner) -> None:
         self._learner = learner
 
@@ -53,20 +55,23 @@ class _View:
         learner = self._learner
         value = getattr(learner, name)
         inherited = _inherited(learner, name)
+
+        # Return the learner's own member if it has the documented form.
         if name in _MAPPINGS:
             if _is_mapping(name, value):
                 return value
-            form = _MAPPINGS[name][0]
+            expected_form, _ = _MAPPINGS[name]
         elif (inspect.ismethod(value) and value == inherited) or _takes_arguments_of(inherited, value):
             return value
         else:
-            form = f"a method with the arguments ({', '.join(inspect.signature(inherited).parameters)})"
+            expected_form = f"a method with the arguments ({', '.join(inspect.signature(inherited).parameters)})"
+
         # A learner need not call the constructor of its base class. Two messages would alternate in the log.
         if hasattr(learner, "context") and "MemberIgnored" not in learner.context.warnings.messages:
             learner.context.warn(
                 "MemberIgnored",
                 f"{type(learner).__name__}.{name} does not override the {name} of its base class, because it is not "
-                f"{form}. If it has another purpose, rename it to remove this warning",
+                f"{expected_form}. If it has another purpose, rename it to remove this warning",
             )
         return inherited
 
@@ -83,12 +88,17 @@ def _defining_base(bases: tuple[type, ...], name: str) -> type:
 
 
 def _is_mapping(name: str, value: Any) -> bool:
-    return isinstance(value, Mapping) and all(map(_MAPPINGS[name][1], value.values()))
+    """Return whether `value` is a mapping with the values that the attribute `name` is documented to have."""
+    if not isinstance(value, Mapping):
+        return False
+    _, is_valid_value = _MAPPINGS[name]
+    return all(map(is_valid_value, value.values()))
 
 
 def _takes_arguments_of(method: Callable[..., Any], value: Any) -> bool:
+    """Return whether `value` can be called with all the arguments that `method` takes."""
     parameters = inspect.signature(method).parameters.values()
-    keywords = {each.name: None for each in parameters if each.kind is each.KEYWORD_ONLY}
+    keywords = {parameter.name: None for parameter in parameters if parameter.kind is parameter.KEYWORD_ONLY}
     positional = [None] * (len(parameters) - len(keywords))
     try:
         inspect.signature(value).bind(*positional, **keywords)
