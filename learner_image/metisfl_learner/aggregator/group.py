@@ -47,20 +47,28 @@ class Group:
     context: LearnerContext
 
     def wait_until_ready(self) -> FederationDocument:
-        """Return the group's status once it has a model and knows the sizes of its learners' data, which a restarted
-        controller learns only when they return. The parent's time limits for learners to become ready apply."""
-        logged_at = empty_at = time.monotonic()
+        """Wait until the group has a model and knows the sizes of its learners' data, and return its status.
+
+        A restarted controller knows these sizes only when the learners have joined again. This method has no time limit
+        of its own: the parent's limits for learners to become ready apply.
+        """
+        logged_at = last_empty_at = time.monotonic()
         while True:
             status = self.call(self.controller.federation)
             now = time.monotonic()
             if status.state is FederationState.FAILED and status.global_model is None:
                 raise GroupError(f"the group has failed before it had a model: {status.message}")
-            if status.global_model is None or not any(learner.train_examples for learner in status.learners):
-                empty_at = now
+
+            has_examples = any(learner.train_examples for learner in status.learners)
+            has_waited_enough = now - last_empty_at >= GATHER_SECONDS
             # A new controller has already waited for late learners before it created version 0.
-            elif is_complete(status) or status.incarnation == 1 or now - empty_at >= GATHER_SECONDS:
+            is_new_controller = status.incarnation == 1
+            if status.global_model is None or not has_examples:
+                last_empty_at = now
+            elif is_complete(status) or is_new_controller or has_waited_enough:
                 forward_warnings(status.warnings, self.context.warnings)
                 return status
+
             if now - logged_at > LOG_SECONDS:
                 logged_at = now
                 self.context.logger.info("waiting for the group's learners: %s", status.message)
@@ -90,31 +98,35 @@ class Group:
         """
 
         def poll() -> RequestedRoundDocument:
-            found = self.controller.requested_round()
-            if found is None or found.id != request.id or (found.message and repeat_failed):
+            current = self.controller.requested_round()
+            # Only a failed round has a message.
+            if current is None or current.id != request.id or (current.message and repeat_failed):
                 return self.controller.request_round(request, as_file(weights))
-            return found
+            return current
 
         polls = itertools.count()
         while True:
-            found = self.call(poll, progress)
+            group_round = self.call(poll, progress)
             repeat_failed = False
-            if found.ended:
-                forward_warnings(found.warnings, self.context.warnings)
-            if until_evaluated and found.evaluation is not None:
-                return found
-            if found.budget_spent:
-                raise OutOfBudgetError(found.message)
-            if found.message:
-                raise GroupError(f"the group's round has failed: {found.message}")
-            if found.ended:
-                return found
-            progress.fraction = found.contributions / max(1, found.participants)
+            if group_round.ended:
+                forward_warnings(group_round.warnings, self.context.warnings)
+
+            if until_evaluated and group_round.evaluation is not None:
+                return group_round
+            if group_round.budget_spent:
+                raise OutOfBudgetError(group_round.message)
+            if group_round.message:
+                raise GroupError(f"the group's round has failed: {group_round.message}")
+            if group_round.ended:
+                return group_round
+
+            progress.fraction = group_round.contributions / max(1, group_round.participants)
             time.sleep(POLLING.delay(next(polls)))
 
     def end(self, reason: str) -> None:
         """End the group's federation, because that of its parent has ended for this reason."""
-        request = EndRequest(complete=reason.startswith(FederationState.COMPLETE), message=reason.partition(": ")[2])
+        _, _, message = reason.partition(": ")
+        request = EndRequest(complete=reason.startswith(FederationState.COMPLETE), message=message)
         self.call(lambda: self.controller.end(request))
 
     def call(self, request: Callable[[], T], progress: Progress | None = None) -> T:

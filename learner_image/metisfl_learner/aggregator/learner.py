@@ -48,7 +48,7 @@ class Aggregator(Learner):
         # The client outlives this object if the constructor ends in order to wait for statistics.
         weakref.finalize(self._controller, connections.close)
         self._group = Group(self._controller, context)
-        self._begun: Progress | None = None
+        self._begun_task: Progress | None = None
         """Identifies the task whose round `evaluate_before_training` has started."""
         self._result: TrainingResult | None = None
         """The result of the round that `evaluate_before_training` has started.
@@ -69,16 +69,19 @@ class Aggregator(Learner):
         self._tensors = tensors = self._group.call(self._controller.tensors)
         self.ties = {**tensors.ties, **tensors.declared_ties}
         self.input_names = InputNames.from_json(tensors.input_names).lists
+
         # Declare the tensors as a FlowerLearner would if it were connected to the parent directly.
         all_trainable = context.earlier_layout or (context.all_trainable and "flower" in tensors.frameworks)
         untrained = set() if all_trainable else set(tensors.not_trainable)
         # A script with arrays declares no statistics if it is connected to such a parent itself.
         context.layouts.differ = context.all_trainable and "script" in tensors.frameworks and bool(untrained)
         self.not_trainable = {name for name, sent_as in tensors.sent_as.items() if sent_as in untrained}
+
         # Earlier releases removed a group's version 0 like any other old version.
         self.has_untrained_weights = any(model.version == 0 for model in self._group.call(self._controller.models))
 
     def _controller_files(self) -> tuple[Path, Path]:
+        """Return the paths of the files with the address of the group's controller and with its API token."""
         return Path(os.environ[Variable.ENDPOINT_FILE]), Path(os.environ[Variable.API_TOKEN_FILE])
 
     # ---- the model
@@ -87,7 +90,7 @@ class Aggregator(Learner):
         return self._weights(0 if self.has_untrained_weights else None)
 
     def frozen_weights(self) -> Weights:
-        return self._frozen(self._group.model(sent_only=False)) if self._tensors.frozen else {}
+        return self._frozen_tensors(self._group.model(sent_only=False)) if self._tensors.frozen else {}
 
     def load_frozen_weights(self, weights: Weights) -> None:
         """Give the frozen tensors to the group's controller, from which its learners fetch them with their next
@@ -97,16 +100,17 @@ class Aggregator(Learner):
                 "the group's learners have other frozen tensors than the federation, and the group's controller is of "
                 "a release that cannot pass them on: upgrade it, or have all learners load the same pretrained model"
             )
-        self._group.call(lambda: self._controller.replace_frozen(as_file(self._frozen(weights))))
+        self._group.call(lambda: self._controller.replace_frozen(as_file(self._frozen_tensors(weights))))
 
     def _weights(self, version: int | None) -> Weights:
+        """Download a version of the group's model, or the newest for None. Tied tensors appear under all names."""
         arrays = self._group.model(version)
         return {name: arrays[sent_as] for name, sent_as in self._tensors.sent_as.items()}
 
-    def _sent(self, weights: Weights) -> Weights:
+    def _sent_tensors(self, weights: Weights) -> Weights:
         return {name: weights[name] for name in self._tensors.sent}
 
-    def _frozen(self, weights: Weights) -> Weights:
+    def _frozen_tensors(self, weights: Weights) -> Weights:
         return {name: weights[name] for name in self._tensors.frozen}
 
     # ---- rounds
@@ -116,15 +120,15 @@ class Aggregator(Learner):
 
     def evaluate_without_training(self, weights: Weights, progress: Progress) -> Evaluation:
         request = evaluation_request(weights, progress.deadline, time.monotonic())
-        return self._evaluation(self._group.run(request, self._sent(weights), progress))
+        return self._evaluation(self._group.run(request, self._sent_tensors(weights), progress))
 
     def evaluate_before_training(self, weights: Weights, task: TrainingTask) -> Evaluation:
         """Start the group's round. Its learners continue with their training after this has returned."""
-        self._check_record(task)
-        self._begun = task.progress
+        self._check_budget_record(task)
+        self._begun_task = task.progress
         self._result = None
         request = training_request(self.context.federation_uid, weights, task, time.monotonic(), evaluate=True)
-        group_round = self._group.run(request, self._sent(weights), task.progress, until_evaluated=True)
+        group_round = self._group.run(request, self._sent_tensors(weights), task.progress, until_evaluated=True)
         if group_round.evaluate or group_round.evaluation is not None:
             return self._evaluation(group_round)
         # The round began without an evaluation, and the parent asks for one after a restart.
@@ -132,22 +136,25 @@ class Aggregator(Learner):
         return self.evaluate_without_training(weights, task.progress)
 
     def train(self, weights: Weights, task: TrainingTask) -> TrainingResult:
-        self._check_record(task)
+        self._check_budget_record(task)
         request = training_request(self.context.federation_uid, weights, task, time.monotonic(), evaluate=False)
-        is_new = task.progress is not self._begun
-        kept = self._result
+
+        is_new_task = task.progress is not self._begun_task
+        earlier_result = self._result
         self._result = None
-        if kept is not None and not is_new:
-            return kept
-        result = self._group.run(request, self._sent(weights), task.progress, repeat_failed=is_new).result
+        if earlier_result is not None and not is_new_task:
+            return earlier_result
+
+        result = self._group.run(request, self._sent_tensors(weights), task.progress, repeat_failed=is_new_task).result
         if result is None:
             raise GroupError("the group's controller has evaluated the model and not trained it")
         self.context.logger.info(
             "round %d: %d learners trained on %d examples", task.round, result.contributors, result.examples
         )
-        spent = None
+
+        privacy_spent = None
         if result.epsilon is not None:
-            spent = pb.PrivacySpent(epsilon=result.epsilon, divergences=result.divergences)
+            privacy_spent = pb.PrivacySpent(epsilon=result.epsilon, divergences=result.divergences)
         return TrainingResult(
             self._weights(result.version),
             examples=result.examples,
@@ -156,10 +163,10 @@ class Aggregator(Learner):
             epochs=float(task.epochs),
             metric_examples=result.metric_examples,
             used_examples=result.used_examples,
-            privacy_spent=spent,
+            privacy_spent=privacy_spent,
         )
 
-    def _check_record(self, task: TrainingTask) -> None:
+    def _check_budget_record(self, task: TrainingTask) -> None:
         """Warn if the group's record of its privacy budget is behind what the parent knows. This is checked only once.
 
         A learner without any record starts from the parent's figure. That does not help a learner with an outdated copy
@@ -168,12 +175,14 @@ class Aggregator(Learner):
         if self._is_record_checked:
             return
         self._is_record_checked = True
+
         plan = task.privacy_plan
         if plan is None or not (plan.reported_epsilon or plan.has_unreported):
             return
         privacy = self._group.call(self._controller.federation).privacy
         if not privacy:
             return
+
         if plan.has_unreported and not privacy.epsilon:
             self.context.warn("BudgetRecordLost", "the group has lost track of a training that it may have begun")
         elif is_behind(privacy.epsilon, plan.reported_epsilon) and (privacy.epsilon or "metrics" in privacy.covers):
@@ -183,6 +192,7 @@ class Aggregator(Learner):
         self._group.end(reason)
 
     def _evaluation(self, group_round: RequestedRoundDocument) -> Evaluation:
+        """Return the metrics of the group's round as an Evaluation, which has no metrics if the round has none."""
         if (means := group_round.evaluation) is None:
             return Evaluation(max(1, self.test_examples), {})
         return Evaluation(means.examples, means.metrics, metric_examples=means.metric_examples, sums=means.sums)

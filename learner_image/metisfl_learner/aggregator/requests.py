@@ -34,13 +34,13 @@ def training_request(
     seed."""
     settings = TrainingSettings.of(task)
     plan = task.privacy_plan
-    left = 0.0 if task.deadline is None else task.deadline - now
+    seconds_left = 0.0 if task.deadline is None else task.deadline - now
     return RoundRequest(
         id=f"{federation_uid}/{task.round}/{_digest(weights, settings.message().SerializeToString())}",
         evaluate=evaluate,
         deadline_seconds=_group_seconds(task.deadline, now),
         # The group must not give up first: its parent would take that for a failure, and continue without it.
-        overtime_seconds=max(PARENT_ATTEMPTS * left, MIN_OVERTIME_SECONDS),
+        overtime_seconds=max(PARENT_ATTEMPTS * seconds_left, MIN_OVERTIME_SECONDS),
         round=task.round,
         planned_rounds=None if plan is None else plan.rounds,
         divergences=None if plan is None else np.array(plan.divergences, "<f8").tobytes().hex(),
@@ -56,8 +56,9 @@ def _group_seconds(deadline: float | None, now: float) -> float | None:
     """Return the group's part of the time until the aggregator's deadline."""
     if deadline is None:
         return None
-    left = max(deadline - now, 1.0)
-    return left - min(max(RESERVE_FRACTION * left, RESERVE_SECONDS), left / 2)
+    seconds_left = max(deadline - now, 1.0)
+    reserve_seconds = max(RESERVE_FRACTION * seconds_left, RESERVE_SECONDS)
+    return seconds_left - min(reserve_seconds, seconds_left / 2)
 
 
 def _digest(weights: Weights, settings: bytes = b"") -> str:

@@ -53,6 +53,7 @@ class _GroupSums:
         self._group.end(reason)
 
     def _total(self, question: str, shape: Shape) -> Summands:
+        """Ask the group a question until it has answered, and return the sum of its learners' answers."""
         total = b""
         while not total:
             total = self._call(lambda: self._request_sum(question))
@@ -62,7 +63,7 @@ class _GroupSums:
         forward_warnings(self._call(self._group.controller.federation).warnings, self._group.context.warnings)
 
     def _call(self, request: Callable[[], T]) -> T:
-        """Send a request to the group. Raises ValueError, with which the parent learns why there is no answer."""
+        """Send a request to the group. A GroupError is raised as ValueError, whose message is sent to the parent."""
         try:
             return self._group.call(request)
         except GroupError as error:
@@ -99,6 +100,7 @@ class GroupStatistics(_GroupSums):
         return self._sum(asked)
 
     def _sum(self, question: Question) -> Summands:
+        """Return the sum of the group's answers to a question, and pass the group's warnings on."""
         total = self._total(question.to_json(), question.shape(self._table))
         self._forward_warnings()
         return total
@@ -111,7 +113,7 @@ class GroupAnalyses(_GroupSums):
         super().__init__(group, group.controller.sum_of_analysis)
         tables = group.context.tables
         self._census = CensusOf(read_analyses(tables.analyses), read_table(tables.declaration))
-        self._counted: Summands | None = None
+        self._census_total: Summands | None = None
 
     def count_rows(self) -> int:
         return Sizes.of(self._group_census()).rows
@@ -125,7 +127,8 @@ class GroupAnalyses(_GroupSums):
         return asked.with_sites(total, sites.as_one_site)
 
     def _group_census(self) -> Summands:
-        if self._counted is None:
-            self._counted = self._total(Census().to_json(), self._census.shape)
+        """Return the sum of the group's answers to the census. The group is asked only once."""
+        if self._census_total is None:
+            self._census_total = self._total(Census().to_json(), self._census.shape)
             self._forward_warnings()
-        return self._counted
+        return self._census_total

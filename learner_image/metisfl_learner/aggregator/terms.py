@@ -99,7 +99,9 @@ def group_terms(response: pb.JoinResponse, own_parameters: Mapping[str, str]) ->
         _check_budget(terms, response)
     except ValueError as error:
         raise FatalError(ExitCode.REFUSED, f"{_UNUSABLE}: {error}") from error
-    if response.analyses and MASKS in terms.settings and not response.HasField("secure_aggregation"):
+
+    only_group_has_masks = MASKS in terms.settings and not response.HasField("secure_aggregation")
+    if response.analyses and only_group_has_masks:
         # With masks, the learners would leave table.minCount to totals over several sites, and there are none.
         settings = {path: value for path, value in terms.settings.items() if path != MASKS}
         return terms.model_copy(update={"settings": settings, "warnings": {"GroupNotMasked": _NOT_MASKED}})
@@ -108,30 +110,36 @@ def group_terms(response: pb.JoinResponse, own_parameters: Mapping[str, str]) ->
 
 def _check_budget(terms: GroupTerms, response: pb.JoinResponse) -> None:
     """Raise ValueError unless the group has the budget that the aggregator accepts."""
-    inherited = terms.settings.get(DIFFERENTIAL_PRIVACY)
-    budget = None if inherited is None else differential_privacy_of(DifferentialPrivacySpec.model_validate(inherited))
-    if (budget or pb.DifferentialPrivacy()) != response.differential_privacy:
+    group_privacy = terms.settings.get(DIFFERENTIAL_PRIVACY)
+    group_budget = None
+    if group_privacy is not None:
+        group_budget = differential_privacy_of(DifferentialPrivacySpec.model_validate(group_privacy))
+    if (group_budget or pb.DifferentialPrivacy()) != response.differential_privacy:
         raise ValueError(f"{DIFFERENTIAL_PRIVACY} differs between the aggregator's settings and its group's")
 
 
 def _check_analyses(settings: Mapping[str, Any], response: pb.JoinResponse) -> None:
     """Raise ValueError unless the group has the analyses and the table that the aggregator accepts."""
     problem = "the analyses or their table differ between the aggregator's settings and its group's"
-    inherited = read_analyses(json.dumps(settings["analyses"]) if "analyses" in settings else "")
-    if inherited != read_analyses(response.analyses):
+    group_analyses = read_analyses(json.dumps(settings["analyses"]) if "analyses" in settings else "")
+    if group_analyses != read_analyses(response.analyses):
         raise ValueError(problem)
-    compares_tables = inherited or _expressions(settings) or _expressions(json.loads(response.table or "{}"))
+
+    compares_tables = group_analyses or _expressions(settings) or _expressions(json.loads(response.table or "{}"))
     if compares_tables and read_table(_declaration(settings)) != read_table(response.table):
         raise ValueError(problem)
 
 
 def _expressions(fields: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the entries `derived` and `where` of `fields`, if it has them."""
     return {name: fields[name] for name in ("derived", "where") if name in fields}
 
 
 def _declaration(settings: Mapping[str, Any]) -> str:
     """Return the table declaration in the group's settings as JSON, in the form of `JoinResponse.table`."""
-    return json.dumps({**settings["table"], **_expressions(settings)}) if settings.get("table") is not None else ""
+    if settings.get("table") is None:
+        return ""
+    return json.dumps({**settings["table"], **_expressions(settings)})
 
 
 def _implied_settings(response: pb.JoinResponse) -> dict[str, Any]:
@@ -176,19 +184,20 @@ async def ask(settings: Settings) -> pb.JoinResponse:
 
 async def _wait_for_next_attempt(error: grpc.aio.AioRpcError, client: ControllerClient, retries: Retries) -> None:
     """Wait after a failed call. Raises FatalError if another attempt would not help, or if it is time to give up."""
-    words = error.details() or ""
+    details = error.details() or ""
     if error.code() in REFUSALS:
-        raise FatalError(ExitCode.REFUSED, f"the controller refused this aggregator: {words}") from error
-    if (reason := explain_tls_error(words)) is not None:
+        raise FatalError(ExitCode.REFUSED, f"the controller refused this aggregator: {details}") from error
+    if (reason := explain_tls_error(details)) is not None:
         if not client.has_enrolled:
-            message = f"not connected to {client.address}: {reason} ({words})"
+            message = f"not connected to {client.address}: {reason} ({details})"
             raise FatalError(ExitCode.REFUSED, message) from error
-        words = f"{OTHER_SERVER}: {words}"
+        details = f"{OTHER_SERVER}: {details}"
+
     delay = retries.delay()
     if delay is None:
-        message = f"the controller could not be reached for {retries.silent_seconds:.0f} s: {words}"
+        message = f"the controller could not be reached for {retries.silent_seconds:.0f} s: {details}"
         raise FatalError(ExitCode.UNREACHABLE, message) from error
-    print(f"not connected, next attempt in {delay:.1f} s: {words}", file=sys.stderr)
+    print(f"not connected, next attempt in {delay:.1f} s: {details}", file=sys.stderr)
     await asyncio.sleep(delay)
 
 

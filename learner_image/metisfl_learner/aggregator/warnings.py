@@ -19,12 +19,15 @@ def forward_warnings(of_group: Iterable[WarningDocument], pending: PendingWarnin
     can have entries from earlier terms or from earlier releases.
     """
     has_same_terms = "GroupOutdated" not in pending.messages
-    forwarded = {(each.reason, each.member): each for each in pending.latest if each.member and not each.withdrawn}
+    forwarded = {(own.reason, own.member): own for own in pending.latest if own.member and not own.withdrawn}
+
     for warning in of_group:
         member = warning.learner or WHOLE_GROUP
-        before = forwarded.pop((warning.reason, member), None)
-        if before is None or (before.message, before.rounds) != (warning.message, warning.rounds):
+        previous = forwarded.pop((warning.reason, member), None)
+        if previous is None or (previous.message, previous.rounds) != (warning.message, warning.rounds):
             harmless = has_same_terms and warning.reason not in ABOUT_VALUES
             pending.add(warning.reason, warning.message, harmless=harmless, member=member, rounds=warning.rounds)
+
+    # The entries that remain are warnings that the group no longer has.
     for reason, member in forwarded:
         pending.add(reason, "", harmless=True, member=member, withdrawn=True)
