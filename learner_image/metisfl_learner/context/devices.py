@@ -42,7 +42,10 @@ class Placement:
         return self.device == "cpu"
 
     def observed(self) -> Placement:
-        """Return this placement, or PyTorch's GPU if a learner without an adapter for PyTorch has used that."""
+        """Return this placement, unless it names the CPU although PyTorch has used a GPU: then return that GPU.
+
+        This happens if a learner uses PyTorch without an adapter.
+        """
         if not self.on_cpu or not gpu_allocations():
             return self
         torch = sys.modules["torch"]
@@ -75,39 +78,44 @@ def gpu_allocations() -> int:
 
 
 def warn_of_unused_gpu(parameters: Mapping[str, str], warn: Warn, cause: str) -> None:
-    """Warn a learner that computes on the CPU, unless that was asked for, or the machine has no GPU."""
-    asked = parameters.get("device", "")
-    if asked.partition(":")[0] != "cpu" and (asked or visible_gpus(os.environ)):
-        reason = f"parameter device is '{asked}'" if asked else "there is a GPU"
+    """Warn that the learner computes on the CPU because of `cause`.
+
+    There is no warning if the parameter `device` names the CPU, or if it is not set and the machine has no GPU.
+    """
+    device = parameters.get("device", "")
+    wants_cpu = device.partition(":")[0] == "cpu"
+    if not wants_cpu and (device or visible_gpus(os.environ)):
+        reason = f"parameter device is '{device}'" if device else "there is a GPU"
         warn("GpuNotUsed", f"computing on the CPU although {reason}: {cause}. Parameter device: cpu accepts the CPU")
 
 
 def free_memory_of(error: BaseException) -> None:
     """Free what only the frames of a failed call refer to, such as activations. Tracebacks can still be printed."""
     errors = [error]
-    seen = set()
+    seen_ids = set()
     while errors:
-        each = errors.pop()
-        if id(each) in seen:
+        current = errors.pop()
+        if id(current) in seen_ids:
             continue
-        seen.add(id(each))
-        traceback.clear_frames(each.__traceback__)
-        errors += [other for other in (each.__cause__, each.__context__) if other is not None]
-        if isinstance(each, BaseExceptionGroup):
-            errors += each.exceptions
+        seen_ids.add(id(current))
+        traceback.clear_frames(current.__traceback__)
+        errors += [linked for linked in (current.__cause__, current.__context__) if linked is not None]
+        if isinstance(current, BaseExceptionGroup):
+            errors += current.exceptions
+
     gc.collect()
     if (torch := sys.modules.get("torch")) is not None:
-        # For other learners on this GPU. After an error in a kernel, all calls of CUDA raise.
+        # Release cached memory to other learners on this GPU. After an error in a kernel, all calls of CUDA raise.
         with suppress(Exception):
             torch.cuda.empty_cache()
 
 
 def step_deviation(start: Mapping[str, Any], expected: Mapping[str, Any], found: Mapping[str, Any]) -> float:
-    """Return the Euclidean distance between two trained models, relative to that from `start` to `expected`."""
+    """Return the Euclidean distance from `expected` to `found`, divided by that from `expected` to `start`."""
 
     def distance(other: Mapping[str, Any]) -> float:
-        floats = (name for name, array in expected.items() if is_float(array.dtype))
-        differences = (expected[name].astype(np.float64) - other[name].astype(np.float64) for name in floats)
+        float_names = (name for name, array in expected.items() if is_float(array.dtype))
+        differences = (expected[name].astype(np.float64) - other[name].astype(np.float64) for name in float_names)
         return math.hypot(*(float(np.linalg.norm(difference)) for difference in differences))
 
     error = distance(found)

@@ -32,9 +32,11 @@ class Persons:
         if values.ndim != 1:
             raise ValueError(f"the {name} persons must be a list with one id for each row")
         if values.dtype.kind not in "iu":
-            values = np.array([_as_text(each) for each in np.asarray(ids, object)], str)
+            values = np.array([_as_text(value) for value in np.asarray(ids, object)], str)
             if np.isin(values, _MISSING).any():
                 raise ValueError(f"an id of the {name} persons is missing; every row needs one")
+
+        # The rows of person i are the `_sizes[i]` entries of `_rows` that begin at `_starts[i]`.
         self._ids, self.of_rows, self._sizes = np.unique(values, return_inverse=True, return_counts=True)
         self._rows = np.argsort(self.of_rows, kind="stable")
         self._starts = np.cumsum(self._sizes) - self._sizes
@@ -47,14 +49,23 @@ class Persons:
         return len(self.of_rows)
 
     def sample(self, persons: NDArray[np.int64]) -> tuple[NDArray[np.int64], NDArray[np.int64]]:
-        """Return the rows of these persons, one person after the other, and how many each has. Of a person with more
-        than ROWS_PER_STEP, that many are drawn in secret."""
+        """Return the rows of these persons, one person after the other, and the number of rows of each.
+
+        If a person has more than ROWS_PER_STEP rows, that many are drawn with secret random numbers.
+        """
         sizes = np.minimum(self._sizes[persons], ROWS_PER_STEP)
-        firsts = np.cumsum(sizes) - sizes
-        positions = np.arange(sizes.sum()) + np.repeat(self._starts[persons] - firsts, sizes)
+        batch_starts = np.cumsum(sizes) - sizes
+
+        # Map each place in the batch to a position in `_rows`, taking the first rows of each person.
+        shifts = self._starts[persons] - batch_starts
+        positions = np.arange(sizes.sum()) + np.repeat(shifts, sizes)
+
+        # For persons with too many rows, take random rows instead.
         for index in np.flatnonzero(self._sizes[persons] > ROWS_PER_STEP):
-            drawn = PrivateRng().permutation(int(self._sizes[persons[index]]))[:ROWS_PER_STEP]
-            positions[firsts[index] : firsts[index] + ROWS_PER_STEP] = self._starts[persons[index]] + drawn
+            person = persons[index]
+            start = batch_starts[index]
+            drawn_rows = PrivateRng().permutation(int(self._sizes[person]))[:ROWS_PER_STEP]
+            positions[start : start + ROWS_PER_STEP] = self._starts[person] + drawn_rows
         return self._rows[positions], sizes
 
     def overlaps(self, other: Persons) -> bool:
@@ -62,7 +73,7 @@ class Persons:
 
     def digests(self) -> list[str]:
         """Return a digest for each person, which depends only on the id."""
-        return [hashlib.blake2b(each, digest_size=12).hexdigest() for each in map(_encoded, self._ids.tolist())]
+        return [hashlib.blake2b(_encoded(person_id), digest_size=12).hexdigest() for person_id in self._ids.tolist()]
 
 
 def _as_text(value: object) -> str:
@@ -92,7 +103,7 @@ class PersonIds:
     """
 
     required: bool = False
-    _of_tables: dict[bytes | None, Any] = field(default_factory=dict)
+    _table_ids: dict[bytes | None, Any] = field(default_factory=dict)
     """The ids of the tables' rows, by a digest of their `x` as it was read. The learner may reorder that in place."""
 
     _declared: tuple[Any, Any] | None = None
@@ -102,38 +113,48 @@ class PersonIds:
         self._declared = train, test
 
     def note_table(self, table: Table) -> None:
+        """Remember the person ids of a table's training rows and held-out rows, if ids are required."""
         if self.required:
-            self._of_tables |= {_digest(table.train.x): table.train_persons, _digest(table.test.x): table.test_persons}
+            self._table_ids |= {_digest(table.train.x): table.train_persons, _digest(table.test.x): table.test_persons}
 
     def note_inputs(self, train: Any, test: Any) -> None:
-        """Record the inputs that an adapter has got. If these are the `x` of a table, row by row, its persons need not
-        be declared."""
-        if self._of_tables:
+        """Record the inputs that were passed to an adapter.
+
+        If they equal the `x` of a table, row by row, the table's person ids are used, and need not be declared.
+        """
+        if self._table_ids:
             self._inputs = train, test
 
     def resolve(self, train_rows: int, test_rows: int) -> SitePersons | None:
-        """Return the site's persons; None unless they are required. Raises ValueError if they are not known for all
-        rows, or not held out as a whole."""
+        """Return the persons of the site's training rows and held-out rows, or None if they are not required.
+
+        Raises ValueError if the person of a row is not known, or if a person has rows in both sets.
+        """
         if not self.required:
             return None
-        train, test = self._declared or (self._of_tables.get(_digest(x)) for x in self._inputs)
-        found = SitePersons(_persons("train", train, train_rows), _persons("test", test, test_rows))
-        if found.train.overlaps(found.test):
+        train_ids, test_ids = self._declared or (self._table_ids.get(_digest(x)) for x in self._inputs)
+        persons = SitePersons(
+            train=_checked_persons("train", train_ids, train_rows),
+            test=_checked_persons("test", test_ids, test_rows),
+        )
+        if persons.train.overlaps(persons.test):
             raise ValueError(
                 "a person has both training rows and held-out rows, whose metrics would reveal the person: hold out "
                 "whole persons, as table.person and scikit-learn's GroupShuffleSplit do"
             )
-        return found
+        return persons
 
 
 def _digest(x: Any) -> bytes | None:
+    """Return the SHA-256 digest of `x` as a float32 array, or None if it cannot be converted to one."""
     try:
         return hashlib.sha256(np.ascontiguousarray(x, np.float32).data).digest()
     except (TypeError, ValueError, RuntimeError):  # a sparse matrix or a tensor on a GPU, for example
         return None
 
 
-def _persons(name: str, ids: Any, rows: int) -> Persons:
+def _checked_persons(name: str, ids: Any, rows: int) -> Persons:
+    """Return the persons with these ids. Raises ValueError unless there is one id for each of the `rows` rows."""
     if ids is None and rows:
         raise ValueError(
             f"privacy.differentialPrivacy.unit is Person, and the persons of the {name} rows are not known: set "

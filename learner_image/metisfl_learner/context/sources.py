@@ -38,20 +38,27 @@ class SourcePartitions:
 
 
 def parameters_naming(source: Any, parameters: Mapping[str, str]) -> list[str]:
-    """Return the names of the parameters from which a source can come, or UNNAMED if there are none."""
+    """Return the names of the parameters from which `source` can come, or `[UNNAMED]` if there are none.
+
+    For a path, these are the parameters that name it, or else the nearest folder above it. The next choice is the
+    parameter `data`, and the last is every parameter that the learner has read and that names an existing path.
+    """
     values = unobserved(parameters)
     paths = {name: _absolute(value) for name, value in values.items() if value}
+
     if isinstance(source, str | os.PathLike):
         path = _absolute(source)
-        for place in (path, *path.parents):
-            names = [name for name in paths if paths[name] == place]
+        for ancestor in (path, *path.parents):
+            names = [name for name in paths if paths[name] == ancestor]
             if names:
                 return [DATA] if DATA in names else names
     if DATA in values:
         return [DATA]
+
     # The code has loaded the data itself, for example as a DataFrame.
-    asked = parameters.asked if isinstance(parameters, Parameters) else values.keys()
-    return [name for name in paths if name in asked and os.path.exists(paths[name])] or [UNNAMED]  # noqa: PTH110
+    read_names = parameters.asked if isinstance(parameters, Parameters) else values.keys()
+    existing = [name for name in paths if name in read_names and os.path.exists(paths[name])]  # noqa: PTH110
+    return existing or [UNNAMED]
 
 
 def _absolute(path: str | os.PathLike[str]) -> Path:

@@ -46,14 +46,17 @@ class Timeline:
         if task is self._task:
             return
         self._task = task
+
         evaluates = task.kind == pb.TASK_KIND_EVALUATE
-        while self._undo and not (overlaps and evaluates):
+        keeps_early_training = overlaps and evaluates
+        while self._undo and not keeps_early_training:
             undo = self._undo.pop()
             undo()
+
         if evaluates:
-            self.now = Moment(task.model_version, None, overlaps)
+            self.now = Moment(task.model_version, training=None, overlaps=overlaps)
         elif task.round:
-            self.now = Moment(task.model_version, (task.round, task.training.seed), overlaps)
+            self.now = Moment(task.model_version, training=(task.round, task.training.seed), overlaps=overlaps)
         else:
             self.now = None
 

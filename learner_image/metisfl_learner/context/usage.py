@@ -21,7 +21,7 @@ class Usage:
         self._uses: dict[int, NDArray[np.int32]] = {}
         """For each length of a data set, the number of steps that each of its rows was in."""
         self._sizes: Counter[int] = Counter()
-        self._last = np.zeros(0, np.int64), 0
+        self._last_step = np.zeros(0, np.int64), 0
         self._position = 0
 
     def add(self, rows: NDArray[np.int64], examples: int) -> None:
@@ -31,7 +31,7 @@ class Usage:
         """
         if examples not in self._uses:
             self._uses[examples] = np.zeros(examples, np.int32)
-        self._last = rows, examples
+        self._last_step = rows, examples
         self._count(1)
 
     def add_next(self, size: int, examples: int) -> None:
@@ -39,7 +39,8 @@ class Usage:
 
         Such steps are assumed to go through the data set in order. A size of 0 means that the size is unknown too.
         """
-        self.add((self._position + np.arange(min(size, examples))) % examples, examples)
+        positions = self._position + np.arange(min(size, examples))
+        self.add(positions % examples, examples)
         self._position += size
 
     def retract(self) -> None:
@@ -57,11 +58,14 @@ class Usage:
 
     @property
     def examples(self) -> int:
-        """The number of different rows in all steps. Data sets of different lengths may overlap, so the one with the
-        most counts."""
+        """The number of different rows in all steps.
+
+        Data sets of different lengths may overlap, so only the data set with the most used rows is counted.
+        """
         return max((int(np.count_nonzero(uses)) for uses in self._uses.values()), default=0)
 
     def _count(self, change: int) -> None:
-        rows, examples = self._last
+        """Add `change`, which is 1 or -1, to the counts for the rows and the size of the last step."""
+        rows, examples = self._last_step
         self._uses[examples][rows] += change
         self._sizes[len(rows)] += change
