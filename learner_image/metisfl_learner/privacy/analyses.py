@@ -23,10 +23,10 @@ from metisfl_learner.terms import Terms
 
 
 def check_analyses(terms: Terms, policy: PolicySpec | None, *, is_external: bool) -> None:
-    """Check the analyses of a Join, before any of their code is imported. Raises FatalError, which is a PolicyError if
-    the policy refuses.
+    """Check the analyses in the terms of a Join, before any of their code is imported.
 
-    `is_external`: the site has chosen its code itself, so the controller must not be able to name more.
+    `is_external` says that the site has chosen its code itself, so the controller must not be able to name more code.
+    Raises FatalError, which is a PolicyError if the policy refuses.
     """
     try:
         analyses = read_analyses(terms.analyses)
@@ -38,6 +38,7 @@ def check_analyses(terms: Terms, policy: PolicySpec | None, *, is_external: bool
         raise FatalError(ExitCode.REFUSED, "the federation has noise or encryption, and asks for analyses without them")
     if problem := next(unequal_times(analyses, table), None):
         raise FatalError(ExitCode.REFUSED, problem)
+
     for entry in analyses:
         if policy is not None:
             _check_entry(entry, policy, analyses, recipe_of(table))
@@ -47,15 +48,21 @@ def check_analyses(terms: Terms, policy: PolicySpec | None, *, is_external: bool
                 f"analysis {entry.name} would import {entry.entrypoint}; to allow that, join with a --policy whose "
                 "spec.analyses lists it",
             )
-    if policy is not None and policy.table is not None and table.min_count < (least := policy.table.min_count):
-        raise PolicyError("table.minCount", f"the federation has {table.min_count}, and must have {least} or more")
+
+    if policy is not None and policy.table is not None:
+        least = policy.table.min_count
+        if table.min_count < least:
+            raise PolicyError("table.minCount", f"the federation has {table.min_count}, and must have {least} or more")
 
 
 def _check_entry(entry: AnalysisSpec, policy: PolicySpec, analyses: Sequence[AnalysisSpec], recipe: Recipe) -> None:
+    """Raise PolicyError unless the policy allows `entry`, which is one of the federation's `analyses`."""
     kind = entry.entrypoint or entry.type
     if kind not in policy.analyses:
-        needed = ", ".join(dict.fromkeys(each.entrypoint or each.type for each in analyses))
-        raise PolicyError("analyses", f"{kind}, of analysis {entry.name}, is not allowed; the list must have {needed}")
+        needed_kinds = ", ".join(dict.fromkeys(analysis.entrypoint or analysis.type for analysis in analyses))
+        raise PolicyError(
+            "analyses", f"{kind}, of analysis {entry.name}, is not allowed; the list must have {needed_kinds}"
+        )
     if entry.where is not None:
         check_expressions(policy)
     if entry.weights is not None and AnalysisType.TABLE not in policy.analyses:
@@ -74,17 +81,23 @@ def _check_time_steps(entry: AnalysisSpec, least: str, analyses: Sequence[Analys
         raise PolicyError(
             "minTimeStep", f"analysis {entry.name} has timeStep {entry.step_of_time}, and must have {least} or more"
         )
+
     # A derived column could be a time under another name.
-    times = recipe.behind(filter(None, (name for each in analyses for name in (each.time, each.exposure))))
+    time_columns = [name for analysis in analyses for name in (analysis.time, analysis.exposure) if name]
+    time_sources = recipe.behind(time_columns)
+
+    # A derivation that stretches the time, for example from days to hours, makes each step shorter in the file's unit.
     if is_kaplan_meier and recipe.stretch(entry.time or "") > float(entry.step_of_time) / float(least):
         raise PolicyError(
             "minTimeStep", f"analysis {entry.name} derives a time in which its steps could be below {least}"
         )
     if entry.baseline is not None:
-        shortest = float(entry.baseline.shortest)
-        if shortest < float(least) * recipe.stretch(entry.time or ""):
+        shortest_piece = float(entry.baseline.shortest)
+        if shortest_piece < float(least) * recipe.stretch(entry.time or ""):
             raise PolicyError("minTimeStep", f"the baseline of analysis {entry.name} has pieces below {least}")
-    ranked = [name for name in entry.medians or () if times & recipe.behind([name])]
+
+    # A median ranks the values of a column, and so shows a time more finely than its steps.
+    ranked = [name for name in entry.medians or () if time_sources & recipe.behind([name])]
     if ranked:
         raise PolicyError(
             "minTimeStep",
@@ -104,14 +117,15 @@ class AnalysesGate:
     """Returns the rows that the analyses use. It is None for an aggregator."""
 
     def begin_answer(self, question: str, rows: int) -> None:
+        """Check and count a question, and record it in the ledger. Call this before its answer is computed."""
         asked = read_asked(question)
         self.similar_rows.begin()
         if self.policy is not None:
             if isinstance(asked, Step):
                 _check_step(asked, self.policy)
             self.record.count("sums", self.policy.max_sums)
-        step = {"name": asked.analysis, "step": asked.step} if isinstance(asked, Step) else {}
-        self.ledger.analysis(question, rows, **step)
+        step_fields = {"name": asked.analysis, "step": asked.step} if isinstance(asked, Step) else {}
+        self.ledger.analysis(question, rows, **step_fields)
 
     def release_answer(self, question: str, answer: Summands) -> Summands:
         """Check the rows behind an answer against the policy, and return the answer to send.
@@ -120,9 +134,10 @@ class AnalysesGate:
         """
         if self.policy is not None:
             sizes = Sizes.of(answer)
-            least = self.policy.min_examples
-            if sizes.rows < least or 0 < sizes.used < least:
-                raise PolicyError("minExamples", f"an analysis needs at least {least} rows that it can use")
+            min_examples = self.policy.min_examples
+            if sizes.rows < min_examples or 0 < sizes.used < min_examples:
+                raise PolicyError("minExamples", f"an analysis needs at least {min_examples} rows that it can use")
+
         asked = read_asked(question)
         self._compare_rows(asked.analysis if isinstance(asked, Step) else None)
         if self.policy is not None and self.policy.show_own_sums and isinstance(asked, Step):
@@ -130,6 +145,7 @@ class AnalysesGate:
         return answer
 
     def _compare_rows(self, analysis: str | None) -> None:
+        """Compare an analysis's rows with earlier ones. An aggregator repeats its learners' notices instead."""
         if self.used_rows is None:
             self.similar_rows.repeat_notices(analysis)
         else:
@@ -139,7 +155,8 @@ class AnalysesGate:
 def _check_step(step: Step, policy: PolicySpec) -> None:
     """Raise PolicyError if too few sites contribute to a step. Masks do not hide sums to which the other sites add
     zeros."""
-    if (masks := policy.secure_aggregation) is not None and (step.contributors or 0) < masks.min_contributors:
+    masks = policy.secure_aggregation
+    if masks is not None and (step.contributors or 0) < masks.min_contributors:
         raise PolicyError(
             "secureAggregation.minContributors",
             f"analysis {step.analysis} needs {masks.min_contributors} learners that have rows and values for it",

@@ -27,25 +27,33 @@ class Approval:
     own_parameters: Mapping[str, str]
 
     def check_terms(self, terms: Terms) -> None:
+        """Raise PolicyError if the terms of a Join differ from the approved ones."""
         approved = self.approved
         _require(terms.federation_uid == approved.federation_uid, "this federation, whose UID differs")
         _require(terms.evaluator == approved.evaluator, "this role")
+
         # A parameter that is removed can change as much as one that is added.
-        for name in sorted({*terms.parameters, *approved.parameters} - {*self.own_parameters}):
+        parameter_names = {*terms.parameters, *approved.parameters} - set(self.own_parameters)
+        for name in sorted(parameter_names):
             _require(terms.parameters.get(name) == approved.parameters.get(name), f"this value of parameter {name!r}")
+
         recipe = recipe_of(terms.table_spec) if terms.table else None
         _require((recipe and recipe.table) == approved.table, "this table")
         _require(recipe == approved.recipe, "these criteria and derived columns")
         _require(terms.analyses == analyses_json(approved.analyses), "these analyses")
         if terms.evaluator:
             return
-        masks = terms.secure_aggregation or terms.encryption
-        unencrypted = Scheme.MASKS if terms.secure_aggregation else Scheme.CLEAR
-        scheme = terms.encryption.scheme if terms.encryption else unencrypted
+
+        unencrypted_scheme = Scheme.MASKS if terms.secure_aggregation else Scheme.CLEAR
+        scheme = terms.encryption.scheme if terms.encryption else unencrypted_scheme
         _require(scheme == approved.scheme, "this protection of updates")
-        _require((masks.min_contributors if masks else 0) >= approved.min_contributors, "fewer contributors to a sum")
-        noise = differential_privacy_of(approved.differential_privacy)
-        _require(terms.differential_privacy == noise, "these settings of differential privacy")
+
+        protection = terms.secure_aggregation or terms.encryption
+        min_contributors = protection.min_contributors if protection else 0
+        _require(min_contributors >= approved.min_contributors, "fewer contributors to a sum")
+
+        approved_privacy = differential_privacy_of(approved.differential_privacy)
+        _require(terms.differential_privacy == approved_privacy, "these settings of differential privacy")
 
     def check_statistics(self) -> None:
         _require(self.approved.has_statistics, "statistics")
@@ -63,8 +71,10 @@ class Approval:
             _require(task.round <= approved.rounds, f"more than {approved.rounds} rounds")
         _require(asked.batch_size >= training.batch_size, f"batches of fewer than {training.batch_size} examples")
         if approved.protocol is not ProtocolType.SEMI_SYNCHRONOUS:
-            same = asked.steps == (training.steps or 0) and (asked.steps or asked.epochs == training.epochs_or_default)
-            _require(bool(same), "this number of epochs or steps")
+            has_same_steps = asked.steps == (training.steps or 0)
+            # The epochs only matter if no steps are set.
+            has_same_epochs = bool(asked.steps) or asked.epochs == training.epochs_or_default
+            _require(has_same_steps and has_same_epochs, "this number of epochs or steps")
         _require(approved.local_baseline or not task.local_baseline, "a local baseline")
 
     def check_evaluation(self, done: int) -> None:

@@ -53,17 +53,20 @@ class Steps:
 
     @classmethod
     def of(cls, task: pb.Task, rate: float, count: int) -> Steps:
-        rounds = max(task.privacy.rounds, task.round, 1)
-        return cls(rate, count, rounds - max(task.round, 1) + 1, rounds)
+        current_round = max(task.round, 1)
+        rounds = max(task.privacy.rounds, current_round)
+        return cls(rate, count, rounds_left=rounds - current_round + 1, rounds=rounds)
 
     def of_shared(self, step: SharedStep) -> Steps:
         return replace(self, rate=step.sampling_rate, shared=step)
 
     def noise(self, budget: Budget, terms: pb.DifferentialPrivacy) -> float:
-        """Return the noise multiplier. With shared noise, it is that of a sum, to which this learner adds what is
-        missing. Raises BudgetSpentError."""
-        own = terms.noise_multiplier or budget.noise_for(self.rate, self.count, self.rounds_left, self.rounds)
-        return own if self.shared is None else max(own, self.shared.noise_multiplier)
+        """Return the noise multiplier for these steps. Raises BudgetSpentError.
+
+        With shared noise, it is the multiplier of the whole sum, to which this learner adds the noise that is missing.
+        """
+        own_noise = terms.noise_multiplier or budget.noise_for(self.rate, self.count, self.rounds_left, self.rounds)
+        return own_noise if self.shared is None else max(own_noise, self.shared.noise_multiplier)
 
     def account(self, uid: str) -> str:
         """Return the name of the account that pays in the federation with this UID."""
@@ -105,12 +108,14 @@ class Answer(Steps):
         return budget.charged(self.rate, noise, self.count)
 
     def with_first_training(self, budget: Budget, terms: pb.DifferentialPrivacy) -> Budget:
-        """Return the budget after all statistics and the first round; unchanged for metrics. Raises
-        BudgetSpentError."""
+        """Return the budget after all statistics and the first round of training. Raises BudgetSpentError.
+
+        If no training follows this answer, as for metrics, the budget is returned unchanged.
+        """
         if (steps := self.training) is None:
             return budget
-        rest = replace(budget, spent=budget.spent + statistics_cost(terms.epsilon, terms.delta))
-        return steps.charged(rest, steps.noise(rest, terms), terms)
+        after_statistics = replace(budget, spent=budget.spent + statistics_cost(terms.epsilon, terms.delta))
+        return steps.charged(after_statistics, steps.noise(after_statistics, terms), terms)
 
 
 @dataclass(frozen=True)
@@ -145,8 +150,9 @@ class SiteBudget:
         assert record is not None
         uid = steps.account(terms.federation_uid)
         member = terms.learner_id if self.members else ""
-        name = record.account_name(uid, member, self.site.source)
+        account_name = record.account_name(uid, member, self.site.source)
         person = terms.protected_person
+
         with record.budget.locked() as accounts:
             if self.person is not None and not bounds_persons(accounts, self.person):
                 raise self.site.refusal(
@@ -155,30 +161,33 @@ class SiteBudget:
                     "not known",
                 )
 
-            spent_here = largest(each.divergences for each in accounts if each.key == (name, member))
-            spent_elsewhere = total(each for each in accounts if each.federation != name)
+            spent_here = largest(account.divergences for account in accounts if account.key == (account_name, member))
+            spent_elsewhere = total(account for account in accounts if account.federation != account_name)
             order = accounts[0].order if accounts else None
             budget = Budget(self.epsilon, self.delta, spent_here + spent_elsewhere, order)
             try:
-                for_metrics = self._reserved(terms, accounts, member)
-                available = replace(budget, spent=budget.spent + for_metrics)
+                reserved_for_metrics = self._unpaid_metrics_cost(terms, accounts, member)
+                available = replace(budget, spent=budget.spent + reserved_for_metrics)
                 if isinstance(steps, Answer) and not spent_here.any():
                     # Statistics would be wasted on a study in which the site cannot train.
                     steps.with_first_training(available, terms.differential_privacy)
                 noise = max(least_noise, steps.noise(available, terms.differential_privacy))
-                after = steps.charged(budget, noise, terms.differential_privacy)
+                budget_after = steps.charged(budget, noise, terms.differential_privacy)
             except BudgetSpentError:
                 problem = "the site's privacy budget is spent"
                 if terms.differential_privacy.private_evaluations:
                     problem += ", or what is left is too little for this study with its private metrics"
                 raise self.site.refusal("differentialPrivacy.maxEpsilon", problem) from None
 
-            assert after.order is not None
+            assert budget_after.order is not None
             spent = spent_here + divergences(steps.rate, noise, steps.count)
-            record.budget.save(Account(name, member, after.order, spent, person))
+            record.budget.save(Account(account_name, member, budget_after.order, spent, person))
             if record.dataset is None:
-                BudgetFile(state_dir / OWN_BUDGET).save(Account(uid, member, after.order, spent, person))
-            has_sibling = any(each.federation.rpartition("/")[0] == uid for each in accounts if each.federation != name)
+                BudgetFile(state_dir / OWN_BUDGET).save(Account(uid, member, budget_after.order, spent, person))
+
+            # A sibling is another learner of this federation. Its account is named with the UID, a slash and more.
+            other_names = [account.federation for account in accounts if account.federation != account_name]
+            has_sibling = any(name.rpartition("/")[0] == uid for name in other_names)
 
         if steps.shared is not None and has_sibling:
             # A row of two learners counts twice in one sum, which would cost four times as much. The accounts only add
@@ -186,7 +195,7 @@ class SiteBudget:
             return math.hypot(noise, steps.shared.noise_multiplier)
         return noise
 
-    def _reserved(self, terms: Terms, accounts: Sequence[Account], member: str) -> Divergences:
+    def _unpaid_metrics_cost(self, terms: Terms, accounts: Sequence[Account], member: str) -> Divergences:
         """Return the cost that the federation's private metrics have yet to pay.
 
         Training must leave that much of the budget unspent.
@@ -195,7 +204,8 @@ class SiteBudget:
         if privacy is None or not privacy.private_evaluations:
             return as_divergences()
         key = Record.account_name(terms.federation_uid + _HELD_OUT, member, self.site.source), member
-        paid = largest(each.divergences for each in accounts if each.key == key)
+        paid = largest(account.divergences for account in accounts if account.key == key)
+        # `largest` never returns less than zero.
         return largest([metrics_cost(privacy.epsilon, privacy.delta) - paid])
 
 
@@ -238,52 +248,61 @@ class Budgets:
         """
         assert terms.differential_privacy is not None
         with self.locked() as accounts:
-            recorded = _recorded_epsilon(terms, steps, accounts)
-            is_lost = is_behind(recorded, reported)
+            recorded_epsilon = _recorded_epsilon(terms, steps, accounts)
+            is_lost = is_behind(recorded_epsilon, reported)
             budget = _federation_budget(terms, steps, accounts, known, is_lost=is_lost)
             if is_lost and terms.private_metrics:
                 # The controller only knows what the training rows have cost.
                 warn("BudgetRecordLost", "this learner has lost track of the budget spent on its held-out rows")
-            elif has_unreported and (is_lost or not recorded):
+            elif has_unreported and (is_lost or not recorded_epsilon):
                 warn("BudgetRecordLost", "this learner has lost track of a training that it may have begun")
 
             # The federation's budget plans the noise, and the site's budget may raise it.
             try:
-                noise = planned = steps.noise(budget, terms.differential_privacy)
-                after = steps.charged(budget, planned, terms.differential_privacy)
+                noise = planned_noise = steps.noise(budget, terms.differential_privacy)
+                budget_after = steps.charged(budget, planned_noise, terms.differential_privacy)
             except BudgetSpentError:
                 raise OutOfBudgetError(f"ε {budget.spent_epsilon:.3g} of {budget.epsilon:g} has been spent") from None
             if self._site is not None:
-                noise = self._site.charge(terms, steps, planned, self.state_dir)
-                after = steps.charged(budget, noise, terms.differential_privacy)
+                noise = self._site.charge(terms, steps, planned_noise, self.state_dir)
+                budget_after = steps.charged(budget, noise, terms.differential_privacy)
 
-            assert after.order is not None
-            self._file.save(
-                Account(steps.account(terms.federation_uid), "", after.order, after.spent, terms.protected_person)
+            assert budget_after.order is not None
+            account = Account(
+                federation=steps.account(terms.federation_uid),
+                member="",
+                order=budget_after.order,
+                divergences=budget_after.spent,
+                person=terms.protected_person,
             )
-            self._compare_with_dataset(terms, steps, noise, after, warn)
+            self._file.save(account)
+            self._compare_with_dataset(terms, steps, noise, budget_after, warn)
 
-        if noise > _NOTICEABLE * planned:
+        if noise > _NOTICEABLE * planned_noise:
             problem = "the rest of the site's own privacy budget needs more noise than the federation's"
             if steps.shared is not None:
                 problem += ", or that budget also pays for another learner of this federation"
             warn("NoiseRaised", problem)
         elif steps.shared is not None and steps.shared.deviation(noise) > _NOTICEABLE * DEVIATION:
             warn("NoiseRaised", "the rest of this learner's privacy budget needs more than its share of the noise")
-        order = 0.0 if steps.shared is None else after.order
-        return Charge(noise, pb.PrivacySpent(epsilon=after.spent_epsilon, divergences=after.spent, order=order))
+
+        order = 0.0 if steps.shared is None else budget_after.order
+        spent = pb.PrivacySpent(epsilon=budget_after.spent_epsilon, divergences=budget_after.spent, order=order)
+        return Charge(noise, spent)
 
     def _compare_with_dataset(self, terms: Terms, steps: Steps, noise: float, own: Budget, warn: Warn) -> None:
-        """Warn if the data set has cost more than this learner has spent. The controller reports the largest ε of any
-        learner, which is too low if several have the same rows. `own` includes what a learner has taken over from its
-        earlier name, so that alone causes no warning."""
+        """Add the steps' cost to the data set's record, and warn if its total exceeds what this learner has spent.
+
+        The controller reports the largest ε of any learner, which is too low if several have the same rows. `own`
+        includes what a learner has taken over from its earlier name, so that alone causes no warning.
+        """
         # Policies without a name share one record, whatever their data.
         if (record := self._dataset.record) is None or record.dataset is None:
             return
         assert own.order is not None
         cost = divergences(steps.rate, noise, steps.count)
-        spent = record.share(steps.account(terms.federation_uid), self._dataset.source, own.order, cost)
-        if is_behind(own.spent_epsilon, replace(own, spent=spent).spent_epsilon):
+        spent_on_dataset = record.share(steps.account(terms.federation_uid), self._dataset.source, own.order, cost)
+        if is_behind(own.spent_epsilon, replace(own, spent=spent_on_dataset).spent_epsilon):
             warn(
                 "DatasetShared",
                 "several learners of this federation have used the site's data set, so it may have cost more than the "
@@ -297,35 +316,43 @@ def is_behind(recorded: float, reported: float) -> bool:
 
 
 def _recorded_epsilon(terms: Terms, steps: Steps, accounts: Sequence[Account]) -> float:
+    """Return the ε that has been recorded so far in the account that pays for these steps."""
     assert terms.differential_privacy is not None
-    spent = largest(each.divergences for each in accounts if each.federation == steps.account(terms.federation_uid))
+    account_name = steps.account(terms.federation_uid)
+    spent = largest(account.divergences for account in accounts if account.federation == account_name)
     return Budget(terms.differential_privacy.epsilon, terms.differential_privacy.delta, spent).spent_epsilon
 
 
 def _federation_budget(
     terms: Terms, steps: Steps, accounts: Sequence[Account], known: Sequence[float], *, is_lost: bool
 ) -> Budget:
-    """Return the federation's budget with what has been spent. A federation that continues others begins with what they
-    have spent. `is_lost` says that its account is missing, or is an old copy."""
+    """Return the federation's budget, including what has been spent. Raises FatalError.
+
+    A federation that continues others begins with what they have spent. `known` holds the divergences that the
+    controller knows to be spent. `is_lost` says that the federation's account is missing, or is an old copy.
+    """
     assert terms.differential_privacy is not None
     epsilon = terms.differential_privacy.epsilon
     delta = terms.differential_privacy.delta
-    account_names = list(map(steps.account, (terms.federation_uid, *terms.earlier_uids)))
-    earlier = (each for each in accounts if each.federation in account_names)
-    if (person := terms.protected_person) is not None and any(each.person != person for each in earlier):
+    account_names = [steps.account(uid) for uid in (terms.federation_uid, *terms.earlier_uids)]
+    own_accounts = [account for account in accounts if account.federation in account_names]
+
+    person = terms.protected_person
+    if person is not None and any(account.person != person for account in own_accounts):
         raise FatalError(
             ExitCode.REFUSED,
             "this federation has spent its budget with unit Example or another table.person, so the ε of a person is "
             "not known: start a new federation",
         )
 
-    current = next((each for each in accounts if each.federation == account_names[0]), None)
+    current = next((account for account in accounts if account.federation == account_names[0]), None)
     if current is not None and not is_lost:
         return Budget(epsilon, delta, current.divergences, current.order)
 
     # Without a usable account, take the most that the controller or any of the accounts knows of.
     try:
-        recorded = [each.divergences for each in accounts if each.federation in account_names]
-        return Budget(epsilon, delta, largest([as_divergences(known), *recorded]), current.order if current else None)
+        recorded = [account.divergences for account in own_accounts]
+        spent = largest([as_divergences(known), *recorded])
+        return Budget(epsilon, delta, spent, current.order if current else None)
     except ValueError as error:
         raise FatalError(ExitCode.REFUSED, f"the controller's task is invalid: {error}") from error

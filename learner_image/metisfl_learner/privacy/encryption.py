@@ -49,15 +49,20 @@ class Encrypted(Protection):
         return float(weights[self._weighting])
 
     async def protect(self, result: Result, encoder: UpdateEncoder) -> Result:
+        """Return the result with encrypted content. It is encrypted only once, however often it is uploaded."""
         if result.initial:
             return result  # Version 0 is public. It contains no training: see `PreparedLearner.untrained`.
-        identity = id(result.content)
-        if identity not in self._contents:
-            self._contents[identity] = asyncio.ensure_future(asyncio.to_thread(self._content, result, encoder))
-            weakref.finalize(result.content, self._contents.pop, identity)
-        return replace(result, content=await asyncio.shield(self._contents[identity]), encrypted=True)
+        content_id = id(result.content)
+        if content_id not in self._contents:
+            encrypting = asyncio.to_thread(self._encrypted_content, result, encoder)
+            self._contents[content_id] = asyncio.ensure_future(encrypting)
+            weakref.finalize(result.content, self._contents.pop, content_id)
 
-    def _content(self, result: Result, encoder: UpdateEncoder) -> Content:
+        # If this upload is cancelled, the encryption continues for the next attempt.
+        content = await asyncio.shield(self._contents[content_id])
+        return replace(result, content=content, encrypted=True)
+
+    def _encrypted_content(self, result: Result, encoder: UpdateEncoder) -> Content:
         return Content.of(pb.UPLOAD_KIND_MODEL, encoder.uploads, self.encrypt(result, encoder.layout))
 
     async def read(self, received: ReceivedModel, version: int, layout: Layout) -> ReceivedModel:

@@ -107,6 +107,7 @@ class Gate:
         if self._approval is not None:
             self._approval.check_terms(terms)
         self._accept_analyses(terms)
+
         if self._rules is not None:
             self._rules.check_terms(terms)
             self._rules.check_identities(terms, self.safeguards.identities)
@@ -118,6 +119,7 @@ class Gate:
                 )
         elif terms.parameters:
             log.info("the federation sets the parameters %s", dict(sorted(terms.parameters.items())))
+
         if terms.differential_privacy is not None and self._budgets is None:
             raise FatalError(
                 ExitCode.SETTINGS,
@@ -130,10 +132,12 @@ class Gate:
                 "private statistics and metrics need a split in which one row does not move others, and this learner "
                 "holds out rows by their position, as in release 0.2; start a new federation",
             )
+
         self.safeguards.accept(terms, log)
         self._terms = terms
 
     def _accept_analyses(self, terms: Terms) -> None:
+        """Check the federation's expressions (`where` and `derived`) and its analyses, if it has any."""
         if terms.has_expressions:
             _check_recipe(terms)
         if terms.analyses:
@@ -158,8 +162,8 @@ class Gate:
             from metisfl_learner.privacy.similar_rows import SimilarRows
 
             assert self._terms is not None
-            for used in tables:
-                SimilarRows(self._terms, self._policy, self._row_record, self.ledger, log).admit(used, TABLE)
+            for used_rows in tables:
+                SimilarRows(self._terms, self._policy, self._row_record, self.ledger, log).admit(used_rows, TABLE)
 
     def accept_script(self, smallest_batch: int | None) -> None:
         """Check a script's declared batch size, which is None if it declares none. A script's loop cannot be
@@ -188,8 +192,10 @@ class Gate:
 
     @property
     def protects_training_rows(self) -> bool:
-        """Whether the policy promises noise for the training rows. The controller decides who is an evaluator, so that
-        role must not turn them into held-out rows."""
+        """Whether the policy requires differential privacy for the training rows.
+
+        The controller decides who is an evaluator, so an evaluator must then not treat these rows as held-out rows.
+        """
         return self._rules is not None and self._rules.spec.differential_privacy is not None
 
     @property
@@ -221,8 +227,9 @@ class Gate:
         policy = self._policy
         if terms.analyses:
             assert used_rows is not None or rows is None
-            similar = SimilarRows(terms, policy, self._row_record, self.ledger, log)
-            return AnalysesGate(policy, self.record, self.ledger, similar, used_rows)
+            similar_rows = SimilarRows(terms, policy, self._row_record, self.ledger, log)
+            return AnalysesGate(policy, self.record, self.ledger, similar_rows, used_rows)
+
         if policy is not None and self._questions is None:
             self._questions = Questions(policy, self.record)  # A collection counts once, also after a reconnection.
         gate = StatisticsGate(
@@ -251,6 +258,7 @@ class Gate:
             self.safeguards.check_untrained()
 
     def begin_evaluation(self, task: pb.Task) -> None:
+        """Check an evaluation against the approval and the policy, count it, and record it in the ledger."""
         if self._approval is not None:
             self._approval.check_evaluation(self.ledger.counts[EVALUATING])
         if self._rules is not None:
@@ -258,6 +266,10 @@ class Gate:
         self.ledger.write(EVALUATING, taskId=task.task_id, modelVersion=task.model_version)
 
     def begin_training(self, task: pb.Task, log: ContextLogger) -> None:
+        """Check a training against the approval and the policy, count it, and record it in the ledger.
+
+        Without a policy, the training's settings are logged whenever they change.
+        """
         settings = {name: value for name, value in fields_of(task.training).items() if name != "seed"}
         if self._approval is not None:
             self._approval.check_training(task, self.ledger.counts[TRAINING])
@@ -269,6 +281,7 @@ class Gate:
             if text != self._logged_settings:
                 self._logged_settings = text
                 log.info("the federation asks for training with %s", text)
+
         baseline = {"localBaseline": True} if task.local_baseline else {}
         self.ledger.write(TRAINING, taskId=task.task_id, round=task.round, **settings, **baseline)
 
@@ -283,11 +296,12 @@ class Gate:
             self._rules.check_examples(examples)
             self._rules.check_steps(examples, smallest=examples)
             return examples
-        size = round(steps.rate * examples)
-        used = min(examples, steps.count * size)
+
+        sample_size = round(steps.rate * examples)
+        used_rows = min(examples, steps.count * sample_size)
         if self._rules is not None:
-            self._rules.check_samples(used, size)
-        return used
+            self._rules.check_samples(used_rows, sample_size)
+        return used_rows
 
     def charge(self, task: pb.Task, steps: Steps, context: LearnerContext) -> Charge:
         """Charge the privacy budgets for a training, record that in the ledger, and return the charge.
@@ -300,11 +314,12 @@ class Gate:
         charge = self._budgets.charge(
             self._terms,
             steps,
-            plan.divergences,
-            context.warn,
-            plan.reported_epsilon,
+            known=plan.divergences,
+            warn=context.warn,
+            reported=plan.reported_epsilon,
             has_unreported=plan.has_unreported,
         )
+
         noise = charge.noise_multiplier
         epsilon = charge.spent.epsilon
         context.logger.info("%d steps with noise multiplier %.3g; ε %.3g is spent", steps.count, noise, epsilon)
@@ -344,15 +359,19 @@ class Gate:
         return code.sha256
 
     def release_error(self, error: Exception, *, share_text: bool) -> str:
-        """Return what the controller is told of an error. It names the last line of the released code that led to it,
-        but not with differential privacy, because the line can depend on an example. Does not write to disk."""
+        """Return the text about an error that is sent to the controller. This method does not write to disk.
+
+        The text can name the last line of the released code that led to the error. With differential privacy it does
+        not, because the line can depend on an example.
+        """
         cause = error.origin if isinstance(error, ReportedError) else error
-        lines = [(frame.f_code.co_filename, line) for frame, line in traceback.walk_tb(cause.__traceback__)]
+        locations = [(frame.f_code.co_filename, line) for frame, line in traceback.walk_tb(cause.__traceback__)]
         if isinstance(cause, SyntaxError) and cause.filename and cause.lineno:
-            lines.append((cause.filename, cause.lineno))
+            locations.append((cause.filename, cause.lineno))
+
         place = ""
         if self.budget is None:
-            for file, line in lines:
+            for file, line in locations:
                 if name := self._code_files.get(Path(file)):
                     place = f"{name}, line {line}"
         return shareable_text(error, share_text=share_text, place=place)
@@ -362,13 +381,15 @@ class Gate:
     ) -> list[pb.MetricSums]:
         """Return the noisy sums of a learner's own evaluation with private metrics, or none if they must not be sent.
         `histogram` evaluates the model on `examples` examples."""
-        if not self._share_sums or (self._rules is not None and not self._rules.allows_histogram(examples)):
+        policy_allows = self._rules is None or self._rules.allows_histogram(examples)
+        if not (self._share_sums and policy_allows):
             warn(
                 "MetricsWithheld",
                 f"private metrics are not sent with --no-sums, if the policy's metrics lack one of {', '.join(METRICS)}"
                 ", or of fewer examples than its minExamples",
             )
             return []
+
         assert self._terms is not None
         assert self._budgets is not None
         sums = NoisyAnswers(self._terms, self._budgets, self.ledger, warn).metrics(model, histogram)
@@ -385,9 +406,9 @@ class Gate:
         if usage is None:
             return 0
         if usage.observed:
-            self._judge_rows(task, usage.examples, usage.smallest_step)
+            self._record_and_check_rows(task, usage.examples, usage.smallest_step)
             return usage.examples
-        self._not_observed(task, warn, "the training loop does not take its batches from task.batches()")
+        self._report_unobserved_steps(task, warn, "the training loop does not take its batches from task.batches()")
         return 0
 
     def release_group_rows(self, task: pb.Task, examples: int, warn: Warn) -> None:
@@ -398,17 +419,19 @@ class Gate:
         if self._rules is None or not self._rules.limits_rows:
             return
         if examples:
-            self._judge_rows(task, examples, None)
+            self._record_and_check_rows(task, examples, smallest=None)
         else:
-            self._not_observed(task, warn, "a learner of the group has a loop of its own, or runs on another machine")
+            self._report_unobserved_steps(
+                task, warn, "a learner of the group has a loop of its own, or runs on another machine"
+            )
 
-    def _judge_rows(self, task: pb.Task, examples: int, smallest: int | None) -> None:
+    def _record_and_check_rows(self, task: pb.Task, examples: int, smallest: int | None) -> None:
         assert self._rules is not None
         step = {} if smallest is None else {"smallestStep": smallest}
         self.ledger.write("usage", taskId=task.task_id, observed=True, examples=examples, **step)
         self._rules.check_steps(examples, smallest)
 
-    def _not_observed(self, task: pb.Task, warn: Warn, cause: str) -> None:
+    def _report_unobserved_steps(self, task: pb.Task, warn: Warn, cause: str) -> None:
         self.ledger.write("usage", taskId=task.task_id, observed=False)
         warn(
             "StepsNotObserved",
@@ -426,6 +449,7 @@ class Gate:
             self._rules.drop_metrics(report, warn)
         if report.metrics:
             self._warn_of_exact_metrics(warn)
+
         if self._rules is None or self._rules.group is None:
             report.used_examples = 0  # Only the site's own aggregator gets it.
         if not self._share_metrics:
@@ -438,9 +462,14 @@ class Gate:
         """Remove from an evaluation what must not be sent. `protected` says whether updates have masks, encryption or
         noise. `persons` is `TableAccess.held_out_persons`."""
         if self.private_metrics:
-            noisy = [each for each in evaluation.sums if each.name == NOISY_COUNTS]
-            kept = {name: getattr(evaluation, name) for name in ("task_id", "model_version", "examples")}
-            evaluation.CopyFrom(pb.Evaluation(**kept, sums=noisy, only_for_means=True))
+            without_exact_metrics = pb.Evaluation(
+                task_id=evaluation.task_id,
+                model_version=evaluation.model_version,
+                examples=evaluation.examples,
+                sums=[sums for sums in evaluation.sums if sums.name == NOISY_COUNTS],
+                only_for_means=True,
+            )
+            evaluation.CopyFrom(without_exact_metrics)
         if self._rules is not None:
             self._rules.drop_metrics(evaluation, warn)
         if not self._share_metrics:
@@ -451,15 +480,18 @@ class Gate:
             del evaluation.sums[:]
 
         self._hide_small_counts(evaluation, warn, persons)
-        if not self.private_metrics and (evaluation.metrics or evaluation.sums or evaluation.local_baseline):
+        has_metrics = evaluation.metrics or evaluation.sums or evaluation.local_baseline
+        if not self.private_metrics and has_metrics:
             self._warn_of_exact_metrics(warn)
-        if protected and any(each.name == AUC for each in evaluation.sums):
+        if protected and any(sums.name == AUC for sums in evaluation.sums):
             message = "the histograms behind auc have neither masks nor noise, and nearly list a small site's labels"
             warn("ScoresNotMasked", f"{message}; `metisfl join --no-sums` withholds them")
 
     def _warn_of_exact_metrics(self, warn: Warn) -> None:
-        """Warn that metrics are not masked. A steward who requires masks may believe that only totals over several
-        sites leave."""
+        """Warn that metrics are not masked, if the policy requires masks.
+
+        A steward who requires masks may believe that only totals over several sites leave the site.
+        """
         if self._rules is not None and self._rules.spec.secure_aggregation is not None:
             warn(
                 "MetricsNotMasked",
@@ -495,12 +527,13 @@ class Gate:
         """The `table.minCount` of the federation or of the policy, whichever is larger."""
         table = self._terms.table if self._terms else ""
         policy = self._rules.spec.table if self._rules else None
+        policy_min_count = policy.min_count if policy else 1
         if not table:
-            return policy.min_count if policy else 1
+            return policy_min_count
         # Imported only here, because learners without a table start faster without pydantic.
         from metisfl.spec.derived import read_table
 
-        return max(read_table(table).min_count, policy.min_count if policy else 1)
+        return max(read_table(table).min_count, policy_min_count)
 
 
 def _check_recipe(terms: Terms) -> None:

@@ -35,6 +35,7 @@ class Guarantees:
         return self._lost_secrecy(offered) or self._lost_noise(offered)
 
     def _lost_secrecy(self, offered: Guarantees) -> str | None:
+        """Describe how `offered` has weaker masks or encryption, or return None if it does not."""
         if self.encryption and not offered.encryption:
             return "this learner's models were encrypted before, and now it has no model key"
         if self.secure_aggregation and offered.encryption:
@@ -51,6 +52,7 @@ class Guarantees:
         return None
 
     def _lost_noise(self, offered: Guarantees) -> str | None:
+        """Describe how `offered` has weaker differential privacy, or return None if it does not."""
         if self.epsilon and not offered.epsilon:
             return "this learner trained with privacy.differentialPrivacy before, and now it is not set"
         if self.persons and not offered.persons:
@@ -74,17 +76,17 @@ class Guarantees:
         """Read the recorded guarantees, which are none if the file does not exist. Raises FatalError if it cannot be
         read."""
         try:
-            found = cls(**json.loads(files.decoded(file.read_bytes())))
+            stored = cls(**json.loads(files.decoded(file.read_bytes())))
             return cls(
-                secure_aggregation=bool(found.secure_aggregation),
-                identity_keys=bool(found.identity_keys),
-                min_contributors=int(found.min_contributors),
-                epsilon=float(found.epsilon),
-                delta=float(found.delta),
-                encryption=bool(found.encryption),
-                persons=bool(found.persons),
-                private_metrics=bool(found.private_metrics),
-                colluders=int(found.colluders),
+                secure_aggregation=bool(stored.secure_aggregation),
+                identity_keys=bool(stored.identity_keys),
+                min_contributors=int(stored.min_contributors),
+                epsilon=float(stored.epsilon),
+                delta=float(stored.delta),
+                encryption=bool(stored.encryption),
+                persons=bool(stored.persons),
+                private_metrics=bool(stored.private_metrics),
+                colluders=int(stored.colluders),
             )
         except (FileNotFoundError, NotADirectoryError):
             return cls()
@@ -98,7 +100,7 @@ class Guarantees:
     def write(self, file: Path) -> None:
         """Record these guarantees in `file`. Raises OSError."""
         file.parent.mkdir(parents=True, exist_ok=True)
-        # Earlier releases refuse a file with these keys, which is right only if they would have to enforce them.
-        newer = ("persons", "private_metrics", "colluders")
-        stored = {name: value for name, value in asdict(self).items() if value or name not in newer}
+        # Earlier releases refuse a file with these keys, so they are written only if there is something to enforce.
+        newer_keys = ("persons", "private_metrics", "colluders")
+        stored = {name: value for name, value in asdict(self).items() if value or name not in newer_keys}
         files.write_text(file, json.dumps(stored) + "\n")

@@ -21,13 +21,13 @@ def read_identities(identity: Path, peers: Path) -> Identities:
 
     Raises FatalError.
     """
-    own = _private_key(identity)
-    known = _public_keys(peers)
-    if own.public_key().public_bytes_raw() not in known:
+    private_key = _private_key(identity)
+    public_keys = _public_keys(peers)
+    if private_key.public_key().public_bytes_raw() not in public_keys:
         raise _error(peers, f"your own public key is missing: add the line in {identity}.pub, also at the other sites")
-    if not MIN_CONTRIBUTORS <= len(known) <= LARGEST_COMPLETE:
-        raise _error(peers, f"{len(known)} keys; {MIN_CONTRIBUTORS} to {LARGEST_COMPLETE} are possible")
-    return Identities(own, known)
+    if not MIN_CONTRIBUTORS <= len(public_keys) <= LARGEST_COMPLETE:
+        raise _error(peers, f"{len(public_keys)} keys; {MIN_CONTRIBUTORS} to {LARGEST_COMPLETE} are possible")
+    return Identities(private_key, public_keys)
 
 
 def _private_key(file: Path) -> Ed25519PrivateKey:
@@ -45,11 +45,12 @@ def _private_key(file: Path) -> Ed25519PrivateKey:
 
 
 def _public_keys(file: Path) -> frozenset[bytes]:
+    """Return the raw Ed25519 keys in a file, which has one per line and may have comments. Raises FatalError."""
     try:
         lines = file.read_text().splitlines()
     except (OSError, UnicodeDecodeError) as error:
         raise _error(file, f"cannot be read: {error}") from error
-    found = set()
+    keys = set()
     for number, line in enumerate(map(str.strip, lines), 1):
         if not line or line.startswith("#"):
             continue
@@ -59,8 +60,8 @@ def _public_keys(file: Path) -> frozenset[bytes]:
             key = None
         if not isinstance(key, Ed25519PublicKey):
             raise _error(file, f"line {number} is no public key such as `ssh-ed25519 AAAA… hospital-a`")
-        found.add(key.public_bytes_raw())
-    return frozenset(found)
+        keys.add(key.public_bytes_raw())
+    return frozenset(keys)
 
 
 def _error(file: Path, problem: str) -> FatalError:

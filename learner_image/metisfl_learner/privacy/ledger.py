@@ -52,7 +52,7 @@ class Site:
         """Return the fields of a ledger entry, without what looks like a password: a ledger is shown to auditors."""
         fields: dict[str, Any] = {"entrypoint": self.entrypoint}
         if self.command:
-            fields["command"] = shlex.join(self._arguments())
+            fields["command"] = shlex.join(self._arguments_without_secrets())
         if self.confinement:
             fields["confinement"] = self.confinement
         if self.parameters:
@@ -61,10 +61,12 @@ class Site:
             }
         return fields
 
-    def _arguments(self) -> Iterator[str]:
-        for before, argument in pairwise(["", *self.command]):
+    def _arguments_without_secrets(self) -> Iterator[str]:
+        """Yield the command's arguments, hiding secrets as in `--token VALUE`, `token=VALUE` and the login of a URL."""
+        for previous, argument in pairwise(["", *self.command]):
             name, equals, _ = argument.partition("=")
-            if before.startswith("-") and "=" not in before and _SECRET_NAME.search(before):
+            follows_option = previous.startswith("-") and "=" not in previous
+            if follows_option and _SECRET_NAME.search(previous):
                 yield _HIDDEN
             elif equals and _SECRET_NAME.search(name):
                 yield f"{_SECRET_PART.sub(_HIDDEN, name)}={_HIDDEN}"
@@ -73,6 +75,7 @@ class Site:
 
 
 def _without_secrets(name: str, value: str) -> str:
+    """Return a parameter's value for the ledger: hidden if `name` suggests a secret, and else without logins."""
     return _HIDDEN if _SECRET_NAME.search(name) else _SECRET_PART.sub(_HIDDEN, value)
 
 
@@ -89,7 +92,7 @@ class Ledger:
         self._required = required
         self._lock = threading.Lock()
         self._warned = False
-        self._answers = "statistics"
+        self._answer_kind = "statistics"
         """The kind of entry for the answer to the last question."""
         self.counts: Counter[str] = Counter()
         """Number of entries by kind. Those of earlier processes are included if the ledger is required."""
@@ -121,13 +124,13 @@ class Ledger:
 
     def question(self, question: str, rows: int) -> None:
         """Record a question for the statistics, in full. Blocks until the entry is on disk."""
-        self._answers = "statistics"
+        self._answer_kind = "statistics"
         self.write("question", question=question, examples=rows)
 
     def analysis(self, question: str, rows: int, **step: Any) -> None:
         """Record a question of an analysis, or only its digest if it is long. Blocks until the entry is on disk."""
-        self._answers = "sums"
-        self.write("analysis", **step, question=_bounded(question), examples=rows)
+        self._answer_kind = "sums"
+        self.write("analysis", **step, question=_digest_if_long(question), examples=rows)
 
     async def message(self, message: pb.LearnerMessage) -> None:
         """Record a message of the Tasks stream. Heartbeats are left out, and so are the keys and shares of secure
@@ -151,7 +154,7 @@ class Ledger:
             await self.record("warning", **fields_of(warning))
         if message.values:
             digest = hashlib.sha256(message.values).hexdigest()
-            await self.record(self._answers, taskId=message.task_id, bytes=len(message.values), sha256=digest)
+            await self.record(self._answer_kind, taskId=message.task_id, bytes=len(message.values), sha256=digest)
         elif message.failure:
             await self.record("failure", taskId=message.task_id, message=message.failure)
         elif message.HasField("masking"):
@@ -174,8 +177,8 @@ class Ledger:
             )
 
     async def leaving(self, error: str, reason: pb.LeaveReason.ValueType = pb.LEAVE_REASON_UNSPECIFIED) -> None:
-        why = {"reason": pb.LeaveReason.Name(reason).removeprefix("LEAVE_REASON_").title()} if reason else {}
-        await self.record("leave", message=error, **why)
+        reason_field = {"reason": pb.LeaveReason.Name(reason).removeprefix("LEAVE_REASON_").title()} if reason else {}
+        await self.record("leave", message=error, **reason_field)
 
     def _append(self, file: LedgerFile, kind: str, fields: dict[str, Any]) -> None:
         try:
@@ -196,11 +199,12 @@ def fields_of(message: Message) -> dict[str, Any]:
     if "privacy" in fields:
         fields["epsilon"] = fields.pop("privacy").get("epsilon", 0.0)
     for sums in fields.get("sums", []):
-        sums["values"] = _bounded(sums.get("values", []))  # so that the name stays readable
-    return {name: _bounded(value) for name, value in fields.items()}
+        sums["values"] = _digest_if_long(sums.get("values", []))  # so that the name stays readable
+    return {name: _digest_if_long(value) for name, value in fields.items()}
 
 
-def _bounded(value: Any) -> Any:
+def _digest_if_long(value: Any) -> Any:
+    """Return `value`, or the SHA-256 digest of its JSON if that is too long for a field of the ledger."""
     text = json.dumps(value, sort_keys=True)
     return value if len(text) <= _MAX_FIELD_CHARACTERS else f"sha256:{hashlib.sha256(text.encode()).hexdigest()}"
 

@@ -68,18 +68,19 @@ class Comparison:
 
     @classmethod
     def of(cls, terms: Terms, *, is_required: bool = False) -> Comparison:
-        noise = terms.differential_privacy or pb.DifferentialPrivacy()
+        privacy = terms.differential_privacy or pb.DifferentialPrivacy()
         # `stable_split` is not compared, because a site that began with release 0.2 keeps its own.
-        common = [terms.table, terms.analyses, noise.epsilon, noise.delta, noise.clip_norm]
-        common += [noise.noise_multiplier, noise.persons]
-        if noise.colluders:
+        common = [terms.table, terms.analyses, privacy.epsilon, privacy.delta, privacy.clip_norm]
+        common += [privacy.noise_multiplier, privacy.persons]
+        if privacy.colluders:
             # By the UID, a site's budget recognises two of its learners in one sum.
-            common += [noise.colluders, terms.federation_uid]
+            common += [privacy.colluders, terms.federation_uid]
+
         # A learner that joins during the sums may know statistics that the others do not have yet.
-        scaled = [*common, terms.statistics, terms.preparation]
+        with_statistics = [*common, terms.statistics, terms.preparation]
         return cls(
             for_sums=json.dumps(common),
-            for_training=json.dumps(scaled),
+            for_training=json.dumps(with_statistics),
             is_controller_outdated=not terms.passes_attestations,
             is_required=is_required,
         )
@@ -117,7 +118,10 @@ class Masks(Protection):
         if self._session is None or self._session.task_id != task_id:
             prepared = self._following
             self._following = None
-            self._session = prepared if prepared and prepared.task_id == task_id else self._new_session(task_id)
+            if prepared is not None and prepared.task_id == task_id:
+                self._session = prepared
+            else:
+                self._session = self._new_session(task_id)
         return pb.LearnerMessage(masking=self._session.reply)
 
     def _new_session(self, task_id: str) -> _Session:
@@ -192,13 +196,15 @@ class Masks(Protection):
                 "is lost after it has sent its values; upgrade the controller",
             )
 
-        outdated = sum(not member.attests for member in roster.members)
-        if not outdated:
+        outdated_count = sum(not member.attests for member in roster.members)
+        if not outdated_count:
             return
 
         # Check identities first, so that a stranger is not mistaken for an older learner.
         self._identities.check(roster)
-        problem = f"the release of {outdated} of {len(roster.members)} learners does not attest what they were told"
+        problem = (
+            f"the release of {outdated_count} of {len(roster.members)} learners does not attest what they were told"
+        )
         if self._colluders:
             raise SecureAggregationError(f"{problem}, so they would not add their shares of the noise; upgrade them")
         if self._comparison.is_required:
@@ -225,12 +231,14 @@ class Masks(Protection):
         return digest, training.batch_size, training.learning_rate, training.proximal_mu, task.round
 
     def _statement(self, session: _Session, task: tuple[str | float, ...]) -> str:
-        """Return the settings that all contributors must agree on. By giving learners different ones, a controller
-        could make all updates but one negligible in the sum."""
+        """Return, as JSON, the settings that all contributors must agree on: `task` and those that weight updates.
+
+        By giving learners different settings, a controller could make all updates but one negligible in the sum.
+        """
         assert session.roster is not None
         terms = self._terms
-        weighing = [session.roster.largest_examples, terms.clipping_range, terms.clip_norm, terms.local_momentum]
-        return json.dumps([*task, *weighing, *session.roster.shifts])
+        weighting = [session.roster.largest_examples, terms.clipping_range, terms.clip_norm, terms.local_momentum]
+        return json.dumps([*task, *weighting, *session.roster.shifts])
 
     async def protect(self, result: Result, encoder: UpdateEncoder) -> Result:
         """Return the masked result, once the keys have been exchanged."""
@@ -239,11 +247,13 @@ class Masks(Protection):
         session = self._session
         if session is None or session.task_id != result.task_id:
             raise SecureAggregationError(f"there are no keys to mask the result of task {result.task_id}")
+
         await session.exchanged.wait()
         if session.content is None:
             self._claim_share(session, result)
             session.content = asyncio.ensure_future(asyncio.to_thread(self._mask, session, result, encoder))
         content = await asyncio.shield(session.content)
+
         report = copy(result.report)
         report.attestation = session.secrets.attest()
         return replace(result, content=content, report=report)
@@ -297,13 +307,13 @@ class Masks(Protection):
         largest_examples = roster.largest_examples
         weight = self._weight(result.report, largest_examples)
 
-        clipped = 0
+        clipped_count = 0
         for segment, part in masked_parts(layout):
             values = segment.of(update)
             if is_quantised(segment) and result.share is not None:
                 result.share.write(layout, segment, vector[part])
             elif is_quantised(segment):
-                clipped += quantisation.quantise(values, weight, vector[part], result.content.scale)
+                clipped_count += quantisation.quantise(values, weight, vector[part], result.content.scale)
             elif (index := fixed_point.first_overflow(values)) is not None:
                 raise SecureAggregationError(
                     f"tensor '{layout.tensor_at(segment, index)}' has a value that is not finite or beyond "
@@ -314,22 +324,22 @@ class Masks(Protection):
                 # them.
                 fixed_point.split(values, relative_weight(result.report.examples, largest_examples), vector[part])
 
-        if clipped:
+        if clipped_count:
             self._warn(
                 "ValuesClipped",
                 f"values that changed by more than {self._terms.clipping_range:g} were clipped; lower the learning "
                 "rate, or use a larger privacy.secureAggregation.clippingRange",
-                private=f"{clipped} of {len(vector)} values",
+                private=f"{clipped_count} of {len(vector)} values",
             )
 
     def _told(self, session: _Session, result: Result, layout: Layout) -> Told:
         """Return what this learner was told for the result's training, which all contributors must agree on."""
-        step = () if result.share is None else astuple(result.share.step)
+        shared_step = () if result.share is None else astuple(result.share.step)
         # The round decides the learning rate of a schedule. It is among the terms, which earlier learners do not sign.
         settings = result.trained_from[:-1]
         round_number = result.trained_from[-1:]
         terms = json.dumps([self._comparison.for_training, _structure(layout, result), *round_number])
-        return Told(self._statement(session, (*settings, *step)), terms)
+        return Told(self._statement(session, (*settings, *shared_step)), terms)
 
     def _weight(self, report: pb.TrainingReport, largest: int) -> float:
         """Return the weight of an update in the masked sum: its relative number of examples, normalised for FedNova."""
@@ -342,9 +352,12 @@ class Masks(Protection):
 
 
 def _structure(layout: Layout, result: Result) -> list[object]:
-    """Return which values are trained, and which have the same noise. If only one learner trained a tensor, a sum would
-    show its update. Names are left out, because learners may have their own."""
-    segments = [(str(each.dtype), each.elements, is_quantised(each)) for each in layout.segments]
+    """Describe which values of an update are trained, and which have the same noise, for learners to compare.
+
+    If only one learner trained a tensor, a sum would show its update. Names are left out, because learners may have
+    their own.
+    """
+    segments = [(str(segment.dtype), segment.elements, is_quantised(segment)) for segment in layout.segments]
     return [segments, [] if result.share is None else result.share.copies(layout)]
 
 
@@ -360,4 +373,4 @@ def _roster(message: pb.Roster) -> Roster:
 
 
 def _shares(contents: Mapping[int, bytes]) -> pb.Shares:
-    return pb.Shares(shares=[pb.Share(position=at, content=content) for at, content in contents.items()])
+    return pb.Shares(shares=[pb.Share(position=position, content=content) for position, content in contents.items()])

@@ -61,26 +61,29 @@ class NoisyAnswers:
         sensitivity = question.sensitivity(self.terms.table_spec)
         if not sensitivity:
             return exact
+
+        # Describe the training that follows. `units` is the number of rows or persons, which is sent without noise.
         units, *values = exact.wide
         plan = question.plan
         steps = plan.steps or plan.epochs * math.ceil(max(units, 1) / plan.batch_size)
         rate = plan.batch_size / max(units, plan.batch_size)
         training = Steps(rate=rate, count=steps, rounds_left=plan.rounds, rounds=plan.rounds)
+
         try:
             noise = statistics_noise(self._privacy.epsilon, self._privacy.delta)
-            known = plan.divergences
+            known_divergences = plan.divergences
             if isinstance(question, PrivateDeviations):
                 # The means came first, also if the record of them is lost.
-                known = largest([as_divergences(known), divergences(1.0, noise, 1)]).tolist()
-            wide = self._once(
+                known_divergences = largest([as_divergences(known_divergences), divergences(1.0, noise, 1)]).tolist()
+            noisy_values = self._answer_once(
                 question.content.encode(),
-                Answer(multiplier=noise, training=training),
-                lambda: [units, *with_noise(values, noise * sensitivity * SCALE)],
-                known,
+                cost=Answer(multiplier=noise, training=training),
+                answer=lambda: [units, *with_noise(values, noise * sensitivity * SCALE)],
+                known=known_divergences,
             )
         except (BudgetSpentError, OutOfBudgetError):
             raise SumError("the privacy budget does not allow these statistics") from None
-        return Summands(tuple(wide), exact.counts)
+        return Summands(tuple(noisy_values), exact.counts)
 
     def metrics(self, model: Buffer, histogram: Callable[[], Sequence[int]]) -> pb.MetricSums | None:
         """Return a model's histogram with noise; None if the budget of the held-out rows is spent. `histogram`
@@ -88,7 +91,7 @@ class NoisyAnswers:
         try:
             noise = metrics_noise(self._privacy.epsilon, self._privacy.delta, self._privacy.private_evaluations)
             cost = Answer(multiplier=noise, held_out=True)
-            counts = self._once(model.data, cost, lambda: with_noise(histogram(), noise * SCALE))
+            counts = self._answer_once(model.data, cost, lambda: with_noise(histogram(), noise * SCALE))
         except (BudgetSpentError, OutOfBudgetError):
             return None
         variances = [noise**2] * len(counts)
@@ -99,12 +102,14 @@ class NoisyAnswers:
         assert self.terms.differential_privacy is not None
         return self.terms.differential_privacy
 
-    def _once(
+    def _answer_once(
         self, question: memoryview | bytes, cost: Answer, answer: Callable[[], list[int]], known: Sequence[float] = ()
     ) -> list[int]:
         """Return the stored answer to a question. A new question is charged, and its answer is computed and stored."""
         terms = (cost.account(self.terms.federation_uid), self.terms.table, self._privacy.SerializeToString())
-        key = hashlib.sha256(repr(terms).encode() + hashlib.sha256(question).digest()).hexdigest()
+        question_digest = hashlib.sha256(question).digest()
+        key = hashlib.sha256(repr(terms).encode() + question_digest).hexdigest()
+
         stored = self._read()
         if key not in stored:
             charge = self.budgets.charge(self.terms, cost, known, self.warn)
@@ -116,7 +121,7 @@ class NoisyAnswers:
                 noiseMultiplier=charge.noise_multiplier,
                 epsilon=charge.spent.epsilon,
             )
-            # An evaluation that is cancelled or killed has released nothing, and can be repeated.
+            # Mark the answer as paid for. A cancelled or killed evaluation has released nothing, and can be repeated.
             self._store(key, None)
         return stored.get(key) or self._store(key, answer())
 

@@ -94,7 +94,7 @@ class Clear(Protection):
 
 
 def model_digest(frozen_sha256: bytes, model: Buffer, layout: Layout) -> str:
-    """Identifies the model that a training starts from."""
+    """Return a SHA-256 digest that identifies the model that a training starts from, with its frozen tensors."""
     digest = hashlib.sha256(frozen_sha256)
     for segment in layout.segments:
         # As bytes, because the buffer protocol has no format for bfloat16.

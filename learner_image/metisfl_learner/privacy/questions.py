@@ -35,7 +35,7 @@ class Questions:
 
     policy: PolicySpec
     record: SiteRecord
-    _about: tuple[Terms, int] | None = None
+    _collection: tuple[Terms, int] | None = None
     """The terms and the number of rows of the current collection."""
 
     _asked: defaultdict[str, set[str]] = field(default_factory=lambda: defaultdict(set))
@@ -49,10 +49,11 @@ class Questions:
             self._check_contributors(question.contributors)
 
         max_of_kind = MAX_STEPS if isinstance(question, Ranges) else 1
-        begins_collection = self._about != (terms, rows) or len(self._asked[question.kind] | {text}) > max_of_kind
+        questions_of_kind = self._asked[question.kind] | {text}
+        begins_collection = self._collection != (terms, rows) or len(questions_of_kind) > max_of_kind
         if begins_collection:
             self.record.count("statistics", self.policy.max_statistics)
-            self._about = (terms, rows)
+            self._collection = (terms, rows)
             self._asked.clear()
         self._asked[question.kind].add(text)
 
@@ -68,11 +69,11 @@ class Questions:
                 f"{masks.min_contributors} learners with each column need release 0.3.0 or later. Upgrade them, or "
                 "join when the statistics are known",
             )
-        few = [name for name, count in contributors.items() if count < masks.min_contributors]
-        if few:
+        rare_columns = [name for name, count in contributors.items() if count < masks.min_contributors]
+        if rare_columns:
             raise PolicyError(
                 "secureAggregation.minContributors",
-                f"the statistics of column {few[0]!r} need {masks.min_contributors} learners that have it",
+                f"the statistics of column {rare_columns[0]!r} need {masks.min_contributors} learners that have it",
             )
 
 
@@ -95,6 +96,7 @@ class StatisticsGate:
     """Calls `Gate.accept_rows` once."""
 
     def begin(self, rows: int | None) -> None:
+        """Check that the site may send statistics. `rows` is its number of rows, or None if that is not yet known."""
         self._require_noise(self.terms.private_statistics)
         if self.approval is not None:
             self.approval.check_statistics()
@@ -102,8 +104,9 @@ class StatisticsGate:
             self.rules.check_statistics(rows)
 
     def begin_answer(self, question: str, rows: int) -> None:
+        """Check and count a question, and record it in the ledger. Call this before its answer is computed."""
         self.begin(rows)
-        self._require_noise(_is_private(question))
+        self._require_noise(_is_private_question(question))
         if self.rules is not None:
             self.rules.check_table(self.terms.table, collects=True)
         if self.questions is not None:
@@ -139,21 +142,24 @@ class StatisticsGate:
             raise FatalError(ExitCode.REFUSED, "the federation asks for private statistics, and has no privacy budget")
 
     def _warn_of_constant_columns(self, asked: Moments, answer: Summands) -> None:
+        """Warn of columns that have the same value in all rows, because that value may stand for a missing one."""
         columns = asked.totals(self.terms.table_spec, answer).columns
-        constant = {name: column for name, column in columns.items() if column.is_constant}
-        if not constant:
+        constant_columns = {name: column for name, column in columns.items() if column.is_constant}
+        if not constant_columns:
             return
+
         message = "these columns have one value in all of the site's rows: {}; check whether it stands for missing"
-        self.log.warning(message.format("%s"), ", ".join(map(repr, constant)))
+        self.log.warning(message.format("%s"), ", ".join(map(repr, constant_columns)))
+
         # The name of a category would let the controller guess the value of every row, which masks should hide.
         is_masked = self.terms.secure_aggregation is not None or self.terms.encryption is not None
         names = []
-        for name, column in constant.items():
+        for name, column in constant_columns.items():
             names.append("a category" if is_masked and column.categories else repr(name))
         self.warnings.add("ColumnConstant", message.format(", ".join(dict.fromkeys(names))))
 
 
-def _is_private(question: str) -> bool:
+def _is_private_question(question: str) -> bool:
     """Return whether the text is a question for private statistics."""
     with suppress(ValueError):
         return isinstance(read_question(question), PrivateQuestion)

@@ -36,7 +36,7 @@ class SiteRecord:
     _in_memory: Counter[str] = field(default_factory=Counter)
 
     def count(self, kind: Counted, most: int | None) -> None:
-        """Count a task that begins, and block until that is on disk. `most`: the policy's limit.
+        """Count a task that begins, and block until the count is on disk. `most` is the policy's limit, if any.
 
         Raises PolicyError if the limit has been reached, and FatalError if the record cannot be used.
         """

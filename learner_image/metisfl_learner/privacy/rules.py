@@ -53,7 +53,8 @@ def check_parameter(policy: PolicySpec, name: str, value: str, setter: str = "th
         return
     if name not in policy.parameters:
         raise PolicyError("parameters", f"{setter} may not set the parameter {name!r}")
-    if not {value, _ANY_VALUE} & set(policy.parameters[name]):
+    allowed_values = policy.parameters[name]
+    if value not in allowed_values and _ANY_VALUE not in allowed_values:
         raise PolicyError("parameters", f"{setter} may not set the parameter {name!r} to {value!r}")
 
 
@@ -89,22 +90,26 @@ class Rules:
             "row_sets",
             "row_set_exceptions",
         )
-        part = {name: getattr(policy, name) for name in names}
-        return cls(type(policy)(**part), group=policy)
+        member_fields = {name: getattr(policy, name) for name in names}
+        return cls(type(policy)(**member_fields), group=policy)
 
     def check_entrypoint(self, entrypoint: str) -> None:
         if self.spec.entrypoints is not None and entrypoint not in self.spec.entrypoints:
             raise PolicyError("entrypoints", f"{entrypoint} is not allowed")
 
     def check_terms(self, terms: Terms) -> None:
+        """Check the parameters, the table and the protection in the terms of a Join."""
         for name, value in sorted(terms.parameters.items()):
             if name not in self.own_parameters:
                 check_parameter(self.spec, name, value)
         self._check_table_options(terms.parameters)
+
         # A group's learners join before their aggregator has passed on the statistics that the federation may have.
-        self.check_table(terms.table, collects=not (terms.statistics or terms.evaluator or self.group))
+        collects_statistics = not (terms.statistics or terms.evaluator or self.group)
+        self.check_table(terms.table, collects=collects_statistics)
         self._check_metrics(terms)
         self._check_sizes(terms)
+
         if not terms.evaluator:
             self._check_masks(terms.secure_aggregation, passes_attestations=terms.passes_attestations)
             self._check_budget(terms.differential_privacy)
@@ -115,12 +120,12 @@ class Rules:
     def check_identities(self, terms: Terms, identities: Identities | None) -> None:
         """Check that shared noise has identity keys. Without them, a modified controller could pose as the learners
         that add the rest of the noise."""
-        allowed = self.spec.differential_privacy and self.spec.differential_privacy.shared_noise
-        if not (terms.colluders and allowed):
+        shared_noise = self.spec.differential_privacy and self.spec.differential_privacy.shared_noise
+        if not (terms.colluders and shared_noise):
             return
         if identities is None:
             raise PolicyError("differentialPrivacy.sharedNoise", "the learner needs --identity and --peers")
-        if allowed.min_colluders > identities.most_colluders:
+        if shared_noise.min_colluders > identities.most_colluders:
             raise PolicyError(
                 "differentialPrivacy.sharedNoise.minColluders",
                 f"with {len(identities.known)} identity keys, the masks withstand at most {identities.most_colluders}",
@@ -131,26 +136,26 @@ class Rules:
         whether the learner would contribute to its statistics."""
         if has_expressions(declaration):
             check_expressions(self.spec)
-        if (allowed := self.spec.table) is None or not declaration:
+        if (table_policy := self.spec.table) is None or not declaration:
             return
         # Imported only here, because learners without a policy start faster without pydantic.
         from metisfl.spec.derived import read_table, recipe_of
         from metisfl.spec.table import comparable
 
         table = recipe_of(read_table(declaration)).table
-        if allowed.person is not None and comparable(table.person or "") != comparable(allowed.person):
-            raise PolicyError("table.person", f"the federation must set table.person to {allowed.person!r}")
-        if allowed.columns is not None:
-            allowed_names = set(map(comparable, allowed.columns))
+        if table_policy.person is not None and comparable(table.person or "") != comparable(table_policy.person):
+            raise PolicyError("table.person", f"the federation must set table.person to {table_policy.person!r}")
+        if table_policy.columns is not None:
+            allowed_names = set(map(comparable, table_policy.columns))
             read_names = [column.name for column in table.columns]
-            if table.person and not allowed.person:
+            if table.person and not table_policy.person:
                 # The person's column decides which rows are counted, so statistics depend on it.
                 read_names.append(table.person)
             forbidden = [name for name in read_names if comparable(name) not in allowed_names]
             if forbidden:
                 raise PolicyError("table.columns", f"the federation may not read the column {forbidden[0]!r}")
         if collects:
-            self._check_min_count(table, allowed.min_count)
+            self._check_min_count(table, table_policy.min_count)
 
     def _check_min_count(self, table: TableSpec, least: int) -> None:
         """Check that the table's statistics hide counts below `least`, or have noise that the policy limits."""
@@ -171,7 +176,8 @@ class Rules:
     @property
     def limits_rows(self) -> bool:
         """Whether the rows of a training must be counted."""
-        return max((self.group or self.spec).min_examples, self.spec.min_batch_size) > 1
+        whole_policy = self.group or self.spec
+        return whole_policy.min_examples > 1 or self.spec.min_batch_size > 1
 
     def relies_on_noise(self, budget: pb.DifferentialPrivacy | None, shared: SharedStep | None = None) -> bool:
         """Return whether a private training's noise is strong enough to treat it as using all of the site's rows.
@@ -195,11 +201,11 @@ class Rules:
             f"raise training.batchSize, or use an epsilon up to {STRONG_EPSILON:g} with a delta up to "
             f"{STRONG_DELTA:g}; shared noise may also need secureAggregation in the policy"
         )
-        for name, found, least in (
+        for name, count, least in (
             ("minExamples", examples, self.spec.min_examples),
             ("minBatchSize", size, self.spec.min_batch_size),
         ):
-            if found < least:
+            if count < least:
                 raise PolicyError(name, f"the noise is too weak for samples of fewer than {least} examples; {remedy}")
 
     def check_steps(self, examples: int, smallest: int | None = None) -> None:
@@ -215,7 +221,9 @@ class Rules:
             raise PolicyError("minBatchSize", f"each step must have at least {self.spec.min_batch_size} examples")
 
     def check_script(self, smallest_batch: int | None) -> None:
-        if (least := self.spec.min_batch_size) <= 1:
+        """Check the smallest batch size that a script declares against minBatchSize. None means that it has none."""
+        least = self.spec.min_batch_size
+        if least <= 1:
             return
         if smallest_batch is None:
             raise PolicyError("minBatchSize", "the script must declare its batch size: script.rounds(…, batch_size=N)")
@@ -226,7 +234,8 @@ class Rules:
             )
 
     def check_training(self, training: pb.Training) -> None:
-        if training.batch_size < (least := self.spec.min_batch_size):
+        least = self.spec.min_batch_size
+        if training.batch_size < least:
             raise PolicyError(
                 "minBatchSize", f"training.batchSize is {training.batch_size}, and must be {least} or more"
             )
@@ -253,19 +262,21 @@ class Rules:
         if isinstance(message, pb.Evaluation):
             self._drop(message.local_baseline, message.examples, warn)
             self._drop(message.sums, message.examples, warn)
-        enough = message.examples >= self.spec.min_examples
-        message.undefined_metrics[:] = [name for name in message.undefined_metrics if enough and self._lists(name)]
+        has_enough_examples = message.examples >= self.spec.min_examples
+        message.undefined_metrics[:] = [
+            name for name in message.undefined_metrics if has_enough_examples and self._allows_metric(name)
+        ]
 
     def _drop(self, metrics: MutableSequence[_Figure], examples: int, warn: Warn) -> None:
         """Delete the metrics that the policy does not list, and those of too few examples, which cause a warning."""
         for index, metric in reversed(list(enumerate(metrics))):
-            if not self._lists(metric.name):
+            if not self._allows_metric(metric.name):
                 del metrics[index]
             elif (metric.examples or examples) < self.spec.min_examples:
                 warn("MetricsWithheld", "metrics of fewer examples than the site policy's minExamples are not sent")
                 del metrics[index]
 
-    def _lists(self, metric: str) -> bool:
+    def _allows_metric(self, metric: str) -> bool:
         """Return whether the policy allows a metric, or all the metrics that it reveals."""
         allowed = self.spec.metrics
         if allowed is None:
@@ -278,31 +289,34 @@ class Rules:
 
     def allows_histogram(self, examples: int) -> bool:
         """Return whether the histogram of private metrics may be sent."""
-        return self._lists(NOISY_COUNTS) and examples >= self.spec.min_examples
+        return self._allows_metric(NOISY_COUNTS) and examples >= self.spec.min_examples
 
     def _check_table_options(self, parameters: Mapping[str, str]) -> None:
+        """Check that the federation sets no options for reading the table that could evade the policy's rules."""
         table = self.spec.table
         own = self.own_parameters
         if table is not None and table.columns is not None:
-            self._reserve("table.columns", could_filter(parameters, own), parameters)
+            self._reserve_for_site("table.columns", could_filter(parameters, own), parameters)
         if self.spec.refuses_similar_rows:  # Options such as table.names also change how rows are recognised.
-            self._reserve("rowSets", could_filter(parameters, own), parameters)
+            self._reserve_for_site("rowSets", could_filter(parameters, own), parameters)
         if table is not None and table.person is not None:
-            self._reserve("table.person", could_rename(parameters, own), parameters)
+            self._reserve_for_site("table.person", could_rename(parameters, own), parameters)
 
-    def _reserve(self, rule: str, names: Iterable[str], parameters: Mapping[str, str]) -> None:
+    def _reserve_for_site(self, rule: str, names: Iterable[str], parameters: Mapping[str, str]) -> None:
         """Raise PolicyError for `rule` if the federation sets one of these parameters, which only the site may set.
 
         A value that the policy lists explicitly is allowed.
         """
         if self.group:
             return  # A group's parameters include the site's own. Its aggregator has checked those of the federation.
+        allowed_values = self.spec.parameters or {}
         for name in names:
-            if parameters[name] not in (self.spec.parameters or {}).get(name, ()):
+            if parameters[name] not in allowed_values.get(name, ()):
                 advice = f"unless the policy's parameters list the value {parameters[name]!r}"
                 raise PolicyError(rule, f"only the site may set the parameter {name!r}, {advice}")
 
     def _check_masks(self, offered: pb.SecureAggregation | None, *, passes_attestations: bool) -> None:
+        """Check that the federation's secure aggregation is at least as strong as the policy requires."""
         if (required := self.spec.secure_aggregation) is None:
             return
         if offered is None:
@@ -326,17 +340,22 @@ class Rules:
             raise PolicyError("differentialPrivacy.metrics", problem)
 
     def _check_sizes(self, terms: Terms) -> None:
-        """Check that the federation cannot control the numbers of examples, which are exact and cost nothing. They
-        would count the rows with a given value if the federation could have these rows dropped as missing, or held out
-        together as one person."""
+        """With private metrics, check that the federation cannot influence the numbers of examples.
+
+        These numbers are exact and cost no budget. They would count the rows with a given value if the federation could
+        have those rows dropped as missing, or held out together as one person.
+        """
         if not (self._requires_private_metrics and terms.table):
             return
-        if json.loads(terms.table).get("person") and not (self.spec.table and self.spec.table.person):
+        federation_person = json.loads(terms.table).get("person")
+        policy_person = self.spec.table.person if self.spec.table else None
+        if federation_person and not policy_person:
             raise PolicyError("table.person", "with private metrics, the policy must name the column of the persons")
         options = could_filter(terms.parameters, self.own_parameters)
-        self._reserve("differentialPrivacy.metrics", options, terms.parameters)
+        self._reserve_for_site("differentialPrivacy.metrics", options, terms.parameters)
 
     def _check_budget(self, offered: pb.DifferentialPrivacy | None) -> None:
+        """Check that the federation's differential privacy is at least as strong as the policy requires."""
         if (required := self.spec.differential_privacy) is None:
             return
         if offered is None:
@@ -364,6 +383,7 @@ class Rules:
 
         if offered.private_evaluations:
             with suppress(BudgetSpentError):
+                # The training and the metrics can each cost this much, and the data set's record adds them up.
                 total_epsilon = epsilon_of(2 * metrics_cost(offered.epsilon, offered.delta), float(required.delta))
                 if total_epsilon > float(required.max_epsilon):
                     raise PolicyError(

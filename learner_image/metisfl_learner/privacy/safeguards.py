@@ -75,25 +75,29 @@ class Safeguards:
         self._check_encryption(terms)
         if terms.evaluator:
             # Evaluators refuse every task that would send a model, but their metrics are exact.
-            self._refuse(Guarantees(private_metrics=self._guarantees.private_metrics).lost_in(Guarantees()))
+            metrics_guarantee = Guarantees(private_metrics=self._guarantees.private_metrics)
+            self._refuse_loss(metrics_guarantee.lost_in(Guarantees()))
             return
+
         if self._identities is not None and terms.secure_aggregation is None:
             raise FatalError(
                 ExitCode.REFUSED,
                 "this learner has an identity key, and the federation does not mask updates: set "
                 "privacy.secureAggregation in a new federation, or join without an identity key",
             )
-        offered = self._offered(terms)
-        self._refuse(self._guarantees.lost_in(offered))
+        offered = self._guarantees_of(terms)
+        self._refuse_loss(self._guarantees.lost_in(offered))
         if offered != self._guarantees:
             self._record(offered, log)
 
-    def _refuse(self, loss: str | None) -> None:
+    def _refuse_loss(self, loss: str | None) -> None:
+        """Raise FatalError if `loss` is given. It describes the protection that new terms would take away."""
         if loss:
             consent = "" if self._file is None else f"delete {FILE} in the learner's state directory and "
             raise FatalError(ExitCode.REFUSED, f"{loss}. To accept the weaker protection, {consent}start it again")
 
     def _check_encryption(self, terms: Terms) -> None:
+        """Raise FatalError unless the federation encrypts with this learner's model key, or neither has a key."""
         if terms.encryption is None and self._key is not None:
             raise FatalError(
                 ExitCode.REFUSED,
@@ -103,17 +107,21 @@ class Safeguards:
         if terms.encryption is None:
             return
         if self._key is None or terms.encryption.key_fingerprint != self._key.fingerprint:
-            needed = terms.encryption.key_fingerprint
-            own = self.key_fingerprint or "none"
+            needed_fingerprint = terms.encryption.key_fingerprint
+            own_fingerprint = self.key_fingerprint or "none"
             raise FatalError(
-                ExitCode.REFUSED, f"the federation needs the model key {needed}, and this learner has {own}"
+                ExitCode.REFUSED,
+                f"the federation needs the model key {needed_fingerprint}, and this learner has {own_fingerprint}",
             )
         transport = terms.transport
         if transport.updates or transport.control:
             raise FatalError(ExitCode.REFUSED, "the controller has sent invalid settings for encryption")
 
     def check_untrained(self) -> None:
-        """Raise EncryptionError if a learner that has seen versions must not send its initial model."""
+        """Raise EncryptionError if this learner has a model key, and has had models with different layouts.
+
+        Call this before a learner that has seen versions sends its initial model, which is not encrypted.
+        """
         if self._key is not None and len(self._untrained) > 1:
             raise EncryptionError("this learner's model has changed, and may contain weights of an encrypted version")
 
@@ -131,22 +139,25 @@ class Safeguards:
             return _ENCRYPTED[terms.transport.scheme](self._key, terms)
         if terms.evaluator or terms.secure_aggregation is None:
             return Clear()
-        is_required = bool(policy and policy.require_attestations)
-        if is_required and self._identities is None:
+
+        requires_attestations = bool(policy and policy.require_attestations)
+        if requires_attestations and self._identities is None:
             raise FatalError(
                 ExitCode.SETTINGS,
                 "the policy sets secureAggregation.requireAttestations, and this learner has no identity key; join "
                 "with --identity and --peers",
             )
-        log.info("updates are masked: the controller learns only the sum of several learners' updates")
-        required = copy(terms.secure_aggregation)
-        required.min_contributors = max(self._guarantees.min_contributors, policy.min_contributors if policy else 0)
-        comparison = Comparison.of(terms, is_required=is_required)
-        return Masks(required, threads, warn, self._identities, comparison, colluders=terms.colluders)
 
-    def _offered(self, terms: Terms) -> Guarantees:
+        log.info("updates are masked: the controller learns only the sum of several learners' updates")
+        masking = copy(terms.secure_aggregation)
+        masking.min_contributors = max(self._guarantees.min_contributors, policy.min_contributors if policy else 0)
+        comparison = Comparison.of(terms, is_required=requires_attestations)
+        return Masks(masking, threads, warn, self._identities, comparison, colluders=terms.colluders)
+
+    def _guarantees_of(self, terms: Terms) -> Guarantees:
+        """Return the guarantees that these terms give this learner."""
         budget = terms.differential_privacy or pb.DifferentialPrivacy()
-        noise = Guarantees(
+        without_masks = Guarantees(
             epsilon=budget.epsilon,
             delta=budget.delta,
             encryption=terms.encryption is not None,
@@ -155,11 +166,14 @@ class Safeguards:
             colluders=budget.colluders,
         )
         if terms.secure_aggregation is None:
-            return noise
+            return without_masks
         # Earlier controllers do not announce the minimum. Their rosters are checked against the recorded one.
-        minimum = terms.secure_aggregation.min_contributors or self._guarantees.min_contributors
+        min_contributors = terms.secure_aggregation.min_contributors or self._guarantees.min_contributors
         return replace(
-            noise, secure_aggregation=True, identity_keys=self._identities is not None, min_contributors=minimum
+            without_masks,
+            secure_aggregation=True,
+            identity_keys=self._identities is not None,
+            min_contributors=min_contributors,
         )
 
     def _record(self, guarantees: Guarantees, log: ContextLogger) -> None:

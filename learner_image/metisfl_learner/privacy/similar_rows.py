@@ -67,7 +67,7 @@ class _Study:
             sets[name] = [rows[order] for rows in variants]
         parts = {name: _reordered(by_column, order) for name, by_column in used.of_columns.items()}
         conditions = {name: _reordered(by_text, order) for name, by_text in used.conditions.items()}
-        subsets = [each.values() for each in (*parts.values(), *conditions.values())]
+        subsets = [by_name.values() for by_name in (*parts.values(), *conditions.values())]
         for rows in chain(*sets.values(), *subsets):
             content.update(np.packbits(rows).data)
         self.exception = f"{terms.federation}/{content.hexdigest()[:12]}"
@@ -75,61 +75,85 @@ class _Study:
         cover the UID, because a coordinator may have to create the federation again after a refusal."""
 
         run = _digest(terms.federation_uid + self.exception)
-        entries = {each.name: each.model_dump_json(exclude={"name"}) for each in read_analyses(terms.analyses)}
-        for analysis, entry in (entries or {TABLE: terms.table}).items():
+        definitions = {spec.name: spec.model_dump_json(exclude={"name"}) for spec in read_analyses(terms.analyses)}
+        for analysis, definition in (definitions or {TABLE: terms.table}).items():
             # A column with missing values has a set of its own. The other columns share the analysis's sets.
             rows_by_column = parts.get(analysis, {})
             other_columns = [name for name in used.columns.get(analysis, ()) if name not in rows_by_column]
             columns = _with_sources(other_columns, used)
-            whole = RecordedSet(terms.federation, run, analysis, _digest(entry), 0, "", "", columns)
-            self.rows |= {replace(whole, variant=at): rows for at, rows in enumerate(sets[analysis])}
-            self.rows |= {replace(whole, condition=words): rows for words, rows in conditions.get(analysis, {}).items()}
+            whole = RecordedSet(
+                study=terms.federation,
+                run=run,
+                analysis=analysis,
+                definition=_digest(definition),
+                variant=0,
+                snapshot="",
+                bitmap="",
+                columns=columns,
+            )
+
+            for variant, rows in enumerate(sets[analysis]):
+                self.rows[replace(whole, variant=variant)] = rows
+            for condition, rows in conditions.get(analysis, {}).items():
+                self.rows[replace(whole, condition=condition)] = rows
             for name, rows in rows_by_column.items():
                 self.rows[replace(whole, columns=_with_sources([name], used), is_part=True)] = rows
-        # A site without rows for an analysis adds zeros.
-        self.rows = {each: rows for each, rows in self.rows.items() if rows.any()}
+
+        # Leave out empty sets, because a site without rows for an analysis only adds zeros.
+        self.rows = {row_set: rows for row_set, rows in self.rows.items() if rows.any()}
 
     def unrecorded(self, history: RowHistory, analysis: str | None) -> list[RecordedSet]:
         """Return the row sets of `analysis`, or of all analyses for None, that the history does not have yet.
 
         A recorded set was already checked, before a restart or by another learner of the group.
         """
-        recorded = {replace(each, snapshot="", bitmap="") for each in history.sets}
-        return [each for each in self.rows if analysis in (None, each.analysis) and each not in recorded]
+        recorded = {replace(row_set, snapshot="", bitmap="") for row_set in history.sets}
+        return [row_set for row_set in self.rows if analysis in (None, row_set.analysis) and row_set not in recorded]
 
     def similar(self, sets: Sequence[RecordedSet], history: RowHistory, min_count: int) -> list[_Similar]:
         """Return for each analysis of these sets the first similar set among them or in the history, if there is
         one."""
+        if not sets:
+            return []
         by_analysis: dict[str, _Similar] = {}
 
         # A condition that selects only a few persons reveals them without any other set.
         for checked in sets:
-            if checked.condition and (persons := self.snapshot.count(self.rows[checked], min_count)) < min_count:
+            if not checked.condition:
+                continue
+            persons = self.snapshot.count(self.rows[checked], min_count)
+            if persons < min_count:
                 by_analysis.setdefault(checked.analysis, _Similar(checked, checked, Difference(persons)))
 
         # Compare each set with those before it, and with the recorded ones.
         sizes = {checked: np.count_nonzero(self.rows[checked]) for checked in sets}
-        for comparison, other, rows, later_sets in self._others(sets, history) if sets else ():
-            other_size = np.count_nonzero(rows)
+        for comparison, other, other_rows, later_sets in self._sets_to_compare(sets, history):
+            other_size = np.count_nonzero(other_rows)
             for checked in later_sets:
                 if checked.analysis in by_analysis or not checked.is_compared_with(other):
                     continue
                 if comparison.counts_rows and abs(sizes[checked] - other_size) >= min_count:
                     continue
-                if difference := comparison.small_difference(rows, self.rows[checked], min_count):
+                if difference := comparison.small_difference(other_rows, self.rows[checked], min_count):
                     by_analysis[checked.analysis] = _Similar(checked, other, difference)
         return list(by_analysis.values())
 
-    def _others(
+    def _sets_to_compare(
         self, sets: Sequence[RecordedSet], history: RowHistory
     ) -> Iterator[tuple[Comparison, RecordedSet, RowSet, Sequence[RecordedSet]]]:
-        """Yield each set to compare with, its rows, and those of `sets` that come after it."""
+        """Yield each of `sets`, and then each recorded set, with what is needed to compare other sets with it.
+
+        Each item has the comparison of the set's snapshot with this study's, the set, its rows, and those of `sets`
+        that are to be compared with it.
+        """
         comparison = Comparison(self.snapshot, self.snapshot)
         for index, other in enumerate(sets):
             yield comparison, other, self.rows[other], sets[index + 1 :]
-        distinct = {replace(each, study="", run="", analysis=""): each for each in history.sets}
-        for name, others in groupby(sorted(distinct.values(), key=_snapshot_of), _snapshot_of):
-            snapshot = history.snapshot(name)
+
+        # Sets that several studies have used are compared once, and each snapshot is loaded once.
+        distinct = {replace(recorded, study="", run="", analysis=""): recorded for recorded in history.sets}
+        for snapshot_name, others in groupby(sorted(distinct.values(), key=_snapshot_of), _snapshot_of):
+            snapshot = history.snapshot(snapshot_name)
             comparison = Comparison(snapshot, self.snapshot)
             for other in others:
                 yield comparison, other, history.rows(other.bitmap, snapshot), sets
@@ -177,20 +201,23 @@ class SimilarRows:
         because rows that are never summed must not block a corrected study.
         """
         counts_criteria = any(used.criteria.values())
-        if analysis not in self._judged and (analysis is not None or self._refuses or counts_criteria):
+        needs_check = analysis is not None or self._refuses or counts_criteria
+        if needs_check and analysis not in self._judged:
             self._with_history(lambda history: self._admit(history, used, analysis))
             self._judged.add(analysis)
 
     def preview(self, used: UsedRows) -> tuple[str, list[str]]:
-        """Return the study's name for `rowSetExceptions`, and what `admit` would refuse. It needs a record, in which it
-        stores no rows. Raises RecordError."""
+        """Return the study's name for `rowSetExceptions`, and a message for each similar set that `admit` refuses.
+
+        This method needs a record, but stores no rows in it. Raises RecordError.
+        """
         assert self._record is not None
         with RowHistory.locked(self._record) as history:
             study = _Study(self._terms, used, history.key)
             if not self._refuses or study.exception in self._exceptions:
                 return study.exception, []
             similar = study.similar(study.unrecorded(history, None), history, self._min_count)
-        return study.exception, [str(each) for each in similar]
+        return study.exception, [str(finding) for finding in similar]
 
     def repeat_notices(self, analysis: str | None) -> None:
         """Repeat the notices of an aggregator's learners. The aggregator has no rows to judge, but the steward reads
@@ -200,6 +227,7 @@ class SimilarRows:
             self._judged.add(analysis)
 
     def _begin(self, history: RowHistory) -> None:
+        """Note how many notices the history has, and warn if it counts earlier sums whose rows it does not know."""
         self._known_notices = len(history.notices)
         if history.earlier_sums and self._refuses:
             self._log.warning(
@@ -216,39 +244,42 @@ class SimilarRows:
         sets = study.unrecorded(history, analysis)
         similar = study.similar(sets, history, self._min_count)
         if similar and self._refuses and study.exception not in self._exceptions:
-            self._tell(history, similar, "refused", f". To allow it, add {study.exception} to rowSetExceptions")
+            self._report_similar(
+                history, similar, "refused", f". To allow it, add {study.exception} to rowSetExceptions"
+            )
             history.save()
             raise self._refusal(similar[0], study.exception)
 
         # The census only sums over the rows of its criteria.
         if analysis is None:
-            sets = [each for each in sets if each.condition in used.criteria.get(each.analysis, ())]
+            sets = [row_set for row_set in sets if row_set.condition in used.criteria.get(row_set.analysis, ())]
             similar = study.similar(sets, history, self._min_count) if similar else []
         if sets:
-            why = f". The policy's rowSetExceptions allow {study.exception}" if self._refuses else ""
-            self._tell(history, similar, "allowed" if self._refuses else "answered", why)
-            for each in sets:
-                snapshot, bitmap = history.store(study.snapshot, study.rows[each])
-                history.sets.append(replace(each, snapshot=snapshot, bitmap=bitmap))
+            advice = f". The policy's rowSetExceptions allow {study.exception}" if self._refuses else ""
+            self._report_similar(history, similar, "allowed" if self._refuses else "answered", advice)
+            for row_set in sets:
+                snapshot, bitmap = history.store(study.snapshot, study.rows[row_set])
+                history.sets.append(replace(row_set, snapshot=snapshot, bitmap=bitmap))
             history.save()
 
     def _repeat_notices(self, history: RowHistory) -> None:
-        new = history.notices[self._known_notices :]
+        new_notices = history.notices[self._known_notices :]
         self._known_notices = len(history.notices)
-        for notice in new:
+        for notice in new_notices:
             if notice.study == self._terms.federation:
-                self._note(notice)
+                self._write_notice(notice)
 
-    def _tell(self, history: RowHistory, similar: Sequence[_Similar], outcome: Outcome, advice: str) -> None:
+    def _report_similar(self, history: RowHistory, similar: Sequence[_Similar], outcome: Outcome, advice: str) -> None:
         """Write a notice of each similar set to the log, the ledger and the history, which keeps a refusal once."""
         now = datetime.now(UTC).isoformat(timespec="seconds")
-        for each in similar:
-            notice = Notice(now, self._terms.federation, outcome, f"{each}{advice}")
-            self._note(notice)
-            if outcome != "refused" or notice.message not in (known.message for known in history.notices):
+        for finding in similar:
+            notice = Notice(now, self._terms.federation, outcome, f"{finding}{advice}")
+            self._write_notice(notice)
+            is_known_refusal = outcome == "refused" and any(old.message == notice.message for old in history.notices)
+            if not is_known_refusal:
                 history.notices.append(notice)
 
-    def _note(self, notice: Notice) -> None:
+    def _write_notice(self, notice: Notice) -> None:
         self._ledger.write("similarRows", outcome=notice.outcome, message=notice.message)
         self._log.warning("%s: %s", notice.outcome, notice.message)
 
@@ -263,12 +294,14 @@ class SimilarRows:
                 f"alone or with earlier ones; change them, or ask the site's steward to add {exception} to the "
                 "policy's rowSetExceptions",
             )
-        complete = "set table.analysedRows to Complete, so that all analyses use the same rows, or "
+
+        advice = ""
+        if not self._terms.table_spec.has_complete_rows:
+            advice = "set table.analysedRows to Complete, so that all analyses use the same rows, or "
         return PolicyError(
             "rowSets",
             f"the rows of analysis {analysis} differ from those of another analysis by fewer than {self._min_count} "
-            f"persons; {'' if self._terms.table_spec.has_complete_rows else complete}ask the site's steward to add "
-            f"{exception} to the policy's rowSetExceptions",
+            f"persons; {advice}ask the site's steward to add {exception} to the policy's rowSetExceptions",
         )
 
     def _with_history(self, action: Callable[[RowHistory], None]) -> None:
@@ -296,6 +329,7 @@ def _with_sources(columns: Sequence[str], used: UsedRows) -> tuple[str, ...]:
 
 
 def _in_words(recorded: RecordedSet) -> str:
+    """Return the name of a set of rows in messages, such as "column age in analysis survival of study trial"."""
     column = f"column {recorded.columns[0]} in " if recorded.is_part else ""
     condition = f"the condition {recorded.condition} in " if recorded.condition else ""
     return f"{column}{condition}{_subject(recorded.analysis)} of study {recorded.study}"

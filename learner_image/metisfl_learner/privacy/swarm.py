@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import weakref
 from collections.abc import Awaitable, Callable
+from typing import NamedTuple
 
 from metisfl.encryption import swarm
 from metisfl.encryption.errors import EncryptionError
@@ -33,6 +34,11 @@ class UpdateRefusedError(EncryptionError):
         self.task_id = task_id
 
 
+class _HeldUpdate(NamedTuple):
+    label: Label
+    model: Buffer
+
+
 class Swarm(Encrypted):
     """The protection for topology Swarm."""
 
@@ -53,7 +59,8 @@ class Swarm(Encrypted):
         version = result.produces
         label = Label(uid, version)
         if not result.merged:
-            label = Label(uid, version, result.task_id, self.weight(result.report), str(result.trained_from[0]))
+            weight = self.weight(result.report)
+            label = Label(uid, version, task_id=result.task_id, weight=weight, base=str(result.trained_from[0]))
             self._own = label, weakref.ref(result.content)
         return swarm.encrypt(self._key, label, result.content.buffers[0], layout)
 
@@ -71,30 +78,36 @@ class Swarm(Encrypted):
         download_base: Callable[[], Awaitable[Buffer]],
         on_unchanged: Callable[[], None] = lambda: None,
     ) -> Buffer:
-        """Return the mean of a MERGE task's updates, as a flat buffer. One update is in memory at a time.
-        `on_unchanged`: called if the mean equals the previous version. Raises UpdateRefusedError and
-        EncryptionError."""
-        ids = {update.task_id for update in task.updates}
-        if not ids or len(ids) < len(task.updates):
+        """Return the mean of a MERGE task's updates, as a flat buffer.
+
+        Only one downloaded update is in memory at a time. `on_unchanged` is called if the mean equals the previous
+        version. Raises UpdateRefusedError and EncryptionError.
+        """
+        task_ids = {update.task_id for update in task.updates}
+        if not task_ids or len(task_ids) < len(task.updates):
             raise EncryptionError("the task must name at least one update, and none twice")
-        own = self._held_update()
-        if own is not None and own[0].task_id in ids and own[0].version == task.model_version + 1:
-            base = own[0].base
+
+        # Find the digest of the model that all updates must start from. This learner's own update saves a download.
+        next_version = task.model_version + 1
+        own_update = self._held_update()
+        if own_update is not None and own_update.label.task_id in task_ids and own_update.label.version == next_version:
+            base = own_update.label.base
         else:
             (base,) = await self.describe_training(task, await download_base(), layout)
+
         mean = RunningMean(layout)
 
         def add(update: pb.StoredUpdate, label: Label, model: Buffer) -> None:
-            expected = Label(self._terms.federation_uid, task.model_version + 1, update.task_id, update.weight, base)
+            expected = Label(self._terms.federation_uid, next_version, update.task_id, update.weight, base)
             if problem := _difference(label, expected) or _flaw(model, layout):
                 raise EncryptionError(problem)
             # Any other weight would round the float64 values of an only update.
-            mean.add(model, update.weight if len(ids) > 1 else 1.0)
+            mean.add(model, update.weight if len(task_ids) > 1 else 1.0)
 
         for update in task.updates:
             try:
-                if own is not None and own[0].task_id == update.task_id:
-                    await asyncio.to_thread(add, update, *own)
+                if own_update is not None and own_update.label.task_id == update.task_id:
+                    await asyncio.to_thread(add, update, own_update.label, own_update.model)
                 else:
                     content = await download_update(update.task_id)
                     label, model = await asyncio.to_thread(swarm.decrypt, self._key, content, layout)
@@ -102,6 +115,7 @@ class Swarm(Encrypted):
                     del content, model  # so that the next download can use their memory
             except EncryptionError as error:
                 raise UpdateRefusedError(update.task_id, str(error)) from error
+
         merged = await asyncio.to_thread(mean.result)
         if flaw := await asyncio.to_thread(_flaw, merged, layout):
             raise EncryptionError(f"in the mean, {flaw}: the learners' weights may have diverged")
@@ -109,10 +123,15 @@ class Swarm(Encrypted):
             on_unchanged()
         return merged
 
-    def _held_update(self) -> tuple[Label, Buffer] | None:
-        if self._own is None or (content := self._own[1]()) is None:
+    def _held_update(self) -> _HeldUpdate | None:
+        """Return this learner's latest update, or None if it has none in memory."""
+        if self._own is None:
             return None
-        return self._own[0], content.buffers[0]
+        label, content_reference = self._own
+        content = content_reference()
+        if content is None:
+            return None
+        return _HeldUpdate(label, content.buffers[0])
 
 
 def _difference(found: Label, expected: Label) -> str | None:
@@ -133,4 +152,5 @@ def _difference(found: Label, expected: Label) -> str | None:
 
 
 def _flaw(model: Buffer, layout: Layout) -> str | None:
+    """Describe why the values of a model cannot be used, or return None if they can."""
     return Encoding(layout, Codec.FLOAT32).flaw(model)
