@@ -12,12 +12,12 @@ from pathlib import Path
 def rare_collections() -> Iterator[None]:
     """Collect garbage rarely during imports, which create many objects and little garbage. Training keeps the usual
     thresholds."""
-    usual = gc.get_threshold()
+    usual_thresholds = gc.get_threshold()
     gc.set_threshold(100_000)
     try:
         yield
     finally:
-        gc.set_threshold(*usual)
+        gc.set_threshold(*usual_thresholds)
 
 
 def skip_collections_at_exit() -> None:
@@ -26,6 +26,7 @@ def skip_collections_at_exit() -> None:
     descriptors = Path("/proc/self/fd")
     if not descriptors.is_dir():
         return
-    has_open_file = any(each.is_file() for each in descriptors.iterdir() if int(each.name) > 2)
+    # The descriptors 0 to 2 are the standard streams.
+    has_open_file = any(link.is_file() for link in descriptors.iterdir() if int(link.name) > 2)
     if not has_open_file:
         gc.freeze()

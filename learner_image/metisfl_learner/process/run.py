@@ -64,13 +64,14 @@ async def run(settings: Settings, worker: Worker) -> tuple[JoinOutcome, str]:
 
     Returns the outcome and its message. Raises FatalError if the learner ends in any other way.
     """
-    ended = asyncio.Event()
+    got_signal = asyncio.Event()
     loop = asyncio.get_running_loop()
-    for number in (signal.SIGTERM, signal.SIGINT):
-        loop.add_signal_handler(number, ended.set)
+    for signal_number in (signal.SIGTERM, signal.SIGINT):
+        loop.add_signal_handler(signal_number, got_signal.set)
+
     learning = asyncio.create_task(run_learner(settings, worker))
-    signalled = asyncio.create_task(ended.wait())
-    listening = asyncio.create_task(dump_stacks_when_blocked())
+    signalled = asyncio.create_task(got_signal.wait())
+    dumping_stacks = asyncio.create_task(dump_stacks_when_blocked())
     try:
         await asyncio.wait({learning, signalled}, return_when=asyncio.FIRST_COMPLETED)
         if not learning.done():
@@ -80,9 +81,9 @@ async def run(settings: Settings, worker: Worker) -> tuple[JoinOutcome, str]:
             await signalled
         return outcome
     finally:
-        for task in (learning, signalled, listening):
+        for task in (learning, signalled, dumping_stacks):
             task.cancel()
-        await asyncio.gather(learning, signalled, listening, return_exceptions=True)
+        await asyncio.gather(learning, signalled, dumping_stacks, return_exceptions=True)
 
 
 async def run_learner(settings: Settings, worker: Worker) -> tuple[JoinOutcome, str]:
@@ -93,19 +94,22 @@ async def run_learner(settings: Settings, worker: Worker) -> tuple[JoinOutcome, 
         if settings.decline:
             await _decline(client, settings)
             return JoinOutcome.STOPPED, TOLD
+
         create_output = _output_factory(settings, gate.ledger, log)
         # A script's loop ends with the published model.
         wants_model = settings.output_dir or settings.entrypoint == SCRIPT or settings.group_model
         output = create_output() if create_output and wants_model else None
+
         learner_class, code_sha256 = await _load_entrypoint(client, settings, gate, worker, log)
-        kept: KeptRows = {}
+        kept_rows: KeptRows = {}
         splitting = Splitting(held_out_only=gate.protects_training_rows and EVALUATE_ON not in settings.parameters)
         request = join_request(settings, learner_class.framework, learner_class.supports)
         request.code_sha256 = code_sha256
+
         session = Session(
             client=client,
             request=request,
-            prepare=lambda terms: _prepare(settings, learner_class, terms, kept, splitting),
+            prepare=lambda terms: _prepare(settings, learner_class, terms, kept_rows, splitting),
             worker=worker,
             connect_deadline_seconds=settings.connect_deadline_seconds,
             log=log,
@@ -116,6 +120,7 @@ async def run_learner(settings: Settings, worker: Worker) -> tuple[JoinOutcome, 
             on_contact=lambda reached: _note_contact(settings, reached),
         )
         stop_reason = await _take_part(session, client, settings, gate, log)
+
     state, _, message = stop_reason.partition(": ")
     outcome = JoinOutcome.COMPLETE if state == JoinOutcome.COMPLETE else JoinOutcome.FAILED
     about_model = session.output.result if session.output else ""
@@ -125,8 +130,8 @@ async def run_learner(settings: Settings, worker: Worker) -> tuple[JoinOutcome, 
 async def _decline(client: ControllerClient, settings: Settings) -> None:
     """Tell the controller that the site declines or has left. Raises FatalError if it cannot be reached."""
     has_left = _reason_for_leaving(settings) == pb.LEAVE_REASON_LEFT
-    why = pb.LEAVE_REASON_LEFT if has_left else pb.LEAVE_REASON_DECLINED
-    if not await report(client, _report_request(settings), "", why):
+    reason = pb.LEAVE_REASON_LEFT if has_left else pb.LEAVE_REASON_DECLINED
+    if not await report(client, _report_request(settings), message="", reason=reason):
         raise FatalError(ExitCode.UNREACHABLE, "the controller could not be told that this site declines")
 
 
@@ -135,13 +140,13 @@ async def _load_entrypoint(
 ) -> tuple[type[Learner], str]:
     """Check and import the learner's class, and return it with the digest of its code. If that fails or is cancelled,
     the controller is told why."""
-    where = "" if settings.outcome_file is None else _AT_A_SITE
+    import_advice = "" if settings.outcome_file is None else _AT_A_SITE
     try:
         check_entrypoint(gate, settings)
         code = await asyncio.to_thread(_code, settings)
         code_sha256 = await asyncio.to_thread(gate.release_code, settings.entrypoint, code)
         with log_when_slow(worker, f"importing {settings.entrypoint}", log), rare_collections():
-            learner_class = await worker.run(lambda: load_class(settings.entrypoint, where))
+            learner_class = await worker.run(lambda: load_class(settings.entrypoint, import_advice))
     except (EntrypointError, PolicyError) as error:
         message = gate.release_error(error, share_text=settings.share_errors)
         request = _report_request(settings)
@@ -178,7 +183,7 @@ async def _take_part(
 
 
 def _output_factory(settings: Settings, ledger: Ledger, log: logs.ContextLogger) -> Callable[[], ModelOutput] | None:
-    """Returns a function that creates the folder for the final model; None if the learner has no place for one."""
+    """Return a function that creates the output for the final model, or None if there is no folder for it."""
     folder = settings.output_dir
     if folder is None and settings.state_dir is not None:
         folder = settings.state_dir / PUBLISHED_FOLDER
@@ -209,6 +214,7 @@ def _note_contact(settings: Settings, reached: bool) -> None:
 
 
 def _reason_for_leaving(settings: Settings) -> pb.LeaveReason.ValueType:
+    """Return the reason that the site has written to its state directory before stopping the learner, if any."""
     word = ""
     if settings.state_dir is not None:
         with suppress(OSError, TextError):
@@ -217,6 +223,7 @@ def _reason_for_leaving(settings: Settings) -> pb.LeaveReason.ValueType:
 
 
 def _report_request(settings: Settings) -> pb.JoinRequest:
+    """Return a Join request for a learner that only reports something, and has not loaded its class."""
     return join_request(settings, "unknown", list(Capability))
 
 
@@ -265,12 +272,14 @@ def _prepare(
         fixed_seeds=settings.fixed_seeds,
         parameters=settings.parameters,
     )
+
     try:
         with rare_collections():
             prepared = prepare(settings.entrypoint, learner_class, context, terms.transport)
     except StatisticsNeeded:
-        _claim_rows(settings, group, None)
+        _claim_rows(settings, group, examples=None)
         raise
+
     persons = prepared.description.persons
     examples = prepared.description.train_examples if persons is None else persons.train.rows
     _claim_rows(settings, group, examples, persons)

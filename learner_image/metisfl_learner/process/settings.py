@@ -170,6 +170,7 @@ class Settings:
             log_format=reader.log_format(Variable.LOG_FORMAT, "text"),
             log_level=reader.log_level(Variable.LOG_LEVEL),
         )
+
         if (settings.identity is None) != (settings.peers is None):
             reader.problems.append("METISFL_IDENTITY and METISFL_PEERS must be set together")
         if settings.tls_dir is not None and settings.state_dir is None:
@@ -194,11 +195,11 @@ def _ordinal(reader: SettingsReader) -> int | None:
     """Return METISFL_LEARNER_ORDINAL, or the number at the end of METISFL_POD_NAME."""
     if reader.text(Variable.ORDINAL):
         return reader.integer(Variable.ORDINAL, 0)
-    pod = reader.text(Variable.POD_NAME)
-    if found := re.search(r"-([0-9]+)$", pod):
-        return int(found.group(1))
-    if pod:
-        reader.problems.append(f"METISFL_POD_NAME is '{pod}'; it must end in -<ordinal>")
+    pod_name = reader.text(Variable.POD_NAME)
+    if match := re.search(r"-([0-9]+)$", pod_name):
+        return int(match.group(1))
+    if pod_name:
+        reader.problems.append(f"METISFL_POD_NAME is '{pod_name}'; it must end in -<ordinal>")
     elif reader.path(Variable.TLS_DIR) is None:
         reader.problems.append(
             "neither METISFL_LEARNER_ORDINAL nor METISFL_POD_NAME is set; set one of them to give the learner's ordinal"
@@ -209,16 +210,17 @@ def _ordinal(reader: SettingsReader) -> int | None:
 def _parameters(reader: SettingsReader) -> dict[str, str]:
     """Read METISFL_PARAMETERS. An invalid value is not repeated in the message, because it may contain passwords."""
     try:
-        found = json.loads(reader.text(Variable.PARAMETERS) or "{}")
+        parameters = json.loads(reader.text(Variable.PARAMETERS) or "{}")
     except ValueError:
-        found = None
-    if isinstance(found, dict) and all(isinstance(value, str) for value in found.values()):
-        return found
+        parameters = None
+    if isinstance(parameters, dict) and all(isinstance(value, str) for value in parameters.values()):
+        return parameters
     reader.problems.append('METISFL_PARAMETERS must be a JSON object of text, such as {"data": "/data"}')
     return {}
 
 
 def _command(environment: Mapping[str, str]) -> Sequence[str]:
+    """Return the arguments of the command that starts the script. They are empty without a valid command."""
     with suppress(ValueError):  # The class that runs the command reports that to the controller.
         if command := Command.of_environment(environment):
             return command.arguments

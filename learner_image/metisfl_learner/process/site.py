@@ -23,17 +23,21 @@ if TYPE_CHECKING:
 
 def site_gate(settings: Settings) -> Gate:
     """Return the gate that applies the site's policy, keys and budgets. Raises FatalError."""
-    rules, approval = _rules(settings)
+    rules, approval = _read_policy(settings)
     identities = None
     if settings.identity is not None and settings.peers is not None:
         identities = read_identities(settings.identity, settings.peers)
-    required = rules is not None
+
+    has_policy = rules is not None
     site = Site(settings.entrypoint, settings.parameters, settings.command, settings.confinement)
-    ledger = Ledger(settings.state_dir if settings.ledger or required else None, required=required, site=site)
-    record = _record(settings, rules)
+    ledger_dir = settings.state_dir if settings.ledger or has_policy else None
+    ledger = Ledger(ledger_dir, required=has_policy, site=site)
+
+    record = _open_record(settings, rules)
     site_budget = _site_budget(settings, rules, record)
     dataset = None if settings.group_member else record  # The learners of a group have different rows.
     budgets = None if settings.state_dir is None else Budgets(settings.state_dir, site_budget, dataset)
+
     return Gate(
         rules,
         ledger,
@@ -59,7 +63,8 @@ def check_entrypoint(gate: Gate, settings: Settings) -> None:
             gate.accept_entrypoint(settings.entrypoint)
 
 
-def _rules(settings: Settings) -> tuple[Rules | None, Approval | None]:
+def _read_policy(settings: Settings) -> tuple[Rules | None, Approval | None]:
+    """Return the rules and the approval in the site's policy file, or None for what is missing. Raises FatalError."""
     if settings.policy is None:
         return None, None
     # Imported only here, because learners start faster without pydantic.
@@ -77,7 +82,11 @@ def _rules(settings: Settings) -> tuple[Rules | None, Approval | None]:
     return Rules(file.spec, settings.parameters), approval
 
 
-def _record(settings: Settings, rules: Rules | None) -> SiteRecord:
+def _open_record(settings: Settings, rules: Rules | None) -> SiteRecord:
+    """Open the record of the data set that the policy names. Without a policy, tasks are only counted in memory.
+
+    An unusable record raises FatalError if a limit of the policy needs it, and otherwise only causes a warning.
+    """
     if rules is None:
         return SiteRecord()
     assert settings.state_dir is not None
@@ -86,7 +95,8 @@ def _record(settings: Settings, rules: Rules | None) -> SiteRecord:
         if settings.budget_dir is None:
             raise RecordError("there is no home directory")
         record = Record(settings.budget_dir, rules.spec.dataset)
-        return SiteRecord(record, record.attach(settings.state_dir, limits, member=settings.group_member))
+        source = record.attach(settings.state_dir, limits, member=settings.group_member)
+        return SiteRecord(record, source)
     except RecordError as error:
         problem = f"the data set's record, whose folder METISFL_BUDGET_DIR sets, cannot be used: {error}"
         if limits:
@@ -100,4 +110,4 @@ def _site_budget(settings: Settings, rules: Rules | None, record: SiteRecord) ->
         return None
     epsilon = float(budget.max_epsilon)
     delta = float(budget.delta)
-    return SiteBudget(record, epsilon, delta, settings.group_member, rules.spec.protected_person)
+    return SiteBudget(record, epsilon, delta, members=settings.group_member, person=rules.spec.protected_person)
