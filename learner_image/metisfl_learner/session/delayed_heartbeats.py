@@ -46,8 +46,13 @@ class DelayedHeartbeats:
             self._unresponsive = message.heartbeat.activity == pb.ACTIVITY_UNRESPONSIVE
         if not waiting:
             return message
-        # A copy, because the original may be kept and sent again.
-        delayed = [pb.DelayedHeartbeat(heartbeat=beat, age_milliseconds=int(1000 * (now - at))) for at, beat in waiting]
+
+        delayed = []
+        for delayed_at, heartbeat in waiting:
+            age_milliseconds = int(1000 * (now - delayed_at))
+            delayed.append(pb.DelayedHeartbeat(heartbeat=heartbeat, age_milliseconds=age_milliseconds))
+
+        # Extend a copy, because the original may be kept and sent again.
         extended = pb.LearnerMessage(delayed=delayed)
         extended.MergeFrom(message)
         return extended

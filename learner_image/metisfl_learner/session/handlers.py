@@ -119,32 +119,36 @@ class TaskHandlers:
         await self._report_metrics(running, await self._download_model(running))
 
     async def _train(self, running: RunningTask) -> Result:
+        """Download the model, evaluate it if the task asks for that, train it, and return the result to upload."""
         task = running.task
         steps = running.steps
         await asyncio.to_thread(steps.begin)
         received = await self._download_model(running)
         evaluation = await self._report_metrics(running, received) if task.evaluate else None
+
         running.set_activity(pb.ACTIVITY_TRAINING, lambda: steps.progress.fraction)
         trained_from = await self._protection.describe_training(task, received.model, steps.prepared.layout)
         allocate = self._result_memory.allocate
         result = await self._call(running, "train", lambda: steps.train(received, steps.charge(), allocate))
+
         if evaluation is not None:
             result.report.evaluation.CopyFrom(evaluation)
         # The id changes when another task continues this one, which may have happened since the result was made.
         return replace(result, task_id=task.task_id, trained_from=trained_from)
 
     async def _merge(self, running: RunningTask) -> Result:
+        """Download the updates of a swarm's round, and return their mean as the next version."""
         task = running.task
         encoder = running.steps.prepared.encoder
         if not isinstance(self._protection, Swarm):
             raise RefusedError("this learner has not joined a swarm")
         await _begin_or_refuse(running)
-        downloaded: list[str] = []
+        downloaded_ids: list[str] = []
 
         async def download_update(task_id: str) -> Buffer:
             download = UpdateDownload(task_id, task.model_version, encoder.uploads, self._memory.allocate)
             await self._transfers.download(download, running.steps.log)
-            downloaded.append(task_id)
+            downloaded_ids.append(task_id)
             return download.buffer
 
         async def download_base() -> Buffer:
@@ -153,12 +157,13 @@ class TaskHandlers:
             received = await self._protection.read(download.received(), task.model_version, encoder.layout)
             return received.model
 
-        running.set_activity(pb.ACTIVITY_MERGING, lambda: len(downloaded) / max(1, len(task.updates)))
+        running.set_activity(pb.ACTIVITY_MERGING, lambda: len(downloaded_ids) / max(1, len(task.updates)))
         warn_of_unchanged = partial(
             running.steps.prepared.context.warn, "ModelUnchanged", "the mean equals the previous version"
         )
         mean = await self._protection.merge(task, encoder.layout, download_update, download_base, warn_of_unchanged)
         running.steps.log.info("merged %d updates", len(task.updates))
+
         content = await asyncio.to_thread(encoder.whole, mean)
         return Result(
             task_id=task.task_id,
@@ -185,14 +190,18 @@ class TaskHandlers:
             return await self._held.fetch(
                 version, encoder.downloads, partial(self._receive, running), running.steps.log
             )
-        kind = UnroundedDownload if running.task.unrounded else Download
-        download = kind(version, encoder.download_of(version), self._memory.allocate)
+
+        download_class = UnroundedDownload if running.task.unrounded else Download
+        download = download_class(version, encoder.download_of(version), self._memory.allocate)
         await self._receive(running, download)
         decoding = asyncio.to_thread(download.received) if beside_training else self._worker.run(download.received)
         return await self._protection.read(await decoding, version, encoder.layout)
 
     async def _receive(self, running: RunningTask, download: Incoming) -> None:
-        """Take a model from the task, or download it."""
+        """Fill `download` with the model that is attached to the task, or else download it.
+
+        The duration of a download is then reserved before the task's deadline, as an estimate for the upload.
+        """
         if await _take_attached(running, download):
             # The task has been on its way for as long as a download takes, which its deadline does not include.
             running.reserve_upload_time(2 * self._download_seconds)
@@ -205,21 +214,23 @@ class TaskHandlers:
     async def _ensure_frozen(self, running: RunningTask) -> None:
         """Make sure that the learner has the federation's frozen tensors, and download them if it has others."""
         prepared = running.steps.prepared
-        own = prepared.description.unsent.frozen
+        own_frozen = prepared.description.unsent.frozen
         sha256 = running.task.frozen_sha256.hex()
-        if own is None or not sha256:
+        if own_frozen is None or not sha256:
             return
-        if sha256 == (self._loaded_sha256 or own.sha256):
+        if sha256 == (self._loaded_sha256 or own_frozen.sha256):
             return
-        copy = FederationCopy(prepared.context.state_dir, sha256)
-        file = await asyncio.to_thread(copy.kept)
+
+        federation_copy = FederationCopy(prepared.context.state_dir, sha256)
+        file = await asyncio.to_thread(federation_copy.kept)
         if file is None:
             running.steps.log.info("fetching the federation's frozen tensors: this learner has others")
-            file = copy.new()
-            await self._download(running, FrozenDownload(sha256, own.nbytes, file))
-            if not await asyncio.to_thread(copy.is_whole, file):
+            file = federation_copy.new()
+            await self._download(running, FrozenDownload(sha256, own_frozen.nbytes, file))
+            if not await asyncio.to_thread(federation_copy.is_whole, file):
                 raise RefusedError("the frozen tensors that came are not the federation's")
-            copy.keep()
+            federation_copy.keep()
+
         with file:
             await self._call(running, "load_frozen_weights", lambda: execution.load_frozen(prepared, file))
         self._loaded_sha256 = sha256
@@ -229,6 +240,7 @@ class TaskHandlers:
         await self._transfers.download(into, running.steps.log)
 
     async def _call(self, running: RunningTask, method: str, call: Callable[[], T]) -> T:
+        """Run `call` in the learner's thread. `method` is the name of the learner's method, for messages."""
         return await self._worker.run(call, running.steps.prepared.method(method))
 
 

@@ -40,12 +40,12 @@ class HangWatch:
         self._worker = worker
         self._lease = lease
         self._log = log
-        self._late: Call | None = None
+        self._overdue_call: Call | None = None
 
     @property
     def unresponsive(self) -> bool:
         """Whether tasks are waiting for code that should have returned long ago."""
-        return self._late is not None and not self._late.result.done()
+        return self._overdue_call is not None and not self._overdue_call.result.done()
 
     async def run(self) -> None:
         """Watch cancelled calls until this coroutine is itself cancelled.
@@ -56,10 +56,16 @@ class HangWatch:
             await self._wait_for(await self._worker.abandoned.get())
 
     async def _wait_for(self, call: Call) -> None:
+        """Wait for a cancelled call to return, and mark it as overdue if that takes longer than a lease.
+
+        Raises FatalError if it has not returned after `patience_seconds`, or after as long as it had run before it was
+        cancelled, whichever is longer.
+        """
         patience = max(self.patience_seconds, call.abandoned_at - call.began_at)
         if await _returns_before(call, call.abandoned_at + min(self._lease.seconds, patience)):
             return
-        self._late = call
+
+        self._overdue_call = call
         self._log.warning(
             "%s is still running a task that was cancelled %.0f s ago. The controller sends this learner no tasks "
             "until it returns; after %.0f s the learner ends. It is at:\n%s",
@@ -71,6 +77,7 @@ class HangWatch:
         if await _returns_before(call, call.abandoned_at + patience):
             self._log.info("%s has returned: the learner gets tasks again", call.what)
             return
+
         stack = self._worker.stack()
         self._log.error("%s hangs. It is at:\n%s", call.what, _stack_text(self._worker))
         raise FatalError(
@@ -97,13 +104,15 @@ async def dump_stacks_when_blocked() -> None:
 
 @contextmanager
 def log_when_slow(worker: Worker, what: str, log: ContextLogger) -> Iterator[None]:
-    """Log the position of the learner's code if this takes long. It is not cancelled, so `HangWatch` would not report
-    it."""
+    """Log the stack of the learner's thread if the `with` block takes longer than SLOW_SECONDS.
 
-    def tell() -> None:
+    This is for calls that are never cancelled, which `HangWatch` would not report.
+    """
+
+    def log_stack() -> None:
         log.warning("%s takes longer than %.0f s. It is at:\n%s", what, SLOW_SECONDS, _stack_text(worker))
 
-    timer = asyncio.get_running_loop().call_later(SLOW_SECONDS, tell)
+    timer = asyncio.get_running_loop().call_later(SLOW_SECONDS, log_stack)
     try:
         yield
     finally:
@@ -112,8 +121,11 @@ def log_when_slow(worker: Worker, what: str, log: ContextLogger) -> Iterator[Non
 
 async def _returns_before(call: Call, deadline: float) -> bool:
     """Return whether the call returns before the deadline."""
-    while not call.result.done() and (left := deadline - time.monotonic()) > 0:  # noqa: ASYNC110 - a thread tells nobody
-        await asyncio.sleep(min(POLL_SECONDS, left))
+    while not call.result.done():
+        seconds_left = deadline - time.monotonic()
+        if seconds_left <= 0:
+            break
+        await asyncio.sleep(min(POLL_SECONDS, seconds_left))
     return call.result.done()
 
 

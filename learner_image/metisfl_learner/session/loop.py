@@ -6,7 +6,7 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import Callable, Sequence
-from contextlib import nullcontext, suppress
+from contextlib import suppress
 from typing import NamedTuple
 
 import grpc
@@ -113,7 +113,7 @@ class Session:
         request.wants_model = output is not None
         self.output = output
         self._personal_output = personal_output
-        self._joined = pb.JoinResponse()
+        self._join_response = pb.JoinResponse()
         self._prepare = prepare
         self._worker = worker
         self._log = log
@@ -125,8 +125,8 @@ class Session:
         self._on_contact = on_contact
         self._terms: Terms | None = None
         self._runner: TaskRunner | None = None
-        self._served = False
-        self._trains = False
+        self._has_received_task = False
+        self._is_training = False
         """Whether the learner is in a round of training. Only then are heartbeats delayed, because no further message
         may follow those of a final evaluation."""
         self._has_earlier_layout = False
@@ -176,12 +176,12 @@ class Session:
         """Create an output for a learner that has personal tensors, unless it has one. Raises FatalError."""
         if self.output is not None or self._personal_output is None:
             return
-        if not self._joined.HasField("sends_model"):
+        if not self._join_response.HasField("sends_model"):
             # A controller of an earlier release would not wait for the download.
             self._log.warning("this site's complete model is not stored; to get it, join with --output")
             return
         self.output = self._personal_output()
-        self.output.joined(self._joined)
+        self.output.joined(self._join_response)
         self._request.wants_model = True
 
     async def _serve(self, group: asyncio.TaskGroup) -> str:
@@ -225,13 +225,15 @@ class Session:
         if self._layout_refusal:
             terms = terms.with_earlier_layout()
         self._gate.accept(terms, self._log)
+
         if self._runner is not None and self._terms is not None:
             if terms == self._terms:
                 return self._runner
-            changed = ", ".join(terms.differences(self._terms))
-            self._log.warning("the federation has changed: joining again with its new settings (%s)", changed)
+            changed_terms = ", ".join(terms.differences(self._terms))
+            self._log.warning("the federation has changed: joining again with its new settings (%s)", changed_terms)
             self._runner.cancel_all()
             self._runner = None
+
         self._terms = terms
         return await self._create_runner(group, terms, response)
 
@@ -240,9 +242,11 @@ class Session:
         prepared = await self._set_up(terms)
         _require(prepared.needs, response)
         self._has_earlier_layout = prepared.context.layouts.differ
+
         prepared = admit(prepared, self._gate)
         if used_rows := prepared.context.tables.used_rows:
             await asyncio.to_thread(self._gate.accept_rows, used_rows, self._log)
+
         self._watch.patience_seconds = prepared.context.cancel_seconds
         self._warnings = prepared.context.warnings
         return TaskRunner(
@@ -261,7 +265,10 @@ class Session:
         )
 
     async def _await_statistics(self, needed: StatisticsNeeded) -> str:
-        """Contribute to the statistics or analyses until they are known. Returns the reason if the federation ends."""
+        """Contribute to the statistics or analyses until they are known.
+
+        Returns the reason if the federation ends meanwhile, and otherwise an empty string.
+        """
         contribution = needed.contribution
         warnings = needed.warnings
         terms = self._terms
@@ -274,7 +281,7 @@ class Session:
 
         sums = SumsSession(
             contribution=None if terms.evaluator else contribution,
-            protection=self._gate.protection(terms, 1, self._log, warn).for_sums(),
+            protection=self._gate.protection(terms, threads=1, log=self._log, warn=warn).for_sums(),
             worker=self._worker,
             log=self._log,
             on_contact=self._retries.contact,
@@ -297,6 +304,7 @@ class Session:
         return end.stop
 
     async def _request_lease(self) -> pb.JoinResponse:
+        """Call Join, keep the lease that it grants, and return the controller's response."""
         if self._client.identity is not None:
             self._request.ordinal = self._client.identity.ordinal
         try:
@@ -306,26 +314,30 @@ class Session:
                 # The controller has lost its state, or the learner was disconnected for too long.
                 self._client.forget_certificate()
             raise
+
         self._retries.contact()
         self._on_contact(True)
         self._log = self._log.bind(learner=response.learner_id, federation=response.federation)
         self._log.info("joined as learner %d of %d", response.partition.index + 1, response.partition.count)
+
         self.lease.renew(response.lease)
-        self._joined = response
+        self._join_response = response
         if self.output is not None:
             self.output.joined(response)
         return response
 
     async def _set_up(self, terms: Terms) -> PreparedLearner:
-        # An aggregator waits for its group, and logs that itself.
-        waits = self._request.framework == AGGREGATOR
-        with nullcontext() if waits else log_when_slow(self._worker, "setting the learner up", self._log):
+        """Create the learner for `terms` in the learner's thread, and log its stack if that takes long."""
+        if self._request.framework == AGGREGATOR:
+            # An aggregator waits for its group, and logs that itself.
+            return await self._worker.run(lambda: self._prepare(terms))
+        with log_when_slow(self._worker, "setting the learner up", self._log):
             return await self._worker.run(lambda: self._prepare(terms))
 
     async def _run_stream(self, runner: TaskRunner, lease: pb.Lease) -> _End:
         """Run one Tasks stream. Returns after a STOP, and raises if the stream breaks."""
         stream = self._client.tasks()
-        opened = time.monotonic()
+        opened_at = time.monotonic()
         answered = asyncio.Event()
         reader = asyncio.create_task(self._read(stream, runner, answered))
         writer = asyncio.create_task(self._write(stream, runner, lease, answered))
@@ -354,7 +366,7 @@ class Session:
             await asyncio.gather(reader, writer, renewal, return_exceptions=True)
             stream.close()
             runner.disconnected()
-            if time.monotonic() - opened > ALIVE_SECONDS:
+            if time.monotonic() - opened_at > ALIVE_SECONDS:
                 self._retries.contact()
 
     async def _read(self, stream: TaskStream, runner: TaskRunner, answered: asyncio.Event) -> _End:
@@ -363,12 +375,14 @@ class Session:
             task = await stream.receive()
             answered.set()
             self._retries.contact()
-            self._served = True
+            self._has_received_task = True
+
             if task.kind == pb.TASK_KIND_TRAIN:
                 self._warnings.round = task.round
-                self._trains = True
+                self._is_training = True
             elif task.kind == pb.TASK_KIND_EVALUATE:
-                self._trains = False
+                self._is_training = False
+
             actions = runner.tracker.receive(task)
             for action in actions:
                 if isinstance(action, Stop):
@@ -393,10 +407,10 @@ class Session:
             now = time.monotonic()
             message.has_personal_tensors = runner.has_personal_tensors and self._personal_output is not None
 
-            if self._trains and message.HasField("evaluation"):
+            if self._is_training and message.HasField("evaluation"):
                 # The training has begun by now. In short rounds, the learner would otherwise always seem to evaluate.
                 delayed.delay(runner.heartbeat(), now)
-            is_delayed = queued and self._trains and delayed.delay(message, now)
+            is_delayed = queued and self._is_training and delayed.delay(message, now)
             if not is_delayed:
                 await stream.send(delayed.attach(message, now))
             if queued is not None:
@@ -421,7 +435,10 @@ class Session:
             await asyncio.sleep(RENEWAL_SECONDS)
 
     async def _recover(self, code: grpc.StatusCode | None, details: str) -> None:
-        """Wait before the next attempt. Raises FatalError if another attempt would not help."""
+        """Handle a failed call or a closed stream (`code` is None), and wait before the next attempt.
+
+        Raises FatalError if another attempt would not help, or if the controller has been unreachable for too long.
+        """
         # A refused layout gets one more attempt, with the layout of earlier releases.
         if code in REFUSALS and _OTHER_LAYOUT in details:
             if self._has_earlier_layout and not self._layout_refusal:
@@ -440,11 +457,11 @@ class Session:
 
         # Choose the delay, and decide whether the next attempt joins again.
         if code == grpc.StatusCode.UNAUTHENTICATED:
-            if self._served:
+            if self._has_received_task:
                 # The controller has restarted and responds, so retry quickly. One that has never served this learner
                 # may issue leases and then refuse them, and gets the usual delays.
                 self._retries.start_over()
-            self._served = False
+            self._has_received_task = False
         delay = self._retries.delay()
         if code == grpc.StatusCode.UNAUTHENTICATED or self._retries.unanswered >= MAX_UNANSWERED:
             self.lease.lost()
@@ -462,5 +479,6 @@ class Session:
 
 
 def _require(needs: Sequence[Need], response: pb.JoinResponse) -> None:
+    """Raise FatalError if the controller lacks a capability in `needs`."""
     if message := refusal(needs, response.capabilities, "controller"):
         raise FatalError(ExitCode.REFUSED, message)

@@ -78,14 +78,16 @@ class OverlappingHandlers(TaskHandlers):
         if not announces_next(running.task) or not self._may_overlap(running.steps):
             return await super()._train(running)
 
+        # This training starts from the task's own version, and the next one starts early from its result.
         steps = running.steps
         await asyncio.to_thread(steps.begin)
         received = await self._download_model(running)
         evaluation = await self._report_metrics(running, received) if steps.task.evaluate else None
+
         running.set_activity(pb.ACTIVITY_TRAINING, lambda: steps.progress.fraction)
         trained = await self._call(running, "train", lambda: steps.fit(received, steps.charge()))
-        start = await self._worker.run(lambda: copy_of(trained.model))
-        return await self._finish(steps, lambda: steps.encode(trained, received), evaluation, start)
+        next_start = await self._worker.run(lambda: copy_of(trained.model))
+        return await self._finish(steps, lambda: steps.encode(trained, received), evaluation, next_start)
 
     async def _take_over(self, running: RunningTask, ahead: _Ahead) -> Result:
         """Finish a task whose training has begun early: download its version, await the training, and evaluate."""
@@ -93,28 +95,33 @@ class OverlappingHandlers(TaskHandlers):
         progress = early.steps.progress
         progress.deadline = running.steps.progress.deadline
         steps = running.steps = replace(running.steps, progress=progress)
+
         try:
             received = await self._download_model(running, beside_training=True)
             running.set_activity(pb.ACTIVITY_TRAINING, lambda: progress.fraction)
             await asyncio.wait([ahead.outcome])
             # As without overlap, a learner evaluates if its training fails, but not if its site refuses the task.
             if not isinstance(ahead.outcome.exception(), LearnerError):
-                ahead.outcome.result()
+                ahead.outcome.result()  # Raises any other error now, before the evaluation.
+
             evaluation = None
             if steps.task.evaluate:
                 running.set_activity(pb.ACTIVITY_EVALUATING)
                 evaluation = await self._call(running, "evaluate", lambda: early.evaluate(steps, received.model))
                 running.on_evaluation(evaluation)
+
             trained = ahead.outcome.result()
-            start = await self._worker.run(lambda: early.adopt(steps, trained, received.model))
+            next_start = await self._worker.run(lambda: early.adopt(steps, trained, received.model))
         except BaseException:
             ahead.cancel()
             raise
+
         if steps.prepared.encoder.transport.scheme.facts.masked:
             self._masked = early
-        return await self._finish(steps, lambda: steps.encode(trained, received), evaluation, start)
+        return await self._finish(steps, lambda: steps.encode(trained, received), evaluation, next_start)
 
     def _start(self, early: EarlyTraining) -> _Ahead:
+        """Start an early training in the learner's thread, without waiting for it."""
         training = self._worker.run(early.train, early.steps.prepared.method("train"))
         return _Ahead(early, asyncio.ensure_future(training))
 
@@ -123,12 +130,14 @@ class OverlappingHandlers(TaskHandlers):
     ) -> Result:
         """Encode a task's result, and return it with `evaluation`. If the task announces a next one, its training
         begins meanwhile, from the model `start`."""
-        # An encoder's state follows the timeline, which the next training advances.
+        # An encoder's state follows the timeline, which the next training advances. An encoder with state therefore
+        # runs in the learner's thread, before that training.
         run: Callable[[Callable[[], Result]], Awaitable[Result]]
         run = self._worker.run if steps.prepared.encoder.stateful else asyncio.to_thread
         encoding = asyncio.ensure_future(run(encode))
         if announces_next(steps.task):
             self._ahead = self._start(EarlyTraining.after(steps, start))
+
         try:
             result = await encoding
         except BaseException:
@@ -139,15 +148,18 @@ class OverlappingHandlers(TaskHandlers):
         return replace(result, task_id=steps.task.task_id)
 
     def _may_overlap(self, steps: TaskSteps) -> bool:
-        """Return whether this learner can train during the transfers, and warn if it cannot. The spec's validation
-        cannot know the reasons, or the site cannot rely on that validation."""
+        """Return whether this learner can train during the transfers, and warn if it cannot.
+
+        The learner checks this itself, because the spec's validation does not know all obstacles, and because a site
+        cannot rely on that validation.
+        """
         prepared = steps.prepared
         if self._protection.compares_trainings:
             # Otherwise, a controller could make all updates but one negligible through the models of earlier rounds.
-            why = "its protection needs all updates of a round to be trained from the same model"
+            obstacle = "its protection needs all updates of a round to be trained from the same model"
         elif prepared.learner.framework == AGGREGATOR or prepared.encoder.control is not None:
-            why = "an aggregator, or a training with control variates, needs the version of its round"
+            obstacle = "an aggregator, or a training with control variates, needs the version of its round"
         else:
             return True
-        prepared.context.warn("OverlapDeclined", f"this learner does not train during the transfers: {why}")
+        prepared.context.warn("OverlapDeclined", f"this learner does not train during the transfers: {obstacle}")
         return False

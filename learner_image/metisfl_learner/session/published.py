@@ -73,8 +73,8 @@ class ModelOutput:
         self._download: _Download | None = None
         self._fetched: dict[Path, tuple[pb.PublishedModel, str]] = {}
         """The version in each file that was stored, and a message that says so."""
-        self._attempts = 0
-        self._why_not = ""
+        self._failed_attempts = 0
+        self._why_no_model = ""
         self.stored: Path | None = None
         """The file, once it has the final model."""
         self.version: int | None = None
@@ -90,13 +90,14 @@ class ModelOutput:
             raise self._unwritable(error) from error
 
     def joined(self, response: pb.JoinResponse) -> None:
-        self._why_not = ""
+        """Note from the response to Join whether the controller will send the model, and warn if it will not."""
+        self._why_no_model = ""
         if not response.HasField("sends_model"):
-            self._why_not = "the controller's release cannot send it; ask the coordinator for the file"
+            self._why_no_model = "the controller's release cannot send it; ask the coordinator for the file"
         elif not response.sends_model:
-            self._why_not = "the federation withholds it (learner.withholdModel), or this is an aggregator's group"
-        if self._why_not and self._link is None:
-            self._log.warning("no model will be stored in %s: %s", self._file.parent, self._why_not)
+            self._why_no_model = "the federation withholds it (learner.withholdModel), or this is an aggregator's group"
+        if self._why_no_model and self._link is None:
+            self._log.warning("no model will be stored in %s: %s", self._file.parent, self._why_no_model)
 
     async def receive(self, client: ControllerClient, lease_id: str, stop: pb.Task) -> None:
         """Download and store the models that the STOP task announces. After AioRpcError and StreamClosedError, the next
@@ -105,9 +106,10 @@ class ModelOutput:
             if self._link is not None and self._link.exists():
                 self.stored = self._link
                 return
-            self.result = f"no model was stored: {self._why_not or 'the federation has sent none'}"
+            self.result = f"no model was stored: {self._why_no_model or 'the federation has sent none'}"
             self._log.warning("%s", self.result)
             return
+
         try:
             await self._fetch(client, lease_id, stop.published, self._file)
             if self._link is not None:
@@ -120,44 +122,54 @@ class ModelOutput:
                 self._best_file.unlink(missing_ok=True)
         except OSError as error:
             raise self._unwritable(error) from error
+
         self.stored = self._file
         self.version = stop.published.version
         self.result = "; ".join(result for _, result in self._fetched.values())
 
     async def _fetch(self, client: ControllerClient, lease_id: str, published: pb.PublishedModel, file: Path) -> None:
         """Download a version into a file, unless an earlier attempt has done so. Also raises OSError."""
-        if file in self._fetched and self._fetched[file][0] == published:
-            return
+        if file in self._fetched:
+            stored_version, _ = self._fetched[file]
+            if stored_version == published:
+                return
+
         if self._download is None or self._download.published != published:
             self._download = _Download(published, tempfile.TemporaryFile(dir=file.parent))  # noqa: SIM115
         self._log.info("downloading %s: version %d, %d bytes", file.name, published.version, published.size)
-        await self._continue(client, lease_id, self._download)
-        with self._download.file as arrived:
+        await self._continue_download(client, lease_id, self._download)
+
+        with self._download.file as downloaded:
             self._download = None
-            sha256 = await asyncio.to_thread(self._store, arrived, published, file)
+            sha256 = await asyncio.to_thread(self._store, downloaded, published, file)
         await self._ledger.record("published", version=published.version, file=str(file), sha256=sha256)
-        result = f"version {published.version} is stored in {file}, SHA-256 {sha256}"
-        self._fetched[file] = (published, result)
-        self._log.info("%s", result)
+        message = f"version {published.version} is stored in {file}, SHA-256 {sha256}"
+        self._fetched[file] = (published, message)
+        self._log.info("%s", message)
 
     def note_personal_model(self) -> None:
         """Record that the learner has written `personal_file`."""
-        where = f"the complete model with this site's personal tensors is stored in {self.personal_file}"
-        self.result = "; ".join(filter(None, [self.result, where]))
-        self._log.info("%s", where)
+        message = f"the complete model with this site's personal tensors is stored in {self.personal_file}"
+        self.result = "; ".join(filter(None, [self.result, message]))
+        self._log.info("%s", message)
 
-    async def _continue(self, client: ControllerClient, lease_id: str, download: _Download) -> None:
-        before = download.arriving.received
+    async def _continue_download(self, client: ControllerClient, lease_id: str, download: _Download) -> None:
+        """Download the rest of a model.
+
+        Raises AioRpcError or StreamClosedError if the download is interrupted, and FatalError after MAX_ATTEMPTS
+        consecutive attempts without new data.
+        """
+        received_before = download.arriving.received
         try:
             await client.download(lease_id, download)
         except (grpc.aio.AioRpcError, TransferError) as error:
-            why = str(error) if isinstance(error, TransferError) else error.details()
-            self._attempts = 0 if download.arriving.received > before else self._attempts + 1
-            if self._attempts >= MAX_ATTEMPTS:
+            problem = str(error) if isinstance(error, TransferError) else error.details()
+            self._failed_attempts = 0 if download.arriving.received > received_before else self._failed_attempts + 1
+            if self._failed_attempts >= MAX_ATTEMPTS:
                 download.file.close()
-                raise FatalError(ExitCode.UNREACHABLE, f"the final model cannot be downloaded: {why}") from None
+                raise FatalError(ExitCode.UNREACHABLE, f"the final model cannot be downloaded: {problem}") from None
             if isinstance(error, TransferError):
-                raise StreamClosedError(why) from error
+                raise StreamClosedError(problem) from error
             raise
 
     def _store(self, arrived: BinaryIO, published: pb.PublishedModel, path: Path) -> str:
@@ -177,6 +189,7 @@ class ModelOutput:
                     raise FatalError(ExitCode.UNEXPECTED, f"the final model was not stored: {problem}")
         except EncryptionError as error:
             raise FatalError(ExitCode.UNEXPECTED, f"the final model was not stored: {error}") from None
+
         if self._key is None:
             return digest.hexdigest()
         with path.open("rb") as stored:

@@ -41,7 +41,7 @@ class SumsSession:
     warnings: WarningSender
     _question: str = ""
     _words: NDArray[np.uint32] = field(default_factory=lambda: np.zeros(0, np.uint32))
-    _logged: str = ""
+    _last_logged_wait: str = ""
 
     async def run(self, stream: SumStream, lease_id: str) -> pb.SumsEnd:
         """Answer questions until the controller ends the call, and return its last message. Raises AioRpcError and
@@ -57,11 +57,12 @@ class SumsSession:
                 if task.HasField("following") and (prepared := self.protection.prepare_sum(task.following)):
                     reply.following.CopyFrom(prepared)
                 await stream.send(self.warnings.attach(reply))
-            elif task.wait != self._logged:
-                self._logged = task.wait
+            elif task.wait != self._last_logged_wait:
+                self._last_logged_wait = task.wait
                 self.log.info("%s", task.wait)
 
     async def _reply(self, task: pb.SumTask) -> pb.SumMessage:
+        """Return the reply to a task: the next step of the key exchange, the protected answer, or a failure."""
         try:
             if task.HasField("question"):
                 await self._compute(task.question)
@@ -73,6 +74,8 @@ class SumsSession:
                 step = self.protection.respond(pb.Task(task_id=task.task_id, masking=task.masking))
             if step is not None:
                 return pb.SumMessage(task_id=task.task_id, masking=step.masking)
+
+            # No further step is needed, so the answer can be sent.
             words = self.protection.protect_sum(task.task_id, self._question, self._words)
             attestation = self.protection.attest_sum(task.task_id)
             return pb.SumMessage(task_id=task.task_id, values=words.tobytes(), attestation=attestation)
@@ -83,6 +86,7 @@ class SumsSession:
             return pb.SumMessage(task_id=task.task_id, failure=text[:MAX_ERROR_CHARACTERS])
 
     async def _compute(self, question: str) -> None:
+        """Compute the answer to a question and keep it in `_words`, unless it is the same as the last question."""
         if (contribution := self.contribution) is None:
             # An evaluator has no masks, and the controller decides who is one. It must therefore never send sums.
             raise ValueError("this learner has joined as an evaluator, and sends no statistics")
@@ -93,7 +97,9 @@ class SumsSession:
             self._question = question
 
     def _answer(self, contribution: Contribution, question: str, rows: int) -> NDArray[np.uint32]:
-        """Compute the answer and pass it through the gate. This is a single call in the learner's thread, because each
-        change of threads takes as long as a small answer."""
+        """Compute the answer, pass it through the gate, and return it as 32-bit words.
+
+        All of this is one call in the learner's thread, because each change of threads takes as long as a small answer.
+        """
         self.gate.begin_answer(question, rows)
         return self.gate.release_answer(question, contribution.answer(question)).words()

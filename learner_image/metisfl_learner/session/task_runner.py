@@ -123,7 +123,7 @@ class TaskRunner:
         """Return the first message of a new Tasks stream. From now on, results are sent as soon as they are
         finished."""
         self._connected = True
-        held, running = self.tracker.ready()
+        held_task_ids, running_task_id = self.tracker.ready()
         description = self._prepared.description
         context = self._prepared.context
         return pb.LearnerMessage(
@@ -135,8 +135,8 @@ class TaskRunner:
                 unsent=description.unsent.to_proto() if description.unsent else None,
                 input_names=description.input_names.to_proto(),
                 offers_earlier_layout=context.layouts.can_mix and not context.earlier_layout,
-                held_tasks=held,
-                running_task=running,
+                held_tasks=held_task_ids,
+                running_task=running_task_id,
             )
         )
 
@@ -157,10 +157,10 @@ class TaskRunner:
         self._cancel_uploads()
 
     def heartbeat(self) -> pb.LearnerMessage:
-        """Return the current activity."""
+        """Return a heartbeat message with the learner's current activity."""
         if self._watch.unresponsive:
-            waiting = self._running.task.task_id if self._running is not None else ""
-            beat = pb.Heartbeat(activity=pb.ACTIVITY_UNRESPONSIVE, task_id=waiting)
+            waiting_task_id = self._running.task.task_id if self._running is not None else ""
+            beat = pb.Heartbeat(activity=pb.ACTIVITY_UNRESPONSIVE, task_id=waiting_task_id)
         elif self._running is not None:
             beat = pb.Heartbeat(
                 activity=self._running.activity, task_id=self._running.task.task_id, progress=self._running.fraction()
@@ -237,12 +237,12 @@ class TaskRunner:
 
     async def notify_end(self, reason: str) -> None:
         """Tell the learner that the federation has ended, unless its code is busy for too long."""
-        ended = documented(self._prepared.learner).federation_ended
-        if getattr(ended, "__func__", None) is Learner.federation_ended:
-            return  # Nothing to call, so nothing to wait for.
+        federation_ended = documented(self._prepared.learner).federation_ended
+        if getattr(federation_ended, "__func__", None) is Learner.federation_ended:
+            return  # The learner does not override the method, so there is nothing to wait for.
         try:
             async with asyncio.timeout(END_SECONDS):
-                await self._worker.run(lambda: ended(reason))
+                await self._worker.run(lambda: federation_ended(reason))
         except Exception as error:  # noqa: BLE001 - users' code may raise anything
             self._log.warning("federation_ended() was not completed: %s", explain(error))
 
@@ -252,8 +252,9 @@ class TaskRunner:
         self._uploads.clear()
 
     def _start_task(self, task: pb.Task) -> None:
+        """Start executing a task in the background."""
         if task.without_ties != self._prepared.without_ties:
-            # Determined with version 0, when nothing that depends on it has started.
+            # The controller decides this with version 0, so no work that depends on the layout has started yet.
             self._use(replace(self._prepared, without_ties=task.without_ties))
         running = self._running = RunningTask(
             TaskSteps(task, self._prepared, self._gate, self._log.bind(round=task.round)),
@@ -274,6 +275,7 @@ class TaskRunner:
             self._outbox.put(message)
 
     def _respond(self, step: pb.Task) -> None:
+        """Pass a step of secure aggregation to the protection, and send its reply or its failure."""
         try:
             reply = self._protection.respond(step)
         except SecureAggregationError as error:
@@ -286,6 +288,7 @@ class TaskRunner:
             self.carry_out(self.tracker.opened(step.task_id))
 
     def _send(self, result: Result) -> None:
+        """Start uploading a result, unless its upload is in progress or the Tasks stream is closed."""
         if self._connected and result.task_id not in self._uploads:
             self._uploads[result.task_id] = self._group.create_task(self._upload(result))
             self._outbox.put(self.heartbeat())

@@ -129,8 +129,8 @@ class TaskTracker:
         """Keep the result of the running task, and return the actions that send it."""
         self.running = None
         self.held[result.task_id] = result
-        oldest = list(self.held)[:-MAX_HELD_TASKS]
-        forgotten = [self._forget(task_id, "too many results are held") for task_id in oldest]
+        surplus_ids = list(self.held)[:-MAX_HELD_TASKS]
+        forgotten = [self._forget(task_id, "too many results are held") for task_id in surplus_ids]
         return [*forgotten, Send(result)]
 
     def evaluated(self, evaluation: pb.Evaluation) -> list[Action]:
@@ -170,7 +170,10 @@ class TaskTracker:
         return self.running is not None and self.running.task_id == task_id
 
     def _begin(self, task: pb.Task) -> list[Action]:
+        """Return the actions for a task that asks for work, reusing earlier work that it repeats or continues."""
         extend: list[Action] = [Extend(task.deadline_seconds)] if task.deadline_seconds else []
+
+        # The controller may repeat a task that is running or finished.
         if self._is_running(task.task_id):
             return extend
         if task.task_id in self.held:
@@ -181,6 +184,8 @@ class TaskTracker:
             and self.evaluation.task_id == task.task_id
         ):
             return [Answer(pb.LearnerMessage(evaluation=self.evaluation))]
+
+        # The task may continue an earlier one under a new id.
         if task.continues in self.held:
             return self._continue_result(task)
         if task.continues and self._is_running(task.continues):
@@ -188,6 +193,7 @@ class TaskTracker:
             if self.running.privacy.shared == task.privacy.shared:
                 self.running.task_id = task.task_id
                 return [Continue(task.task_id), *extend]
+
         actions = self._cancel("another task replaces it")
         self.running = task
         return [*actions, Start(task)]
@@ -210,11 +216,14 @@ class TaskTracker:
         the controller still expects are kept."""
         if task.kind == pb.TASK_KIND_INITIALISE:
             return []
-        made = [task_id for task_id, result in self.held.items() if result.produces <= task.model_version]
-        done = [task_id for task_id in made if task_id not in task.uncommitted]
-        return [self._forget(task_id, f"version {task.model_version} is committed") for task_id in done]
+        for_existing_versions = [
+            task_id for task_id, result in self.held.items() if result.produces <= task.model_version
+        ]
+        committed = [task_id for task_id in for_existing_versions if task_id not in task.uncommitted]
+        return [self._forget(task_id, f"version {task.model_version} is committed") for task_id in committed]
 
     def _resend(self, task_id: str) -> list[Action]:
+        """Return the actions for a request to send a result again. A running task sends its result when it ends."""
         if task_id in self.held:
             return [Send(self.held[task_id])]
         if self._is_running(task_id):
