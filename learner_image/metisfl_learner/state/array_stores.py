@@ -74,18 +74,19 @@ class FileStore(ArrayStore):
 
     def load(self, elements: int | None) -> Flat | None:
         try:
-            found: Flat = np.load(self._path, allow_pickle=False)
+            array: Flat = np.load(self._path, allow_pickle=False)
         except (OSError, ValueError, EOFError) as error:
             message = f"the {self._what} cannot be read and starts at zero"
             self._warn("LearnerStateLost", message, private=f"{self._path}: {error}")
             return None
-        expected = found.shape if elements is None else (elements,)
-        finite = found.dtype.kind != "f" or np.isfinite(found).all()
-        if found.shape != expected or found.dtype != self._dtype or not finite:
+
+        expected_shape = array.shape if elements is None else (elements,)
+        is_finite = array.dtype.kind != "f" or np.isfinite(array).all()
+        if array.shape != expected_shape or array.dtype != self._dtype or not is_finite:
             message = f"the {self._what} belongs to another model and starts at zero"
             self._warn("LearnerStateLost", message, private=str(self._path))
             return None
-        return found
+        return array
 
     def save(self, *parts: Flat) -> None:
         unfinished = self._path.with_suffix(".tmp")

@@ -67,12 +67,15 @@ class Checkpoints(ArrayStore):
         self._create: Callable[[_Label], MemoryStore | FileStore] = _in_memory
         self._stores: dict[_Label, MemoryStore | FileStore] = {}
         # A restored federation is not expected to have what it does not inherit.
-        self._found = not inherited and bool(context.timeline.earlier_uids)
+        self._has_earlier_state = not inherited and bool(context.timeline.earlier_uids)
         if context.state_dir is not None:
             files = _Files(context, context.state_dir, what, dtype, kind)
             self._create = files.create
-            self._stores.update(files.own() or (files.inherit() if inherited else {}))
-            self._found |= any(map(files.is_trained, self._stores))
+            stores = files.own()
+            if not stores and inherited:
+                stores = files.inherit()
+            self._stores.update(stores)
+            self._has_earlier_state |= any(map(files.is_trained, self._stores))
 
     def load(self, elements: int | None) -> Flat | None:
         label = self._current(self._context.timeline.now)
@@ -93,10 +96,10 @@ class Checkpoints(ArrayStore):
     def require(self) -> None:
         """Declare that the learner needs this state, and warn if it is lost or at risk. Saving implies that, but
         loading does not: plain SGD, for example, looks for state and never has any."""
-        self._context.state_warnings.keeps(self._what, self._context.warn, found=self._found)
+        self._context.state_warnings.keeps(self._what, self._context.warn, found=self._has_earlier_state)
 
     def _current(self, now: Moment | None) -> _Label | None:
-        """Return the checkpoint that a task starts from, or has saved."""
+        """Return the label of the checkpoint that the execution `now` starts from or has saved, or None if none."""
         if now is None or not self._stores:
             return max(self._stores, default=None)
         earlier = [label for label in self._stores if self._precedes(label, now)]
@@ -109,20 +112,21 @@ class Checkpoints(ArrayStore):
             return None
         if now.training is None:
             return oldest
-        if now.training[0] == 1:
+        current_round, _ = now.training
+        if current_round == 1:
             return None  # In a group, round 1 does not start from version 0.
 
         outcome = "is used although it contains later rounds" if self._essential else "starts anew"
         self._context.warn(
             "LearnerStateAhead",
-            f"the federation has returned to round {now.training[0]}, and the oldest {self._what} at this learner is "
+            f"the federation has returned to round {current_round}, and the oldest {self._what} at this learner is "
             f"from round {oldest.round}: it {outcome}. For an exact continuation, also restore the learner's state "
             "directory",
         )
         return oldest if self._essential else None
 
     def _precedes(self, label: _Label, now: Moment) -> bool:
-        """Return whether the checkpoint `label` was saved before this point of the execution `now`."""
+        """Return whether the checkpoint `label` comes from before the execution `now`, or was saved by it."""
         if now.training is None:
             return label.version <= now.version
         return label.training < now.training or (label.training == now.training and self._saved_at is now)
@@ -130,7 +134,8 @@ class Checkpoints(ArrayStore):
     def _save(self, now: Moment | None, *parts: Flat) -> None:
         """Save a training's state as a new checkpoint. Any other save overwrites the checkpoint that is in use."""
         current = self._current(now)
-        if now is not None and now.overlaps and now.training is None:
+        evaluates_after_early_training = now is not None and now.overlaps and now.training is None
+        if evaluates_after_early_training:
             message = f"the next training has already run, so it lacks what evaluate() has changed in the {self._what}"
             self._context.warn("EvaluationStateLost", f"{message}; change it in training, or turn overlap off")
 
@@ -167,8 +172,9 @@ class Checkpoints(ArrayStore):
         repeated.
         """
         earlier = sorted(label for label in self._stores if label.training < newest.training)
-        before_round = [label for label in earlier if label.round < newest.round]
-        for label in self._stores.keys() - {newest, *earlier[-1:], *before_round[-rounds:]}:
+        of_earlier_rounds = [label for label in earlier if label.round < newest.round]
+        needed = {newest, *earlier[-1:], *of_earlier_rounds[-rounds:]}
+        for label in self._stores.keys() - needed:
             self._stores.pop(label).delete()
 
 
@@ -199,6 +205,7 @@ class _Files:
         return self._open(self._directory / f"{self._stem}.{'-'.join(map(str, label))}.npy")
 
     def own(self) -> dict[_Label, FileStore]:
+        """Return the stores of this learner's checkpoints in this federation, by their labels."""
         return self._by_learner(self._context.federation_uid).get(self._learner, {})
 
     def is_trained(self, label: _Label) -> bool:
@@ -210,10 +217,14 @@ class _Files:
         return label.round > 0 or not self.create(label).exists
 
     def inherit(self) -> dict[_Label, FileStore]:
-        """Copy the checkpoints of the federation that this one continues. That one may be resumed, too."""
+        """Copy the checkpoints of the federation that this one continues, and return the stores of the copies.
+
+        The originals stay, because that federation may be resumed, too.
+        """
         for uid in self._context.timeline.earlier_uids:
             if by_learner := self._by_learner(uid):
-                # A site enrols again after a restore, and may get another ordinal.
+                # A site enrols again after a restore, and may get another ordinal. So if the directory has the files of
+                # only one learner, they are taken to be this one's.
                 learner = min(by_learner) if len(by_learner) == 1 else self._learner
                 for label, store in by_learner.get(learner, {}).items():
                     if (array := store.load(None)) is not None:
@@ -230,8 +241,9 @@ class _Files:
             if path.name == unlabelled:
                 stores.setdefault(self._learner, {})[_Label()] = self._open(path)
             elif path.name.startswith(self._prefix(uid)) and (match := self._NAME.fullmatch(path.name)):
-                learner, *label = match.groups()
-                stores.setdefault(learner, {})[_Label(*map(int, label))] = self._open(path)
+                learner, *numbers = match.groups()
+                label = _Label(*map(int, numbers))
+                stores.setdefault(learner, {})[label] = self._open(path)
         return stores
 
     def _prefix(self, uid: str) -> str:

@@ -38,7 +38,9 @@ def seed_generators(context: LearnerContext, task_seed: int) -> int:
         random.seed()
         np.random.seed()
         return secrets.randbits(32)  # Keras accepts no more, and PyTorch's generator for the CPU uses no more
-    seed = int(np.random.SeedSequence([task_seed, context.partition.index]).generate_state(1)[0])
+
+    sequence = np.random.SeedSequence([task_seed, context.partition.index])
+    seed = int(sequence.generate_state(1)[0])
     random.seed(seed)
     np.random.seed(seed)
     return seed

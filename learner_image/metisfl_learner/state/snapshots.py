@@ -73,13 +73,13 @@ class Snapshot:
         seen: dict[int, object] = {}  # It refers to the objects, so that no other one can get their id.
         waiting = deque(roots.items())
         while waiting:
-            path, each = waiting.popleft()
-            if _is_value(each):
-                self.values[path] = repr(each)
-            elif id(each) not in seen and not _belongs_to_process(each):
-                seen[id(each)] = each
-                for saved in _saved(each, path):
-                    waiting.extend((path + step, part) for step, part in saved.parts)
+            path, current = waiting.popleft()
+            if _is_value(current):
+                self.values[path] = repr(current)
+            elif id(current) not in seen and not _belongs_to_process(current):
+                seen[id(current)] = current
+                for saved in _saved(current, path):
+                    waiting.extend((path + suffix, part) for suffix, part in saved.parts)
                     if saved.restore is not None:
                         self._restorers.append(saved.restore)
                     if saved.value is not None:
@@ -98,8 +98,11 @@ def digest(array: Any) -> str:
 
 
 def _is_value(value: Any) -> bool:
-    """Return whether an object is an immutable value. Subclasses can have attributes, and a row of a structured array
-    is a view."""
+    """Return whether an object is an immutable value.
+
+    Two kinds of objects are not, despite their types: instances of subclasses that have attributes, and rows of
+    structured arrays (`np.void`), which are views.
+    """
     has_state = isinstance(value, np.void) or (hasattr(value, "__dict__") and not isinstance(value, Enum | PurePath))
     return isinstance(value, _VALUES) and not has_state
 
@@ -113,6 +116,8 @@ def _belongs_to_process(value: Any) -> bool:
     name = getattr(value, "__qualname__", None)
     if not isinstance(name, str):
         return False
+
+    # Look the name up in the callable's module, and see whether it leads to the same object.
     importable: Any = sys.modules.get(getattr(value, "__module__", ""))
     for part in name.split("."):
         importable = getattr(importable, part, None)
@@ -123,7 +128,7 @@ def _saved(value: Any, path: str) -> list[Saved]:
     """Save one object's own state and its attributes. Raises SnapshotError if it could not be restored."""
     kind: type = type(value)
     # The first class that is known, or that has state beside its attributes, decides how the object is saved.
-    base = next(each for each in kind.__mro__ if each in SAVERS or not _has_only_attributes(each))
+    base = next(ancestor for ancestor in kind.__mro__ if ancestor in SAVERS or not _has_only_attributes(ancestor))
     # The attributes of a class are not saved, so a class that a function defines could carry state.
     has_saver = base in SAVERS and (kind is base or _belongs_to_process(kind))
     saved = SAVERS[base](value) if has_saver else None
@@ -139,7 +144,7 @@ def _saved(value: Any, path: str) -> list[Saved]:
     if not has_attributes:
         return [saved]
     attributes = vars(value)
-    before = dict(attributes)
+    saved_attributes = dict(attributes)
 
     def restore() -> None:
         if type(value) is not kind:
@@ -147,59 +152,71 @@ def _saved(value: Any, path: str) -> list[Saved]:
         if vars(value) is not attributes:
             object.__setattr__(value, "__dict__", attributes)
         attributes.clear()
-        attributes.update(before)
+        attributes.update(saved_attributes)
 
-    return [saved, Saved([(f".{name}", part) for name, part in before.items()], restore)]
+    return [saved, Saved([(f".{name}", part) for name, part in saved_attributes.items()], restore)]
 
 
 @cache
 def _cached_method(kind: type) -> str | None:
     """Return the name of a method or property with `functools.cache`, whose key is the instance."""
-    for name, member in (each for base in kind.__mro__ for each in vars(base).items()):
-        function = member.fget if isinstance(member, property) else member
-        if isinstance(function, types.FunctionType):
-            function = inspect.unwrap(function, stop=lambda each: isinstance(each, _CACHE))
-        if isinstance(function, _CACHE):
-            return name
+    for base in kind.__mro__:
+        for name, member in vars(base).items():
+            function = member.fget if isinstance(member, property) else member
+            if isinstance(function, types.FunctionType):
+                function = inspect.unwrap(function, stop=lambda wrapper: isinstance(wrapper, _CACHE))
+            if isinstance(function, _CACHE):
+                return name
     return None
 
 
 def _has_only_attributes(kind: type) -> bool:
     """Return whether a class is written in Python, and adds no state beside `__dict__`."""
-    members = vars(kind).values()
-    is_native = kind.__flags__ & (_HEAP_TYPE | _IMMUTABLE_TYPE) != _HEAP_TYPE
-    is_native |= isinstance(vars(kind).get("__new__"), types.BuiltinFunctionType)
-    return not is_native and not any(isinstance(each, types.MemberDescriptorType) for each in members)
+    # A class statement creates a mutable heap type. An extension can do that too, but then usually has a native
+    # `__new__`.
+    is_mutable_heap_type = kind.__flags__ & (_HEAP_TYPE | _IMMUTABLE_TYPE) == _HEAP_TYPE
+    has_native_new = isinstance(vars(kind).get("__new__"), types.BuiltinFunctionType)
+    if not is_mutable_heap_type or has_native_new:
+        return False
+
+    has_slots = any(isinstance(member, types.MemberDescriptorType) for member in vars(kind).values())
+    return not has_slots
 
 
 def _items(values: Iterable[Any]) -> list[tuple[str, Any]]:
-    return [(f"[{index}]", each) for index, each in enumerate(values)]
+    """Return the items of a sequence as `Saved.parts`."""
+    return [(f"[{index}]", item) for index, item in enumerate(values)]
 
 
 def _entries(mapping: Mapping[Any, Any]) -> list[tuple[str, Any]]:
-    """Return the values and keys of a mapping as parts. Paths have positions in place of keys that are not texts, which
-    can differ between equal objects, as the numbers of PyTorch's hooks do."""
+    """Return the values of a mapping, and those keys that are not immutable values, as `Saved.parts`.
+
+    If a key is not a string, the path has its position instead. Such keys can differ between equal objects, as the
+    numbers of PyTorch's hooks do.
+    """
     values = []
-    for position, (key, each) in enumerate(mapping.items()):
-        step = key if isinstance(key, str) else position
-        values.append((f"[{step!r}]", each))
+    for position, (key, item) in enumerate(mapping.items()):
+        subscript = key if isinstance(key, str) else position
+        values.append((f"[{subscript!r}]", item))
     return values + _items(key for key in mapping if not _is_value(key))
 
 
-def _dictionary(kind: Any, value: Any) -> Saved:
+def _save_dictionary(kind: Any, value: Any) -> Saved:
+    """Save a dictionary with the methods of its built-in class `kind`, which a subclass may have overridden."""
     before = dict(kind.items(value))
 
     def restore() -> None:
         kind.clear(value)
-        for key, each in before.items():
-            kind.__setitem__(value, key, each)
+        for key, item in before.items():
+            kind.__setitem__(value, key, item)
 
     parts = [*_entries(before), (".default_factory", getattr(value, "default_factory", None))]
     # Empty dictionaries take a shortcut, because each PyTorch module has a dozen of them.
     return Saved(parts, restore if before else partial(kind.clear, value))
 
 
-def _collection(kind: Any, add: Callable[[Any, Any], object], value: Any) -> Saved:
+def _save_collection(kind: Any, add: Callable[[Any, Any], object], value: Any) -> Saved:
+    """Save a list, deque or set of the built-in class `kind`. `add` is the method that adds many items to it."""
     before = list(kind.__iter__(value))
 
     def restore() -> None:
@@ -209,22 +226,28 @@ def _collection(kind: Any, add: Callable[[Any, Any], object], value: Any) -> Sav
     return Saved(_items(before), restore)
 
 
-def _members(*names: str) -> Callable[[Any], Saved]:
+def _saver_of_members(*names: str) -> Callable[[Any], Saved]:
+    """Return a saver for objects that only refer to others, through the attributes with these names."""
     return lambda value: Saved([(f".{name}", getattr(value, name)) for name in names])
 
 
-def _cell(cell: types.CellType) -> Saved | None:
+def _save_cell(cell: types.CellType) -> Saved | None:
     try:
-        return Saved([("", cell.cell_contents)], partial(setattr, cell, "cell_contents", cell.cell_contents))
+        contents = cell.cell_contents
     except ValueError:  # The variable has no value yet.
         return None
+    return Saved([("", contents)], restore=partial(setattr, cell, "cell_contents", contents))
 
 
-def _array(array: Any) -> Saved | None:
+def _save_array(array: Any) -> Saved | None:
+    """Save a copy of a writable array. Returns None for an array of objects, which cannot be restored."""
     if array.dtype.hasobject:
         return None
     if not array.flags.writeable:
-        return Saved([(".base", array.base)] if isinstance(array.base, np.ndarray) else (), value=digest(array))
+        # A read-only view can still change through the array that owns its memory.
+        parts = [(".base", array.base)] if isinstance(array.base, np.ndarray) else []
+        return Saved(parts, value=digest(array))
+
     before = array.copy()
 
     def restore() -> None:
@@ -233,12 +256,12 @@ def _array(array: Any) -> Saved | None:
         array.flags.writeable = True
         np.copyto(array, before)
 
-    return Saved((), restore, digest(array))
+    return Saved(restore=restore, value=digest(array))
 
 
-def _by_its_state(generator: Any) -> Saved:
+def _save_generator(generator: Any) -> Saved:
     before = pickle.dumps(generator.__getstate__())
-    return Saved((), lambda: generator.__setstate__(pickle.loads(before)), before.hex())
+    return Saved(restore=lambda: generator.__setstate__(pickle.loads(before)), value=before.hex())
 
 
 def _numpy_state() -> bytes:
@@ -247,25 +270,25 @@ def _numpy_state() -> bytes:
 
 SAVERS: dict[type, Callable[[Any], Saved | None]] = {
     object: lambda _: Saved(),
-    **{kind: partial(_dictionary, kind) for kind in (dict, OrderedDict, defaultdict)},
-    list: partial(_collection, list, list.extend),
-    deque: partial(_collection, deque, deque.extend),
-    set: partial(_collection, set, set.update),
+    **{kind: partial(_save_dictionary, kind) for kind in (dict, OrderedDict, defaultdict)},
+    list: partial(_save_collection, list, list.extend),
+    deque: partial(_save_collection, deque, deque.extend),
+    set: partial(_save_collection, set, set.update),
     tuple: lambda values: Saved(_items(values)),
     frozenset: lambda values: Saved(_items(values)),
     types.MappingProxyType: lambda mapping: Saved(_entries(mapping)),
     types.SimpleNamespace: lambda _: Saved(),
-    types.FunctionType: _members("__closure__", "__defaults__", "__kwdefaults__"),
-    types.CellType: _cell,
-    types.MethodType: _members("__self__", "__func__"),
-    types.BuiltinFunctionType: _members("__self__"),
-    partial: _members("func", "args", "keywords"),
+    types.FunctionType: _saver_of_members("__closure__", "__defaults__", "__kwdefaults__"),
+    types.CellType: _save_cell,
+    types.MethodType: _saver_of_members("__self__", "__func__"),
+    types.BuiltinFunctionType: _saver_of_members("__self__"),
+    partial: _saver_of_members("func", "args", "keywords"),
     weakref.ref: lambda reference: Saved([("()", reference())]),
-    slice: _members("start", "stop", "step"),
-    np.ndarray: _array,
-    np.random.Generator: lambda generator: _by_its_state(generator.bit_generator),
-    np.random.RandomState: _by_its_state,
-    random.Random: _by_its_state,
+    slice: _saver_of_members("start", "stop", "step"),
+    np.ndarray: _save_array,
+    np.random.Generator: lambda generator: _save_generator(generator.bit_generator),
+    np.random.RandomState: _save_generator,
+    random.Random: _save_generator,
 }
 """The function that saves each type, and its subclasses in Python. It returns None for a value that it cannot restore.
 Adapters add the types of their frameworks."""
