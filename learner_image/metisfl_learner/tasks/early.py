@@ -43,7 +43,7 @@ class EarlyTraining:
 
     @classmethod
     def after(cls, steps: TaskSteps, start: Buffer) -> EarlyTraining:
-        """Return the training that the task of `steps` has announced. `start`: a copy of that task's result."""
+        """Return the training that the task of `steps` has announced. `start` is a copy of that task's result."""
         task = steps.task
         expected = pb.Task(
             task_id=f"{task.task_id}/next",
@@ -66,6 +66,7 @@ class EarlyTraining:
         return all(getattr(task, name) == getattr(self.steps.task, name) for name in names)
 
     def train(self) -> Trained:
+        """Check and charge the expected task, train from `start`, and return the trained model."""
         steps = self.steps
         steps.begin()
         steps.prepared.context.timeline.enter(steps.task, overlaps=True)
@@ -95,22 +96,25 @@ class EarlyTraining:
         for segment in layout.segments:
             if segment.trainable and is_float(segment.dtype):
                 _rebase(segment.of(trained.model), segment.of(self.start), segment.of(version))
-        following = copy_of(trained.model)
-        following_views = layout.views(following)
+
+        # Tensors that are not trained are sent as they are, and are only rebased in the next training's start.
+        next_start = copy_of(trained.model)
+        next_start_views = layout.views(next_start)
         start_views = layout.views(self.start)
         version_views = layout.views(version)
         for tensor in layout.tensors:
-            values = following_views[tensor.name]
+            values = next_start_views[tensor.name]
             if not tensor.trainable and is_float(values.dtype):
                 _rebase_statistics(
                     values.reshape(-1), start_views[tensor.name].reshape(-1), version_views[tensor.name].reshape(-1)
                 )
+
         steps.prepared.context.timeline.confirm(steps.task)
-        return following
+        return next_start
 
 
 def announces_next(task: pb.Task) -> bool:
-    """Return whether a task has the settings of a next round, whose numbers fit into a task."""
+    """Return whether a task has the settings of a next round, whose round and version still fit into 32 bits."""
     return task.HasField("next_training") and max(task.round, task.model_version) < 2**32 - 1
 
 
@@ -129,8 +133,11 @@ def _rebase(values: Array, start: Array, version: Array) -> None:
 
 
 def _rebase_statistics(values: Array, start: Array, version: Array) -> None:
-    """Rebase like `_rebase`, but give no negative values to a tensor that has none, such as variances or counts."""
-    own = values.copy()
+    """Rebase like `_rebase`, but do not let statistics such as variances or counts become negative.
+
+    If neither `values` nor `version` has a negative value, each value that would become negative stays unchanged.
+    """
+    original = values.copy()
     _rebase(values, start, version)
-    if (own >= 0).all() and (version >= 0).all():
-        np.copyto(values, own, where=values < 0)
+    if (original >= 0).all() and (version >= 0).all():
+        np.copyto(values, original, where=values < 0)

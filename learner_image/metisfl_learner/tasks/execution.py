@@ -95,7 +95,8 @@ class PreparedLearner:
     @cached_property
     def layout(self) -> Layout:
         """The tensors that this federation sends in every round."""
-        return self.description.unsent.agreed(self.description.layout, without_ties=self.without_ties)[0]
+        layout, _ = self.description.unsent.agreed(self.description.layout, without_ties=self.without_ties)
+        return layout
 
     @cached_property
     def encoder(self) -> UpdateEncoder:
@@ -157,6 +158,7 @@ def context_of(
         state_dir=state_dir,
         uids=(terms.federation_uid, *terms.earlier_uids),
     )
+
     # Refusals and warnings that depend on values would be answers without noise.
     is_private = terms.private_statistics or terms.private_metrics
     context = LearnerContext(
@@ -194,6 +196,7 @@ def context_of(
         ),
         person_ids=PersonIds(required=terms.protects_persons),
     )
+
     if terms.seed is not None and not (fixed_seeds or terms.evaluator):
         context.warn(
             "SeedNotApplied",
@@ -241,8 +244,8 @@ def prepare(
             learner=learner,
             context=context,
             description=description,
-            encoder_for=lambda layout: UpdateEncoder(transport, layout, _stores(context, layout)),
-            create_baseline=lambda prepared: _baseline(prepared, entrypoint, learner_class, context),
+            encoder_for=lambda layout: UpdateEncoder(transport, layout, _encoder_stores(context, layout)),
+            create_baseline=lambda prepared: _create_baseline(prepared, entrypoint, learner_class, context),
             untrained=untrained,
             examples=_describe_examples(learner, context) if first else LearnerExamples(),
         )
@@ -250,25 +253,29 @@ def prepare(
 
         # Reading these properties raises now if a setting is invalid.
         _ = prepared.encoder, context.threads, context.cancel_seconds
-        if first and context.private_metrics and description.test_examples and learner.framework != AGGREGATOR:
-            # Otherwise, a model without classes would fail when the training has spent the budget.
-            histogram(prepared, pb.Task(), prepared.pack("initial_weights()", untrained or weights), Progress())
+
+        evaluates_own_rows = description.test_examples > 0 and learner.framework != AGGREGATOR
+        if first and context.private_metrics and evaluates_own_rows:
+            # Try an evaluation now. A model without classes would otherwise fail after training has spent the budget.
+            initial_model = prepared.pack("initial_weights()", untrained or weights)
+            histogram(prepared, pb.Task(), initial_model, Progress())
         return prepared
     except (LearnerError, ParameterError, CodecError, LayoutError) as error:
         raise EntrypointError(f"entrypoint {entrypoint}: {error}") from error
 
 
 def _describe_examples(learner: Learner, context: LearnerContext) -> LearnerExamples:
+    """Describe the learner's training and held-out examples, for the checks that compare sets of examples."""
     try:
         train, test = documented(learner).example_sets()
     except Exception as error:  # noqa: BLE001 - a subclass with its own loops may have replaced the adapter's data
         context.logger.warning("the examples are not compared, because example_sets() raised %s", explain(error))
         train = test = None
-    trained = 0 if context.evaluator else learner.train_examples
-    return LearnerExamples(ExampleSet.of(train, trained), ExampleSet.of(test, learner.test_examples))
+    train_count = 0 if context.evaluator else learner.train_examples
+    return LearnerExamples(ExampleSet.of(train, train_count), ExampleSet.of(test, learner.test_examples))
 
 
-def _stores(context: LearnerContext, layout: Layout) -> Stores:
+def _encoder_stores(context: LearnerContext, layout: Layout) -> Stores:
     return Stores(
         residual=lambda: Checkpoints(context, "residual", np.float32, layout.digest),
         # Archives do not contain the global variate, so all variates of a restored federation start at zero.
@@ -276,9 +283,10 @@ def _stores(context: LearnerContext, layout: Layout) -> Stores:
     )
 
 
-def _baseline(
+def _create_baseline(
     prepared: PreparedLearner, entrypoint: str, learner_class: type[Learner], context: LearnerContext
 ) -> LocalBaseline:
+    """Return the local baseline, which has its own state folder and creates its own learner when it needs one."""
     folder = None if context.state_dir is None else context.state_dir / "local-baseline"
     context = replace(context, state_dir=folder)
 
@@ -303,6 +311,7 @@ def initialise(prepared: PreparedLearner, task: pb.Task) -> Result:
         raise checks.DivergedError("this learner only has trained weights, which it does not send as an initial model")
     weights = prepared.untrained or _call("initial_weights()", prepared.learner.initial_weights)
     model = prepared.pack("initial_weights()", weights)
+
     _, unsent = prepared.description.unsent.agreed(prepared.description.layout, without_ties=prepared.without_ties)
     frozen_content = None
     if unsent.frozen is not None:
@@ -311,6 +320,7 @@ def initialise(prepared: PreparedLearner, task: pb.Task) -> Result:
         unsent = replace(unsent, frozen=frozen.describe(arrays))
         file = frozen.file_of(arrays, prepared.context.state_dir)
         frozen_content = Content.of(pb.UPLOAD_KIND_FROZEN, FrozenSection(file.size), file)
+
     return Result(
         task_id=task.task_id,
         base_version=task.model_version,
@@ -328,6 +338,7 @@ def load_frozen(prepared: PreparedLearner, file: BinaryIO) -> None:
 
 
 def _load_frozen(prepared: PreparedLearner, untied: Weights) -> None:
+    """Pass frozen tensors to the learner, after adding the further names of those that are tied."""
     ties = prepared.description.unsent.tied_to(untied)
     weights = {**untied, **{name: untied[same_as] for name, same_as in ties.items()}}
     _call("load_frozen_weights()", lambda: documented(prepared.learner).load_frozen_weights(weights))
@@ -355,7 +366,7 @@ def evaluate(
     """Return the metrics of a downloaded model. Raises LearnerError, and TaskCancelled if `progress` was cancelled."""
     if prepared.description.test_examples == 0:
         return pb.Evaluation(task_id=task.task_id, model_version=task.model_version)
-    evaluation = checks.evaluation(_evaluated(prepared, task, model, progress), task.task_id, task.model_version)
+    evaluation = checks.evaluation(_call_evaluate(prepared, task, model, progress), task.task_id, task.model_version)
     if (persons := prepared.description.persons) is not None:
         private_results.count_persons(evaluation, len(persons.test))
     return evaluation
@@ -363,7 +374,7 @@ def evaluate(
 
 def histogram(prepared: PreparedLearner, task: pb.Task, model: Buffer, progress: Progress) -> list[int]:
     """Return the exact counts behind private metrics. Raises as `evaluate` does."""
-    sums = _evaluated(prepared, task, model, progress).sums
+    sums = _call_evaluate(prepared, task, model, progress).sums
     try:
         predictions = sums.get(PREDICTIONS)
         if not isinstance(predictions, Predictions):
@@ -375,12 +386,13 @@ def histogram(prepared: PreparedLearner, task: pb.Task, model: Buffer, progress:
         raise LearnerError(f"privacy.differentialPrivacy.metrics is Private, so {error}") from error
 
 
-def _evaluated(prepared: PreparedLearner, task: pb.Task, model: Buffer, progress: Progress | None) -> Evaluation:
+def _call_evaluate(prepared: PreparedLearner, task: pb.Task, model: Buffer, progress: Progress | None) -> Evaluation:
     """Call the learner's method for evaluating the model, and return its result after checking the type."""
     prepared.context.timeline.enter(task)
     _seed(prepared, task)
     members = documented(prepared.learner)
     weights = prepared.weights(model)
+
     if progress is None or task.kind != pb.TASK_KIND_TRAIN:
         outcome = _call(
             "evaluate()", lambda: members.evaluate_without_training(weights, progress or Progress()), prepared.learner
@@ -388,6 +400,7 @@ def _evaluated(prepared: PreparedLearner, task: pb.Task, model: Buffer, progress
     else:
         training = _training(prepared, task, progress)
         outcome = _call("evaluate()", lambda: members.evaluate_before_training(weights, training), prepared.learner)
+
     checks.require_type("evaluate()", outcome, Evaluation)
     prepared.parameter_check.after_evaluation()
     return outcome
@@ -405,9 +418,9 @@ def fit(
 ) -> Trained:
     """Train a downloaded model. Raises LearnerError, or TaskCancelled if `progress` was cancelled.
 
-    The time in the report only includes `Learner.train`, because protocols use it as the time per batch.
-    `privacy`: the steps that have been charged to the budget. `allocate`: provides the buffer for the trained model.
-    `usage`: counts the rows of the steps.
+    `privacy` has the steps that were charged to the budget. `allocate` provides the buffer for the trained model, and
+    `usage` counts the rows of the steps. The time in the report only includes `Learner.train`, because protocols use it
+    as the time per batch.
     """
     prepared.context.timeline.enter(task)
     control = prepared.encoder.control
@@ -418,14 +431,14 @@ def fit(
 
     _seed(prepared, task)
     members = documented(prepared.learner)
-    started = clock()
+    started_at = clock()
     with observed_task(prepared.context, training) as observed:
         outcome = _call(
             "train()", lambda: members.train_without_copy(prepared.weights(model), observed), prepared.learner
         )
 
     checks.require_type("train()", outcome, TrainingResult)
-    report = checks.training_report(outcome, training, clock() - started)
+    report = checks.training_report(outcome, training, clock() - started_at)
     if prepared.learner.framework != AGGREGATOR:  # Its parameters are for the learners behind it.
         prepared.parameter_check.after_training()
     if prepared.trained_examples is not None:
@@ -449,9 +462,9 @@ def fit(
 def encode(prepared: PreparedLearner, task: pb.Task, outcome: Trained, received: ReceivedModel) -> Result:
     """Return the upload for a trained model, whose buffer may be overwritten. Raises DivergedError."""
     control = prepared.encoder.control
-    change = None
+    variate_change = None
     if control is not None:
-        change = control.change(
+        variate_change = control.change(
             task.task_id,
             outcome.model,
             received.model,
@@ -460,7 +473,7 @@ def encode(prepared: PreparedLearner, task: pb.Task, outcome: Trained, received:
             steps=outcome.report.batches,
             rate=task.training.learning_rate,
         )
-    content = prepared.encoder.trained(task.task_id, outcome.model, received.model, change)
+    content = prepared.encoder.trained(task.task_id, outcome.model, received.model, variate_change)
     return Result(
         task_id=task.task_id,
         base_version=task.model_version,
@@ -501,6 +514,7 @@ def _seed(prepared: PreparedLearner, task: pb.Task) -> None:
 
 
 def _training(prepared: PreparedLearner, task: pb.Task, progress: Progress) -> TrainingTask:
+    """Convert the controller's task to the argument of `Learner.train`. Raises LearnerError if its batch size is 0."""
     settings = TrainingSettings.of(task.training)
     if not settings.batch_size:
         raise LearnerError("the controller asks for training with batchSize 0; it must be at least 1")

@@ -23,20 +23,23 @@ def export_model(prepared: PreparedLearner, model: Model, folder: Path, *, merge
     personal = {name: array for name, array in personal.items() if name in model}
     if problems := _differences(description, model, personal):
         raise LearnerError(f"the model does not fit {type(learner).__name__}: {'; '.join(shortened(problems, 3))}")
-    sent = {tensor.name: model[tensor.name] for tensor in description.layout.tensors}
-    sent |= {name: model[name] for name in personal}
-    frozen = description.unsent.frozen.layout.tensors if description.unsent.frozen else ()
-    export(prepared, sent, {tensor.name: model[tensor.name] for tensor in frozen}, folder, merge=merge)
+
+    weights = {tensor.name: model[tensor.name] for tensor in description.layout.tensors}
+    weights |= {name: model[name] for name in personal}
+    frozen_tensors = description.unsent.frozen.layout.tensors if description.unsent.frozen else ()
+    frozen_weights = {tensor.name: model[tensor.name] for tensor in frozen_tensors}
+
+    export(prepared, weights, frozen_weights, folder, merge=merge)
     if not any(folder.iterdir()):
         raise LearnerError("export_model() wrote nothing to the folder that it was given")
 
 
 def _with_own_names(description: Description, model: Model, personal: Weights) -> Model:
     """Return the model under this learner's tensor names. It may come from learners with other wrappers."""
-    names = counterparts(model, [*description.unsent.names(description.layout), *personal])
-    result = Model({names.get(name, name): array for name, array in model.items()})
-    result.input_names = model.input_names
-    return result
+    own_names = counterparts(model, [*description.unsent.names(description.layout), *personal])
+    renamed = Model({own_names.get(name, name): array for name, array in model.items()})
+    renamed.input_names = model.input_names
+    return renamed
 
 
 def _differences(description: Description, model: Model, personal: Weights) -> list[str]:
@@ -45,6 +48,7 @@ def _differences(description: Description, model: Model, personal: Weights) -> l
     layout, _ = description.unsent.agreed(description.layout, without_ties=True)
     tensors = description.unsent.whole(layout)
     tensors |= {name: TensorSpec(name, array.dtype.name, array.shape) for name, array in personal.items()}
+
     problems = [f"it has no tensor '{name}'" for name in tensors if name not in model]
     problems += [f"the learner has no tensor '{name}'" for name in model if name not in tensors]
     for name, tensor in tensors.items():

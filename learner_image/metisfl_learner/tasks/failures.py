@@ -30,21 +30,27 @@ def failure_of(steps: TaskSteps, error: LearnerError | TaskCancelled, in_a_row: 
     if isinstance(error, OutOfBudgetError):
         steps.log.info("not training, because that would exceed the privacy budget: %s", error)
         return Failure(str(error), in_a_row, budget_spent=True)
+
     if isinstance(error, TaskCancelled):
         error = RaisedError("the learner's code cancelled a task that is still needed")
     steps.log.error("the learner's code failed: %s", error, exc_info=error.__cause__)
+
     where = f"(task of round {steps.task.round})"
     text = steps.gate.release_error(error, share_text=share_text)
     confidential = steps.prepared.context.private_training and error.__cause__ is not None
     if confidential:
         # The text of an exception may quote an example.
         text = f"{type(error.origin).__name__}; with differential privacy, only the learner's log has more"
+    message = f"{text} {where}"
+
     if isinstance(error, RaisedError):
         in_a_row += 1
-    if isinstance(error, DivergedError) or (isinstance(error, RaisedError) and in_a_row < MAX_FAILURES):
+    has_attempts_left = isinstance(error, RaisedError) and in_a_row < MAX_FAILURES
+    if isinstance(error, DivergedError) or has_attempts_left:
         steps.log.warning("this update is lost; the learner continues with the next task")
-        return Failure(f"{text} {where}", in_a_row)
+        return Failure(message, in_a_row)
+
     fatal = FatalError(ExitCode.LEARNER_FAILED, f"{error} {where}")
     # The process tells the controller and Kubernetes why it ends, and must not say more than the failure.
-    fatal.__cause__ = ConfidentialError(str(error), shared=f"{text} {where}") if confidential else error
-    return Failure(f"{text} {where}", in_a_row, fatal=fatal)
+    fatal.__cause__ = ConfidentialError(str(error), shared=message) if confidential else error
+    return Failure(message, in_a_row, fatal=fatal)

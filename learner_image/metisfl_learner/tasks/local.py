@@ -55,11 +55,14 @@ class LocalTerms:
             )
 
     def of(self, group: str, ordinal: int) -> Terms:
+        """Return the terms of the learner with this ordinal in a group."""
         terms = self._groups[group]
         plan = self._partitions
-        share = terms.partition if terms.evaluator else PartitionPlace(plan.index(group, ordinal), plan.count)
-        of_sources = {name: (each.index, each.count) for name, each in self._sources.partitions(group, ordinal).items()}
-        return replace(terms, learner_id=f"{group}-{ordinal}", partition=share, source_partitions=of_sources)
+        partition = terms.partition if terms.evaluator else PartitionPlace(plan.index(group, ordinal), plan.count)
+        source_partitions = {
+            name: (place.index, place.count) for name, place in self._sources.partitions(group, ordinal).items()
+        }
+        return replace(terms, learner_id=f"{group}-{ordinal}", partition=partition, source_partitions=source_partitions)
 
 
 def local_context(terms: Terms, parameters: Mapping[str, str], state_dir: Path | None = None) -> LearnerContext:

@@ -49,8 +49,8 @@ class LocalBaseline:
             model = self._store.load(None)
             if model is None:
                 model = received if version == 0 else self._pack("initial_weights()", learner.initial_weights())
-            alone = replace(task, proximal_mu=0.0, correction=None)
-            trained = self._pack("train()", learner.train(self._unpack(model), alone).weights)
+            plain_task = replace(task, proximal_mu=0.0, correction=None)
+            trained = self._pack("train()", learner.train(self._unpack(model), plain_task).weights)
             check()
             self._store.save(trained)
         except (TaskCancelled, PolicyError):
@@ -68,11 +68,11 @@ class LocalBaseline:
             result = self._instance().evaluate(self._unpack(model))
             checks.require_type("evaluate()", result, Evaluation)
             message = checks.evaluation(result, "", 0)
-            values, _ = checks.metrics("evaluate()", checks.own_metrics(message))
-            for metric in values:
+            metrics, _ = checks.metrics("evaluate()", checks.own_metrics(message))
+            for metric in metrics:
                 # The site's policy judges each metric by the examples behind it.
                 metric.examples = result.metric_examples.get(metric.name, message.examples)
-            return values
+            return metrics
         except BaseException as error:  # noqa: BLE001 - users' code may raise anything
             self._warn("LocalBaselineFailed", "the local baseline was not evaluated", private=explain(error))
             return []

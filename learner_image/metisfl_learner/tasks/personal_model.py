@@ -20,12 +20,14 @@ def write_personal_model(prepared: PreparedLearner, published: Path, version: in
         # The learner may have trained since. The metrics of this version are those of the tensors that it had before.
         prepared.context.timeline.enter(pb.Task(kind=pb.TASK_KIND_EVALUATE, model_version=version))
     personal = {name: np.asarray(array, order="C") for name, array in personal_weights(prepared).items()}
+
     with published.open("rb") as file:
         metadata = read_header(file).metadata
         shared = mapped(file)
     description = prepared.description
     own_names = counterparts(shared, description.unsent.names(description.layout))
     tensors = {own_names.get(name, name): array for name, array in shared.items()}
+
     remove_left_overs(target)
     with replacing(target) as file:
         file.writelines(piece.data for piece in content(tensors | personal, metadata))

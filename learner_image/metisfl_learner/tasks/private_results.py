@@ -22,8 +22,9 @@ def check(
         if result.privacy_spent is None:
             raise LearnerError("the group has trained without differential privacy; run `metisfl join` again")
         return
-    changed = [each for each in layout.tensors if not np.array_equal(received[each.name], trained[each.name])]
-    if privacy.is_shared and (changed or not privacy.was_followed(0)):
+
+    changed = [tensor for tensor in layout.tensors if not np.array_equal(received[tensor.name], trained[tensor.name])]
+    if privacy.is_shared and (changed or not privacy.was_followed(parameters=0)):
         raise LearnerError(
             "with differentialPrivacy.sharedNoise, train() must pass the clipped sum of task.batches() to "
             "task.privacy.submit(), and return the weights unchanged; if the class overrides train(), it must call "
@@ -32,8 +33,10 @@ def check(
     for tensor in changed:
         if not (tensor.trainable and is_float(trained[tensor.name].dtype)):
             raise LearnerError(f"train() changed '{tensor.name}', which is not trainable and therefore has no noise")
-    # Tied tensors may be listed under several names.
-    if not privacy.was_followed(max((trained[tensor.name].size for tensor in changed), default=0)):
+
+    # Tied tensors may be listed under several names, so the sum of the sizes could overstate the number of parameters.
+    largest_size = max((trained[tensor.name].size for tensor in changed), default=0)
+    if not privacy.was_followed(largest_size):
         raise LearnerError(
             "train() did not add task.privacy.noise() in each of task.batches(), so its result has no differential "
             "privacy and is not sent; if the class overrides train(), it must call the adapter's"

@@ -38,6 +38,7 @@ def with_second_attempt(
     if prepared.learner.framework == AGGREGATOR:
         # The group's learners have had their own attempts, and a second masked sum could reveal one of their updates.
         return work()
+
     context = prepared.context
     checksum = xxhash.xxh3_64_intdigest(model.data)
     try:
@@ -49,15 +50,17 @@ def with_second_attempt(
         if xxhash.xxh3_64_intdigest(model.data) != checksum:
             raise
         context.logger.warning("the learner's code gets one more attempt: %s", error, exc_info=error.__cause__)
-        cause = error.origin.shared if isinstance(error.origin, ConfidentialError) else ""
+        shareable_cause = error.origin.shared if isinstance(error.origin, ConfidentialError) else ""
+
     gc.collect()  # The frames of the exception may hold most of a GPU's memory.
     context.timeline.repeat()
     progress.fraction = 0.0
     if preceding is not None:
         preceding()
     result = work()
-    if cause:
-        context.warn("TaskRepeated", f"a task succeeded in a second attempt; in the first, {cause}")
+
+    if shareable_cause:
+        context.warn("TaskRepeated", f"a task succeeded in a second attempt; in the first, {shareable_cause}")
     else:
         context.warn(
             "TaskRepeated", "its code crashed, and succeeded in a second attempt; the learner's log has the error"
@@ -70,4 +73,5 @@ def _is_refusal(error: BaseException) -> bool:
     frames = [frame for frame, _ in traceback.walk_tb(error.__traceback__)]
     if not frames or not isinstance(error, ValueError | TypeError):
         return False
-    return str(frames[-1].f_globals.get("__name__")).startswith("metisfl_learner.adapters.")
+    raising_module = str(frames[-1].f_globals.get("__name__"))
+    return raising_module.startswith("metisfl_learner.adapters.")

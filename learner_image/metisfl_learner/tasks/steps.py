@@ -42,7 +42,8 @@ def admit(prepared: PreparedLearner, gate: Gate) -> PreparedLearner:
             gate.accept_script(prepared.learner.smallest_batch)
     if prepared.untrained is None:
         return prepared
-    return replace(prepared, untrained=gate.safeguards.first_weights(prepared.description.layout, prepared.untrained))
+    first_weights = gate.safeguards.first_weights(prepared.description.layout, prepared.untrained)
+    return replace(prepared, untrained=first_weights)
 
 
 @dataclass(frozen=True)
@@ -85,10 +86,11 @@ class TaskSteps:
         return execution.initialise(self.prepared, self.task)
 
     def evaluate(self, model: Buffer) -> pb.Evaluation:
-        """Return the metrics of a version, as far as they may be sent."""
+        """Evaluate a version of the model, and return those of its metrics that may be sent."""
         context = self.prepared.context
         transport = self.prepared.encoder.transport
         self.gate.begin_evaluation(self.task)
+
         if self.gate.private_metrics and self.prepared.learner.framework != AGGREGATOR:
             evaluation = self._private_evaluation(model)
         else:
@@ -96,12 +98,14 @@ class TaskSteps:
             evaluation = with_second_attempt(evaluate, self.prepared, model, self.progress)
         if evaluation.examples and self._has_baseline():
             evaluation.local_baseline.extend(self.prepared.baseline.evaluate())
-        self.log.info("version %d: %s", self.task.model_version, _metrics(evaluation))
+
+        self.log.info("version %d: %s", self.task.model_version, _describe_metrics(evaluation))
         self._warn_of_undefined("evaluate()", evaluation.undefined_metrics)
+
         protected = not transport.scheme.facts.readable_updates or context.private_training
         tables = context.tables
         self.gate.release_evaluation(evaluation, context.warn, protected=protected, persons=tables.held_out_persons)
-        if tables.persons_not_counted and any(each.name == CONFUSION_MATRIX for each in evaluation.sums):
+        if tables.persons_not_counted and any(sums.name == CONFUSION_MATRIX for sums in evaluation.sums):
             context.warn(
                 "PersonsNotCounted",
                 "held-out persons have several rows, and are not in the federation's exact statistics, so a cell of "
@@ -119,6 +123,7 @@ class TaskSteps:
         budget = self.gate.budget
         if budget is None or prepared.learner.framework == AGGREGATOR:
             return None
+
         examples = prepared.description.train_examples
         persons = prepared.description.persons
         assert budget.persons == (persons is not None)
@@ -126,12 +131,20 @@ class TaskSteps:
         steps = Steps.of(self.task, rate, count)
         if budget.colluders:
             steps = steps.of_shared(_shared_step(self.task))
-        used = self.gate.begin_private_steps(steps, examples)
+
+        used_examples = self.gate.begin_private_steps(steps, examples)
         charge = self.gate.charge(self.task, steps, prepared.context)
-        noise = charge.noise_multiplier
-        units = persons.train if persons else None
-        privacy = PrivateTraining(examples, steps.rate, count, budget.clip_norm, noise, units, shared=steps.shared)
-        return PaidTraining(privacy, charge.spent, used)
+
+        privacy = PrivateTraining(
+            examples=examples,
+            sampling_rate=steps.rate,
+            steps=count,
+            clip_norm=budget.clip_norm,
+            noise_multiplier=charge.noise_multiplier,
+            persons=persons.train if persons else None,
+            shared=steps.shared,
+        )
+        return PaidTraining(privacy, charge.spent, used_examples)
 
     def train(
         self, received: ReceivedModel, paid: PaidTraining | None, allocate: Callable[[int], Buffer] = aligned_zeros
@@ -148,25 +161,31 @@ class TaskSteps:
         prepared = self.prepared
         progress = self.progress
         release_rows = partial(self.gate.release_rows, task, warn=prepared.context.warn)
+
         if self._has_baseline():
-            alone = self.gate.usage()
-            execution.train_baseline(prepared, task, received, progress, alone, lambda: release_rows(alone))
+            baseline_usage = self.gate.usage()
+            execution.train_baseline(
+                prepared, task, received, progress, usage=baseline_usage, check=lambda: release_rows(baseline_usage)
+            )
         if progress.cancelled:
             raise TaskCancelled
+
         if paid is None:
             fit = partial(self._fit_and_count_rows, received, allocate)
             # A learner may load the weights only in `evaluate_before_training`. The repeated metrics are not sent.
             evaluate = partial(execution.evaluate, prepared, task, received.model, progress) if task.evaluate else None
-            trained, usage = with_second_attempt(fit, prepared, received.model, progress, evaluate)
+            trained, usage = with_second_attempt(fit, prepared, received.model, progress, preceding=evaluate)
         else:
             # The charge covers one attempt. Its samples are secret, so their rows are not counted.
             trained = execution.fit(prepared, task, received, progress, privacy=paid.privacy, allocate=allocate)
             usage = None
+
         report = trained.report
         if paid is not None:
             report.privacy.CopyFrom(paid.spent)
         self.log.info("trained %d batches of %d examples in %.2f s", report.batches, report.examples, report.seconds)
         self._warn_of_undefined("train()", report.undefined_metrics)
+
         if prepared.learner.framework == AGGREGATOR:
             self.gate.release_group_rows(task, report.used_examples, prepared.context.warn)
         else:
@@ -181,10 +200,12 @@ class TaskSteps:
     def _fit_and_count_rows(
         self, received: ReceivedModel, allocate: Callable[[int], Buffer]
     ) -> tuple[Trained, Usage | None]:
+        """Make one attempt at training, and return the model with a new count of the rows that it has used."""
         usage = self.gate.usage()
         return execution.fit(self.prepared, self.task, received, self.progress, allocate=allocate, usage=usage), usage
 
     def _private_evaluation(self, model: Buffer) -> pb.Evaluation:
+        """Return an evaluation that has only a noisy histogram, or no sums if the gate withholds it."""
         task = self.task
         prepared = self.prepared
         examples = prepared.description.test_examples
@@ -193,6 +214,7 @@ class TaskSteps:
         return pb.Evaluation(task_id=task.task_id, model_version=task.model_version, examples=examples, sums=sums)
 
     def _has_baseline(self) -> bool:
+        """Return whether the task asks for a local baseline and this learner can train one. Warns if it cannot."""
         if self.task.local_baseline and not self.gate.allows_baseline:
             message = "a local baseline has no noise, so with differential privacy this learner trains none"
             self.prepared.context.warn("BaselineWithheld", message)
@@ -224,8 +246,8 @@ def _shared_step(task: pb.Task) -> SharedStep:
         raise FatalError(ExitCode.REFUSED, f"the controller's task is invalid: {error}") from error
 
 
-def _metrics(evaluation: pb.Evaluation) -> str:
+def _describe_metrics(evaluation: pb.Evaluation) -> str:
     values = ", ".join(f"{name} {value:.4f}" for name, value in own_metrics(evaluation).items())
-    if any(each.name == NOISY_COUNTS for each in evaluation.sums):
+    if any(sums.name == NOISY_COUNTS for sums in evaluation.sums):
         values = "a histogram with noise"
     return f"{values or 'no metrics'} on {evaluation.examples} held-out examples"

@@ -26,13 +26,16 @@ class WarningSender:
         latest = self._warnings.latest
         if latest == self._sent:
             return message
-        # A copy, because the original may be kept and sent again.
-        extended = type(message)(warnings=[self._encoded(each) for each in latest if each not in self._sent])
+
+        unsent = [self._encoded(warning) for warning in latest if warning not in self._sent]
+        # Extend a copy, because the original may be kept and sent again.
+        extended = type(message)(warnings=unsent)
         extended.MergeFrom(message)
         self._sent = latest
         return extended
 
     def _encoded(self, warning: PendingWarning) -> pb.LearnerWarning:
+        """Return a warning as a protobuf message. Its text and settings are left out unless the site shares them."""
         text = warning.message[:MAX_ERROR_CHARACTERS] if self._share_text else ""
         settings = warning.settings if self._share_text else ()
         return pb.LearnerWarning(**asdict(warning) | {"message": text, "settings": settings})
