@@ -62,23 +62,25 @@ class Description:
 def describe(learner: Learner, weights: Weights, evaluator: bool = False, ids: PersonIds | None = None) -> Description:
     """Return the layout and data sizes of a learner whose `initial_weights()` returned `weights`. An `evaluator` needs
     held-out data, and other learners need training data. Raises LearnerError."""
-    name = type(learner).__name__
+    class_name = type(learner).__name__
     arrays = _arrays("initial_weights()", weights)
     try:
         layout = Layout.of(arrays, learner.not_trainable)
     except LayoutError as error:
-        raise LearnerError(f"{name}.initial_weights(): {error}") from error
+        raise LearnerError(f"{class_name}.initial_weights(): {error}") from error
     _require_finite("initial_weights()", arrays)
-    train = 0 if evaluator else _size(learner, "train_examples", 1)
-    test = _size(learner, "test_examples", 1 if evaluator else 0)
+
+    train_rows = 0 if evaluator else _size(learner, "train_examples", minimum=1)
+    test_rows = _size(learner, "test_examples", minimum=1 if evaluator else 0)
     try:
-        persons = None if ids is None else ids.resolve(train, test)
+        persons = None if ids is None else ids.resolve(train_rows, test_rows)
     except ValueError as error:
-        raise LearnerError(f"{name}: {error}") from error
+        raise LearnerError(f"{class_name}: {error}") from error
+
     return Description(
         layout,
-        train_examples=train if persons is None else len(persons.train),
-        test_examples=test if persons is None else len(persons.test),
+        train_examples=train_rows if persons is None else len(persons.train),
+        test_examples=test_rows if persons is None else len(persons.test),
         persons=persons,
         unsent=_unsent(learner, layout),
         input_names=_input_names(learner),
@@ -96,6 +98,7 @@ def frozen_arrays(learner: Learner) -> dict[str, np.ndarray[Any, Any]]:
 
 
 def _unsent(learner: Learner, layout: Layout) -> UnsentTensors:
+    """Describe the learner's frozen and tied tensors. Raises LearnerError if they do not fit the layout."""
     try:
         unsent = UnsentTensors(frozen.describe(frozen_arrays(learner)), dict(documented(learner).ties))
         sent, _ = unsent.agreed(layout, without_ties=True)
@@ -106,6 +109,7 @@ def _unsent(learner: Learner, layout: Layout) -> UnsentTensors:
 
 
 def _input_names(learner: Learner) -> InputNames:
+    """Return the names of the model's inputs, as the learner and its table declare them. Raises LearnerError."""
     tables = learner.context.tables if hasattr(learner, "context") else TableAccess()
     if tables.declaration and not tables.is_used:
         raise LearnerError(
@@ -130,6 +134,7 @@ def pack(layout: Layout, source: str, weights: Weights, into: Buffer | None = No
 
 
 def _require_finite(source: str, arrays: Weights) -> None:
+    """Raise DivergedError if a tensor that the method `source` returned contains NaN or infinity."""
     for name, array in arrays.items():
         if is_float(array.dtype):
             bad = array.size - int(np.count_nonzero(np.isfinite(array)))
@@ -160,35 +165,38 @@ def evaluation(result: Evaluation, task_id: str, version: int) -> pb.Evaluation:
     """Return the message for an evaluation. Raises LearnerError."""
     values, undefined = _weighted_metrics("evaluate()", result)
     sums = _sums(result)
-    undefined += [each.name for each in sums if not np.isfinite(each.values).all()]
+    undefined += [metric_sums.name for metric_sums in sums if not np.isfinite(metric_sums.values).all()]
     return pb.Evaluation(
         task_id=task_id,
         model_version=version,
         examples=_count("evaluate()", "examples", result.examples, minimum=1),
         metrics=values,
         undefined_metrics=undefined,
-        sums=[each for each in sums if each.name not in undefined],
+        sums=[metric_sums for metric_sums in sums if metric_sums.name not in undefined],
     )
 
 
 def own_metrics(message: pb.Evaluation) -> dict[str, float]:
     """Return the metrics in a message, including the pooled ones of this learner's examples alone."""
-    pooled = values_of({each.name: sums_of(each.name, each.values) for each in message.sums})
+    pooled = values_of({sums.name: sums_of(sums.name, sums.values) for sums in message.sums})
     return {metric.name: metric.value for metric in message.metrics} | pooled
 
 
 def _sums(result: Evaluation) -> list[pb.MetricSums]:
+    """Check the sums of an evaluation's pooled metrics, and return them as messages. Raises LearnerError."""
     if not isinstance(result.sums, Mapping):
         raise LearnerError(f"evaluate() returned sums of type {type(result.sums).__name__}; pass PooledMetrics.sums")
-    twice = [name for name in result.sums if name in result.metrics]
-    if twice:
+    duplicates = [name for name in result.sums if name in result.metrics]
+    if duplicates:
         raise LearnerError(
-            f"evaluate() returned '{twice[0]}' both as a metric and as sums; rename or remove the metric"
+            f"evaluate() returned '{duplicates[0]}' both as a metric and as sums; rename or remove the metric"
         )
     if list(result.sums) == [CONFUSION_MATRIX] and not result.metrics:
         raise LearnerError("evaluate() returned only a confusion matrix; add a metric that is a number, such as f1")
-    if (count := len(result.metrics) + len(result.sums)) > MAX_METRICS:
+    count = len(result.metrics) + len(result.sums)
+    if count > MAX_METRICS:
         raise LearnerError(f"evaluate() returned {count} metrics; at most {MAX_METRICS} are allowed")
+
     try:
         return [
             pb.MetricSums(
@@ -208,13 +216,15 @@ def metrics(source: str, values: Mapping[str, float]) -> tuple[list[model_pb2.Me
         raise LearnerError(f"{source} returned metrics of type {type(values).__name__}; expected names to numbers")
     if len(values) > MAX_METRICS:
         raise LearnerError(f"{source} returned {len(values)} metrics; at most {MAX_METRICS} are allowed")
-    found = [_metric(source, name, value) for name, value in values.items()]
-    finite = [metric for metric in found if math.isfinite(metric.value)]
-    return finite, [metric.name for metric in found if not math.isfinite(metric.value)]
+
+    all_metrics = [_metric(source, name, value) for name, value in values.items()]
+    finite_metrics = [metric for metric in all_metrics if math.isfinite(metric.value)]
+    undefined_names = [metric.name for metric in all_metrics if not math.isfinite(metric.value)]
+    return finite_metrics, undefined_names
 
 
 def _weighted_metrics(source: str, result: Evaluation | TrainingResult) -> tuple[list[model_pb2.Metric], list[str]]:
-    """Return the result of `metrics`, with the number of examples of those metrics that have their own."""
+    """Return a result's finite metrics, each with its `metric_examples`, and the names of the other metrics."""
     values, undefined = metrics(source, result.metrics)
     for metric in values:
         metric.examples = _metric_examples(source, result, metric.name)
@@ -239,6 +249,7 @@ def require_type(source: str, value: object, expected: type) -> None:
 
 
 def _metric(source: str, name: str, value: float) -> model_pb2.Metric:
+    """Return a metric as a message. Raises LearnerError if its name is invalid or its value is not a number."""
     if not isinstance(name, str) or len(name) > MAX_METRIC_NAME or not _METRIC_NAME.fullmatch(name):
         raise LearnerError(
             f"{source} named a metric {name!r}; a name is letters, digits and _, at most {MAX_METRIC_NAME} of them"
@@ -251,6 +262,7 @@ def _metric(source: str, name: str, value: float) -> model_pb2.Metric:
 
 
 def _arrays(source: str, weights: Weights) -> dict[str, np.ndarray[Any, Any]]:
+    """Convert the weights that the method `source` returned to NumPy arrays. Raises LearnerError."""
     if not isinstance(weights, Mapping):
         raise LearnerError(f"{source} returned weights of type {type(weights).__name__}; expected names to arrays")
     return {str(name): _array(source, str(name), array) for name, array in weights.items()}
@@ -265,6 +277,7 @@ def _array(source: str, name: str, value: Any) -> np.ndarray[Any, Any]:
 
 
 def _size(learner: Learner, name: str, minimum: int) -> int:
+    """Return the learner's attribute `name`, a number of examples. Raises LearnerError if it is unset or invalid."""
     value = getattr(learner, name, None)
     if value is None:
         where = (
@@ -277,6 +290,7 @@ def _size(learner: Learner, name: str, minimum: int) -> int:
 
 
 def _count(source: str, name: str, value: Any, minimum: int) -> int:
+    """Return `value` as an int. Raises LearnerError unless it is a whole number of at least `minimum`."""
     if isinstance(value, bool) or not isinstance(value, int | np.integer) or value < minimum:
         raise LearnerError(f"{source}: {name} is {value!r}; it must be a whole number of at least {minimum}")
     return int(value)

@@ -54,6 +54,10 @@ def load_client(entrypoint: str, learner: Learner, context: LearnerContext) -> N
 
 @contextmanager
 def _explained(entrypoint: str, source: str, context: LearnerContext) -> Iterator[None]:
+    """Raise the errors of the learner's code in the block as EntrypointError. `source` names that code.
+
+    StatisticsNeeded is not an error. It passes through, and takes the warnings of the context along.
+    """
     try:
         yield
     except StatisticsNeeded as needed:

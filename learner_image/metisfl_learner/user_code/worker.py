@@ -49,8 +49,11 @@ class Worker:
         return self._busy
 
     async def run(self, function: Callable[[], T], what: str = "the learner's code") -> T:
-        """Wait for earlier calls, then for this one. If cancelled, a call that has not started is dropped, and a
-        running one continues until it returns."""
+        """Call `function` in the thread after all earlier calls, and return its result.
+
+        If this coroutine is cancelled, a call that has not started is dropped, and a running one continues until it
+        returns.
+        """
         call = Call(what, function)
         self._calls.put(call)
         try:
@@ -68,10 +71,12 @@ class Worker:
         return traceback.StackSummary() if frame is None else traceback.extract_stack(frame)
 
     def _work(self) -> None:
+        """Execute the queued calls forever, and pass each result or exception to the call's future."""
         while True:
             call = self._calls.get()
             if not call.result.set_running_or_notify_cancel():
                 continue
+
             call.began_at = time.monotonic()
             self._busy = True
             try:
@@ -84,4 +89,5 @@ class Worker:
                 self._busy = False
                 call.result.set_result(result)
                 del result
+            # Do not keep the arguments or the result, which may be whole models, alive until the next call.
             del call
