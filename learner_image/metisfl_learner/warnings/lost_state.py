@@ -40,7 +40,9 @@ class StateWarnings:
         """Record that the learner has state of this name to keep, and warn if it is lost or at risk. `found` says
         whether the learner began with the state of an earlier training."""
         description = _DESCRIPTIONS.get(what, what.replace("-", " "))
-        if self.has_contributed and not found and description not in self._lost:
+
+        is_lost = self.has_contributed and not found
+        if is_lost and description not in self._lost:
             self._lost.add(description)
             advice = "add `storage: {}` to its group" if self.ends_with_pod else "keep its state directory"
             warn(
@@ -48,7 +50,9 @@ class StateWarnings:
                 f"it has trained before, but finds no saved state, and starts anew with its {_listed(self._lost)}; "
                 f"to prevent this, {advice}",
             )
-        if self.ends_with_pod and what not in _COUNTERS and description not in self._at_risk:
+
+        is_at_risk = self.ends_with_pod and what not in _COUNTERS
+        if is_at_risk and description not in self._at_risk:
             self._at_risk.add(description)
             warn(
                 "LearnerStateAtRisk",

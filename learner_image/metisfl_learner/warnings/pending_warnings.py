@@ -68,18 +68,23 @@ class PendingWarnings:
         """
         if not re.fullmatch(WARNING_REASON, reason):
             raise ValueError(f"the reason of a warning must be a name in CamelCase, such as RowsDropped: {reason!r}")
-        if self._private_study and not harmless and reason not in HARMLESS:
+
+        is_harmless = harmless or reason in HARMLESS
+        if self._private_study and not is_harmless:
             is_new = self._withheld.get(reason) != message
             self._withheld[reason] = message
             return is_new
-        before = self._latest.get((reason, member))
-        if before is None and not self._make_room(_MAX_WITH_MEMBERS if member else MAX_WARNINGS_PER_LEARNER - 1):
+
+        previous = self._latest.get((reason, member))
+        # One entry is always left for TooManyWarnings.
+        limit = _MAX_WITH_MEMBERS if member else MAX_WARNINGS_PER_LEARNER - 1
+        if previous is None and not self._make_room(limit):
             self._latest[_TOO_MANY.reason, ""] = _TOO_MANY
         else:
             self._latest[reason, member] = PendingWarning(
-                reason, message, self.round, member, rounds, withdrawn, settings
+                reason, message, round=self.round, member=member, rounds=rounds, withdrawn=withdrawn, settings=settings
             )
-        return before is None or before.message != message
+        return previous is None or previous.message != message
 
     def _make_room(self, limit: int) -> bool:
         """Remove the withdrawals of earlier rounds, and return whether there are now fewer entries than the limit."""
