@@ -54,6 +54,7 @@ def main() -> int:
 
 
 def _run(settings: Settings, worker: Worker) -> ExitCode:
+    """Run the learner, write its termination log and outcome file, and return its exit code."""
     log = logs.logger(__name__, learner=settings.learner)
     _write_termination_log(settings.termination_log, _NO_MESSAGE)
     try:
@@ -107,7 +108,7 @@ def _raised_by_user(error: FatalError) -> BaseException | None:
 def _write_termination_log(termination_log: Path | None, message: str) -> None:
     if termination_log is not None:
         try:
-            termination_log.write_text(message and message + "\n", encoding="utf-8")
+            termination_log.write_text(f"{message}\n" if message else "", encoding="utf-8")
         except OSError as error:
             logging.getLogger(__name__).warning("cannot write %s: %s", termination_log, error)
 

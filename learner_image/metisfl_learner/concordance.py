@@ -9,8 +9,9 @@ from numpy.typing import NDArray
 def count_pairs(
     times: NDArray[np.float64], events: NDArray[np.int64], risks: NDArray[np.float64]
 ) -> tuple[float, float]:
-    """Count the concordant and the comparable pairs. Both are NaN if a time or a risk is. All arrays have shape
-    (examples,).
+    """Return the numbers of concordant pairs and of comparable pairs.
+
+    All arrays have the shape (examples,). Both numbers are NaN if any time or risk is NaN.
 
     As in lifelines, an event is compared with all later times, and with the examples that were censored at its own
     time. A pair is concordant if the event has the higher risk, and counts half if the risks are equal.
@@ -21,15 +22,18 @@ def count_pairs(
     # Sort by falling time, with the censored examples before the events of the same time. In this order, the examples
     # that an event is compared with are a prefix of the list.
     _, time_ranks = np.unique(times, return_inverse=True)
-    keys = -2 * time_ranks + events
-    order = np.argsort(keys)
-    keys = keys[order]
+    sort_keys = -2 * time_ranks + events
+    order = np.argsort(sort_keys)
+    sort_keys = sort_keys[order]
 
     _, risk_ranks = np.unique(risks, return_inverse=True)
     ranks = risk_ranks[order]
     has_event = events[order] == 1
-    lengths = np.searchsorted(keys, keys[has_event])
-    return _smaller_in_prefixes(ranks, lengths, ranks[has_event]), float(lengths.sum())
+    prefix_lengths = np.searchsorted(sort_keys, sort_keys[has_event])
+
+    concordant = _smaller_in_prefixes(ranks, prefix_lengths, limits=ranks[has_event])
+    comparable = float(prefix_lengths.sum())
+    return concordant, comparable
 
 
 def _smaller_in_prefixes(ranks: NDArray[np.intp], lengths: NDArray[np.intp], limits: NDArray[np.intp]) -> float:
@@ -42,11 +46,14 @@ def _smaller_in_prefixes(ranks: NDArray[np.intp], lengths: NDArray[np.intp], lim
     for bit in range(count.bit_length()):
         # The key `block * count + rank` sorts by block, and by rank within each block.
         sorted_keys = np.sort((np.arange(count) >> bit) * count + ranks)
+
+        # A prefix has a block of size 2**bit if that bit of its length is set. It is the last whole block that fits.
         has_block = ((lengths >> bit) & 1) == 1
         blocks = (lengths[has_block] >> bit) - 1
         limit_keys = np.sort(blocks * count + limits[has_block])
 
         # The two searches count each smaller key twice and each equal key once. Earlier blocks are then subtracted.
         ends = np.searchsorted(sorted_keys, limit_keys, "left") + np.searchsorted(sorted_keys, limit_keys, "right")
-        twice_the_sum += int(ends.sum()) - 2 * int((blocks << bit).sum())
+        keys_in_earlier_blocks = int((blocks << bit).sum())
+        twice_the_sum += int(ends.sum()) - 2 * keys_in_earlier_blocks
     return twice_the_sum / 2

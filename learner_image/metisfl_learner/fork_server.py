@@ -52,11 +52,16 @@ def main() -> int:
     _preload(entrypoint_module, _FOR_TABLES if "tables" in sys.argv else ())
     # Collections in the learners ignore these modules, so most of their memory stays shared.
     gc.freeze()
-    if len(list(Path("/proc/self/task").iterdir())) > 1:
+
+    thread_count = len(list(Path("/proc/self/task").iterdir()))
+    if thread_count > 1:
         return 1
+
     request = _serve()
     if request is None:
         return 0
+
+    # Only a forked process gets here.
     gc.enable()
     _set_up(request["environment"], Path(request["log"]))
     from metisfl_learner.__main__ import main as learn
@@ -76,27 +81,31 @@ def _preload(module: str, others: Iterable[str]) -> None:
 def _serve() -> dict[str, Any] | None:
     """Fork a process for each request. Returns the request in the new process, and None at the end of the input."""
     # The exit of a child interrupts waiting for requests.
-    woken, wake = os.pipe()
-    os.set_blocking(wake, False)
-    signal.set_wakeup_fd(wake, warn_on_full_buffer=False)
+    wakeup_reader, wakeup_writer = os.pipe()
+    os.set_blocking(wakeup_writer, False)
+    signal.set_wakeup_fd(wakeup_writer, warn_on_full_buffer=False)
     signal.signal(signal.SIGCHLD, lambda number, frame: None)
     signal.signal(signal.SIGINT, signal.SIG_IGN)
-    requests = b""
+
+    stdin = 0
+    incomplete_line = b""
     while True:
-        ready, _, _ = select.select([0, woken], [], [])
-        if woken in ready:
-            os.read(woken, 512)
+        ready, _, _ = select.select([stdin, wakeup_reader], [], [])
+        if wakeup_reader in ready:
+            os.read(wakeup_reader, 512)
             _report_ended()
-        if 0 not in ready:
+        if stdin not in ready:
             continue
-        if not (data := os.read(0, 1 << 16)):
+
+        data = os.read(stdin, 1 << 16)
+        if not data:
             return None
-        *lines, requests = (requests + data).split(b"\n")
+        *lines, incomplete_line = (incomplete_line + data).split(b"\n")
         for line in lines:
             pid = os.fork()
             if pid == 0:
                 signal.set_wakeup_fd(-1)
-                for descriptor in (woken, wake):
+                for descriptor in (wakeup_reader, wakeup_writer):
                     os.close(descriptor)
                 request: dict[str, Any] = json.loads(line)
                 return request
@@ -104,6 +113,7 @@ def _serve() -> dict[str, Any] | None:
 
 
 def _report_ended() -> None:
+    """Write a response for each learner that has exited since the last call."""
     with suppress(ChildProcessError):
         while True:
             pid, status = os.waitpid(-1, os.WNOHANG)
@@ -122,14 +132,17 @@ def _set_up(environment: Mapping[str, str], log: Path) -> None:
     """Prepare a forked process as if it had been started with this environment and log."""
     signal.signal(signal.SIGCHLD, signal.SIG_DFL)
     signal.signal(signal.SIGINT, signal.default_int_handler)
-    nothing = os.open(os.devnull, os.O_RDONLY)
-    output = os.open(log, os.O_WRONLY | os.O_CREAT | os.O_APPEND, 0o666)
-    for descriptor, standard in ((nothing, 0), (output, 1), (output, 2)):
+
+    null_input = os.open(os.devnull, os.O_RDONLY)
+    log_output = os.open(log, os.O_WRONLY | os.O_CREAT | os.O_APPEND, 0o666)
+    for descriptor, standard in ((null_input, 0), (log_output, 1), (log_output, 2)):
         os.dup2(descriptor, standard)
-    os.close(nothing)
-    os.close(output)
+    os.close(null_input)
+    os.close(log_output)
+
     os.environ.clear()
     os.environ.update(environment)
+
     # Otherwise, all learners would draw the same random numbers. Python's own generator is reseeded automatically.
     if numpy := sys.modules.get("numpy"):
         numpy.random.seed()

@@ -31,12 +31,12 @@ _TIFF_BITS_PER_SAMPLE = 258
 
 def find_images(folder: Path) -> list[Path]:
     """Return the images in `folder` and its subfolders, in sorted order."""
-    return [file for file in _files(folder) if _is_image(file)]
+    return [file for file in _visible_files(folder) if _is_image(file)]
 
 
 def find_other_files(folder: Path) -> list[Path]:
     """Return the files in `folder` and its subfolders that `find_images` skips."""
-    return [file for file in _files(folder) if not _is_image(file)]
+    return [file for file in _visible_files(folder) if not _is_image(file)]
 
 
 def describe_files(files: Sequence[Path]) -> str:
@@ -53,13 +53,14 @@ def images_by_class(folder: Path) -> tuple[dict[str, list[Path]], list[Path]]:
     """
     classes: dict[str, list[Path]] = {}
     skipped = []
-    for file in _files(folder):
-        name, *rest = file.relative_to(folder).parts
-        if rest and _is_image(file):
+    for file in _visible_files(folder):
+        name, *path_in_subfolder = file.relative_to(folder).parts
+        if path_in_subfolder and _is_image(file):
             # macOS writes accents as separate characters, and other systems do not.
             classes.setdefault(unicodedata.normalize("NFC", name), []).append(file)
         else:
             skipped.append(file)
+
     for name, images in classes.items():
         if all(file.parent.parent != folder for file in images):
             inner = sorted({file.relative_to(folder).parts[1] for file in images})
@@ -82,10 +83,11 @@ def class_folders(context: LearnerContext, folder: Path, classes: Sequence[str])
     images_of_classes, skipped = images_by_class(folder)
     if skipped:
         context.logger.info("%s: skipped %s", folder, describe_files(skipped))
-    unread = [file for file in skipped if file.suffix.lower() in _OTHER_IMAGES and file.parent != folder]
-    if unread:
+    unreadable_images = [file for file in skipped if file.suffix.lower() in _OTHER_IMAGES and file.parent != folder]
+    if unreadable_images:
         message = "images in a format that Pillow cannot read are not used; convert them to JPEG or PNG"
-        context.warn("RowsDropped", message, private=f"{describe_files(unread)} in {folder}")
+        context.warn("RowsDropped", message, private=f"{describe_files(unreadable_images)} in {folder}")
+
     if not images_of_classes:
         raise ValueError(f"{folder} must be a folder with a subfolder of images for each class")
     if unknown := sorted(images_of_classes.keys() - set(classes)):
@@ -93,6 +95,8 @@ def class_folders(context: LearnerContext, folder: Path, classes: Sequence[str])
             f"{folder} has the classes {listed(unknown)}, which are not among {listed(classes)}; add them to the "
             "classes in the learner's code, or rename their folders"
         )
+
+    # Take each folder's name from the path of an image, because the name of the class has been normalised.
     return {
         folder / images[0].relative_to(folder).parts[0]: classes.index(name)
         for name, images in images_of_classes.items()
@@ -118,7 +122,7 @@ def read_image(file: Path) -> Image.Image:
     return upright.convert("RGB")
 
 
-def _files(folder: Path) -> list[Path]:
+def _visible_files(folder: Path) -> list[Path]:
     """Return the files below a folder that are not hidden. Classes can be links to folders, which `rglob` alone would
     not follow."""
     files = []
@@ -134,18 +138,20 @@ def _is_hidden(name: str) -> bool:
 
 
 def _is_image(file: Path) -> bool:
-    """Return whether a file is an image. A file with the suffix of an image is one, so that a damaged file is reported
-    instead of skipped."""
+    """Return whether a file is an image that Pillow can decode.
+
+    A file with the suffix of such an image is not opened, so that a damaged file is reported later instead of skipped.
+    """
     suffix = file.suffix.lower()
-    kind = Image.registered_extensions().get(suffix)
-    if kind is None and suffix not in _OTHER_IMAGES:
+    image_format = Image.registered_extensions().get(suffix)
+    if image_format is None and suffix not in _OTHER_IMAGES:
         try:
             with Image.open(file) as image:
-                kind = image.format
+                image_format = image.format
         except UnidentifiedImageError:
             return False
     # Pillow can write these two formats, but not read them.
-    return kind is not None and kind not in _NOT_DECODED and kind not in ("PDF", "PALM")
+    return image_format is not None and image_format not in _NOT_DECODED and image_format not in ("PDF", "PALM")
 
 
 def _has_wide_channels(image: ImageFile.ImageFile) -> bool:
@@ -155,6 +161,9 @@ def _has_wide_channels(image: ImageFile.ImageFile) -> bool:
         return True
     if image.format == "TIFF":
         return bool(np.max(image.getexif().get(_TIFF_BITS_PER_SAMPLE, 1)) > 8)
+
+    # For PPM, the decoder's last argument is the largest value of a channel. Other formats name a raw mode there, such
+    # as "RGB;16B" for 16 bits.
     decoder_arguments = image.tile[0][3] if image.tile else None
     if image.format == "PPM" and isinstance(decoder_arguments, tuple) and isinstance(decoder_arguments[-1], int):
         return decoder_arguments[-1] > 255
@@ -162,6 +171,7 @@ def _has_wide_channels(image: ImageFile.ImageFile) -> bool:
 
 
 def _on_background(image: Image.Image) -> Image.Image:
+    """Return an RGBA image in RGB on a white background, or on a black one if the result would be all white."""
     on_white = Image.alpha_composite(Image.new("RGBA", image.size, "white"), image).convert("RGB")
     if np.asarray(on_white).min() < 255:
         return on_white

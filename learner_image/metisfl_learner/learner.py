@@ -194,7 +194,7 @@ class LearnerContext:
         planned = (self.partition.index, self.partition.count)
         names = parameters_naming(source, self.parameters)
         # Of several paths, the learner's data is the one that the fewest learners share.
-        name = min(names, key=lambda each: self.sources.place(each, planned)[1])
+        name = min(names, key=lambda parameter: self.sources.place(parameter, planned)[1])
         if self.sources.is_unclear(name):
             self.warn(
                 "ExamplesRepeated",
@@ -257,11 +257,13 @@ class LearnerContext:
         Raises ValueError if the table does not match `spec.table`. The message names the row and the column.
         """
         limit_threads(self.threads if "threads" in self.parameters else None)
-        parameters = with_prefix(self.parameters, PREFIX)
-        evaluate_on = parameters.pop(EVALUATE_ON, None)
-        chosen = FileOptions(**options).overridden_by(parameters)
-        part = astuple(self.partition_of(source)) if divide else None
-        table = self.tables.read(source, Share.of(held_out, fold), chosen, evaluate_on, self.logger, self.warn, part)
+        table_parameters = with_prefix(self.parameters, PREFIX)
+        evaluate_on = table_parameters.pop(EVALUATE_ON, None)
+        file_options = FileOptions(**options).overridden_by(table_parameters)
+        partition = astuple(self.partition_of(source)) if divide else None
+        share = Share.of(held_out, fold)
+
+        table = self.tables.read(source, share, file_options, evaluate_on, self.logger, self.warn, partition)
         self.person_ids.note_table(table)
         return table
 
@@ -446,7 +448,7 @@ class TrainingTask:
         a number of persons, and an epoch is one pass over the persons.
         """
         total = self.batch_count(examples)
-        batches = self._endless(examples) if self.privacy is None else self.privacy.batches(examples)
+        batches = self._endless_batches(examples) if self.privacy is None else self.privacy.batches(examples)
         for number, batch in enumerate(islice(batches, total)):
             self.report(number / total)
             if self.usage is not None:
@@ -459,27 +461,37 @@ class TrainingTask:
 
     def epoch_batches(self, examples: int) -> int:
         """Return the number of batches in one epoch of `batches(examples)`."""
-        whole, rest = divmod(self._units(examples), self.batch_size)
-        is_merged = whole > 0 and self.usage is not None and rest < self.usage.min_batch_size
-        return whole + 1 if rest > 0 and not is_merged else whole
+        full_batches, remainder = divmod(self._unit_count(examples), self.batch_size)
+        if remainder <= 0:
+            return full_batches
+
+        # A remainder below the site's `minBatchSize` is merged with the previous batch, if there is one.
+        is_too_small = self.usage is not None and remainder < self.usage.min_batch_size
+        if is_too_small and full_batches > 0:
+            return full_batches
+        return full_batches + 1
 
     def passes(self, examples: int) -> float:
         """Return the number of epochs that `batches(examples)` yields. The result is fractional, such as 2.5, if the
         last epoch is incomplete."""
-        whole, rest = divmod(self.batch_count(examples), self.epoch_batches(examples))
-        return whole + rest * self.batch_size / self._units(examples)
+        full_epochs, further_batches = divmod(self.batch_count(examples), self.epoch_batches(examples))
+        return full_epochs + further_batches * self.batch_size / self._unit_count(examples)
 
-    def _units(self, examples: int) -> int:
-        return examples if self.privacy is None or self.privacy.persons is None else self.privacy.examples
+    def _unit_count(self, examples: int) -> int:
+        """Return the number of persons if differential privacy protects persons, and otherwise `examples`."""
+        if self.privacy is None or self.privacy.persons is None:
+            return examples
+        return self.privacy.examples
 
-    def _endless(self, examples: int) -> Iterator[NDArray[np.int64]]:
+    def _endless_batches(self, examples: int) -> Iterator[NDArray[np.int64]]:
+        """Yield batches of row indices without end, shuffling the rows again for each epoch."""
         generator = np.random.default_rng(self.seed)
-        last_start = (self.epoch_batches(examples) - 1) * self.batch_size
+        last_batch_start = (self.epoch_batches(examples) - 1) * self.batch_size
         while examples:
             order = generator.permutation(examples)
-            for start in range(0, last_start, self.batch_size):
+            for start in range(0, last_batch_start, self.batch_size):
                 yield order[start : start + self.batch_size]
-            yield order[last_start:]
+            yield order[last_batch_start:]
 
 
 @dataclass(frozen=True)

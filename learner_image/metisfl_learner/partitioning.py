@@ -23,8 +23,9 @@ from numpy.typing import ArrayLike, NDArray
 Indices = NDArray[np.int64]
 
 _DRAWS = 50
+"""The most times that `dirichlet` draws its proportions again because a partition is too small."""
 
-_KEPT = 4
+_CACHE_SIZE = 4
 """Number of divisions of each kind that are kept. A learner usually divides its training and its held-out examples."""
 
 
@@ -47,16 +48,19 @@ def held_out_split(labels: ArrayLike, fraction: float = 0.2, seed: int = 0) -> S
     contributes to the test set in proportion to its size, with the counts rounded by the largest remainder method.
     Raises PartitionError if the training set or the test set would be empty.
     """
-    members = _members(_Values.of(labels, "labels"))
-    total = sum(len(indices) for indices in members)
+    classes = _indices_by_value(_Values.of(labels, "labels"))
+    total = sum(len(indices) for indices in classes)
     test_size = round(fraction * total)
     if not 0 < fraction < 1 or not 0 < test_size < total:
         raise PartitionError(f"a fraction of {fraction} of {total} examples leaves one side of the split empty")
+
     random = np.random.RandomState(seed)
-    sizes = _apportion(test_size, np.array([len(indices) for indices in members], dtype=np.float64))
-    test = np.concatenate([random.permutation(indices)[:size] for indices, size in zip(members, sizes, strict=True)])
+    class_sizes = np.array([len(indices) for indices in classes], dtype=np.float64)
+    test_sizes = _apportion(test_size, class_sizes)
+
     is_test = np.zeros(total, dtype=bool)
-    is_test[test] = True
+    for indices, size in zip(classes, test_sizes, strict=True):
+        is_test[random.permutation(indices)[:size]] = True
     return Split(train=np.flatnonzero(~is_test), test=np.flatnonzero(is_test))
 
 
@@ -98,13 +102,13 @@ def by_column(column: ArrayLike, index: int, count: int) -> Indices:
     `count=2`, it gets all examples with "a" or "b". Raises PartitionError if there are fewer distinct values than
     learners.
     """
-    members = _members(_Values.of(column, "column"))
-    if len(members) < count:
-        raise PartitionError(f"column has {len(members)} different values, too few for {count} learners")
-    _check_partition(index, count, len(members))
-    first = len(members) * index // count
-    last = len(members) * (index + 1) // count
-    return np.sort(np.concatenate(members[first:last]))
+    groups = _indices_by_value(_Values.of(column, "column"))
+    if len(groups) < count:
+        raise PartitionError(f"column has {len(groups)} different values, too few for {count} learners")
+    _check_partition(index, count, len(groups))
+    start = len(groups) * index // count
+    stop = len(groups) * (index + 1) // count
+    return np.sort(np.concatenate(groups[start:stop]))
 
 
 def dirichlet(labels: ArrayLike, index: int, count: int, alpha: float, seed: int = 0, minimum: int = 1) -> Indices:
@@ -136,12 +140,15 @@ class _Values:
 
     @classmethod
     def of(cls, values: ArrayLike, name: str) -> _Values:
+        """Wrap `values`, which are called `name` in errors. Raises PartitionError unless they are a non-empty list."""
         array = np.asarray(values)
         if array.ndim != 1 or array.size == 0:
             raise PartitionError(f"{name} must be a list of one value an example, not an array of shape {array.shape}")
         if not array.dtype.hasobject:
             return cls((array.dtype, array.tobytes()), name, array)
-        # The bytes of such an array are addresses. Objects that can change, such as lists, get a key that equals none.
+
+        # The bytes of an array of objects are addresses, so the objects themselves are the key. If they can change, as
+        # lists can, the key is a new object that equals no other key.
         objects = tuple(array.tolist())
         hashable = all(issubclass(kind, Hashable) for kind in set(map(type, objects)))
         return cls(objects if hashable else object(), name, array)
@@ -164,30 +171,35 @@ class _Division:
 
 @dataclass(frozen=True)
 class _Draw:
-    """For each class: its shuffled examples, and how many of them each learner gets (classes × learners)."""
+    """One random division: for each class, its shuffled examples and how many each learner gets.
+
+    `sizes` has the shape (classes, learners).
+    """
 
     shuffled: list[Indices]
     sizes: Indices
 
     @property
     def smallest(self) -> int:
+        """The number of examples in the smallest partition."""
         return int(self.sizes.sum(axis=0).min())
 
 
-@lru_cache(_KEPT)
+@lru_cache(_CACHE_SIZE)
 def _iid(examples: int, shares: _Values, seed: int) -> _Division:
-    return _shuffled(np.random.RandomState(seed), examples, shares.array, minimum=1)
+    return _random_division(np.random.RandomState(seed), examples, shares.array, minimum=1)
 
 
-@lru_cache(_KEPT)
+@lru_cache(_CACHE_SIZE)
 def _by_quantity(examples: int, count: int, alpha: float, seed: int, minimum: int) -> _Division:
     random = np.random.RandomState(seed)
-    return _shuffled(random, examples, _proportions(random, count, alpha), minimum)
+    return _random_division(random, examples, _proportions(random, count, alpha), minimum)
 
 
-@lru_cache(_KEPT)
+@lru_cache(_CACHE_SIZE)
 def _dirichlet(labels: _Values, count: int, alpha: float, seed: int, minimum: int) -> _Division:
-    members = _members(labels)
+    """Return the division of all examples from which `dirichlet` takes one partition."""
+    members = _indices_by_value(labels)
     random = np.random.RandomState(seed)
 
     # Draw until each partition is large enough, and keep the draw whose smallest partition is largest.
@@ -213,6 +225,7 @@ def _dirichlet(labels: _Values, count: int, alpha: float, seed: int, minimum: in
 
 
 def _draw(random: np.random.RandomState, members: list[Indices], count: int, alpha: float) -> _Draw:
+    """Shuffle each class in `members`, and divide it among `count` learners in proportions from Dirichlet(alpha)."""
     shuffled = []
     sizes = []
     for indices in members:
@@ -225,11 +238,17 @@ def _proportions(random: np.random.RandomState, count: int, alpha: float) -> NDA
     """Draw proportions from Dirichlet(alpha), except for a common factor."""
     # Drawn from a gamma distribution instead of dirichlet(), because for a tiny alpha all values may underflow to zero.
     gammas = random.standard_gamma(alpha, size=count)
-    return gammas if gammas.sum() > 0 else np.eye(count)[random.randint(count)]
+    if gammas.sum() > 0:
+        return gammas
+    # One learner, chosen at random, gets everything.
+    one_hot: NDArray[np.float64] = np.eye(count)[random.randint(count)]
+    return one_hot
 
 
-def _shuffled(random: np.random.RandomState, examples: int, shares: NDArray[np.float64], minimum: int) -> _Division:
-    """Return a shuffled data set, in sizes proportional to `shares`."""
+def _random_division(
+    random: np.random.RandomState, examples: int, shares: NDArray[np.float64], minimum: int
+) -> _Division:
+    """Divide shuffled examples into partitions with sizes proportional to `shares`, but at least `minimum`."""
     sizes = _apportion(examples, shares)
     for giver, taker in _transfers(sizes.copy(), minimum):
         sizes[giver] -= 1
@@ -242,6 +261,7 @@ def _transfers(sizes: Indices, minimum: int) -> Iterator[tuple[int, int]]:
 
     The giver is always the partition that is then the largest, or the first of several such.
     """
+    # The sizes are negated, because heapq keeps the smallest item first.
     largest = [(-size, index) for index, size in enumerate(sizes.tolist())]
     heapq.heapify(largest)
     for taker in np.flatnonzero(sizes < minimum).tolist():
@@ -255,14 +275,15 @@ def _apportion(total: int, shares: NDArray[np.float64]) -> Indices:
     """Return integers proportional to `shares` with the sum `total` (largest remainder method)."""
     exact = total * shares / shares.sum()
     sizes: Indices = np.floor(exact).astype(np.int64)
-    rounded_up = np.argsort(sizes - exact, kind="stable")[: total - sizes.sum()]
-    sizes[rounded_up] += 1
+    by_falling_remainder = np.argsort(sizes - exact, kind="stable")
+    unassigned = total - sizes.sum()
+    sizes[by_falling_remainder[:unassigned]] += 1
     return sizes
 
 
-@lru_cache(_KEPT)
-def _members(values: _Values) -> list[Indices]:
-    """Return the examples of each value, such as a class, in the order of the values."""
+@lru_cache(_CACHE_SIZE)
+def _indices_by_value(values: _Values) -> list[Indices]:
+    """Return the indices of the examples with each distinct value, such as a class, sorted by that value."""
     try:
         _, classes, sizes = np.unique(values.array, return_inverse=True, return_counts=True)
     except TypeError as error:

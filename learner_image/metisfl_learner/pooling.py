@@ -37,7 +37,7 @@ from metisfl.metrics.pooled import AUC, C_INDEX, CALIBRATION, CONFUSION_MATRIX, 
 from metisfl.metrics.private import NOISY_COUNTS, PREDICTIONS, Predictions
 from metisfl_learner.concordance import count_pairs
 
-_OF_CLASSES = ("precision", "recall", "f1")
+_CLASS_METRICS = ("precision", "recall", "f1")
 _NAMES = [name for name in POOLED_METRICS if name != NOISY_COUNTS]
 
 
@@ -45,8 +45,8 @@ def pooled_names(names: Iterable[str], *, private: bool) -> list[str]:
     """Return the list of metric names to pass to `PooledMetrics`. The result is `names` if `private` is false, and
     `["predictions"]` if it is true. Pass `LearnerContext.private_metrics` as `private`. Raises ValueError if an entry
     of `names` is not a pooled metric."""
-    known = PooledMetrics(names).names
-    return [PREDICTIONS] if private else known
+    checked_names = PooledMetrics(names).names
+    return [PREDICTIONS] if private else checked_names
 
 
 class PooledMetrics:
@@ -78,7 +78,7 @@ class PooledMetrics:
 
     @property
     def needs_classes(self) -> bool:
-        return any(name in (*_OF_CLASSES, CONFUSION_MATRIX) for name in self.names) or self.needs_scores
+        return any(name in (*_CLASS_METRICS, CONFUSION_MATRIX) for name in self.names) or self.needs_scores
 
     @property
     def needs_scores(self) -> bool:
@@ -99,7 +99,10 @@ class PooledMetrics:
         With two classes, precision, recall and F1 treat class 1 as the positive class. With more classes, each of these
         metrics is an unweighted mean over the classes, as with scikit-learn's `average="macro"`.
         """
-        targets, predicted = (_class_numbers(each.ravel(), classes) for each in _columns(targets, predicted))
+        targets, predicted = _as_columns(targets, predicted)
+        targets = _class_numbers(targets.ravel(), classes)
+        predicted = _class_numbers(predicted.ravel(), classes)
+
         if self._predictions is not None:
             self._predictions.classes = classes
             self._predictions.decisions.append(np.array([targets, predicted]))
@@ -108,9 +111,12 @@ class PooledMetrics:
 
         # The three rows count, for each class, the correct predictions, the targets and all predictions.
         correct = targets[targets == predicted]
-        counts = np.array([np.bincount(each, minlength=classes) for each in (correct, targets, predicted)])
-        for name in _OF_CLASSES:
+        counts = np.array([np.bincount(labels, minlength=classes) for labels in (correct, targets, predicted)])
+        for name in _CLASS_METRICS:
+            # Of two classes, only the positive one counts.
             self._add(name, lambda: counts[:, 1:] if classes == 2 else counts)
+
+        # The cells of the matrix are numbered row by row, with one row for each target class.
         self._add(CONFUSION_MATRIX, lambda: np.bincount(targets * classes + predicted, minlength=classes**2))
 
     def add_decisions(self, targets: Any, predicted: Any) -> None:
@@ -119,11 +125,13 @@ class PooledMetrics:
         available for a multi-label model."""
         if np.ndim(predicted) > 2:
             raise ValueError(f"decisions have shape {np.shape(predicted)}; reshape them to (examples, labels)")
-        targets, predicted = (_class_numbers(each, 2) for each in _columns(targets, predicted))
+        targets, predicted = (_class_numbers(labels, 2) for labels in _as_columns(targets, predicted))
         if targets.shape[1] == 1:
             self.add_classes(targets, predicted, 2)
             return
-        for name in _OF_CLASSES:
+
+        # The three rows count, for each label, the true positives, the positive targets and the positive predictions.
+        for name in _CLASS_METRICS:
             self._add(name, lambda: np.sum([targets & predicted, targets, predicted], axis=1))
 
     def add_logits(self, targets: Any, logits: Any) -> None:
@@ -140,15 +148,16 @@ class PooledMetrics:
         """Add scores that rank the examples but are not log-odds, such as the margins of an SVM. The scores are used
         only for the metric `auc`. `targets` and `scores` have the same shapes as for `add_logits`."""
         if self._predictions is not None:
-            pair = np.hstack(_columns(targets, scores))
-            if pair.shape[1] == 2:
+            pair = np.hstack(_as_columns(targets, scores))
+            is_binary = pair.shape[1] == 2  # One column of targets and one of scores.
+            if is_binary:
                 self._predictions.scores.append(np.array([_class_numbers(pair[:, 0], 2), pair[:, 1]], np.float64))
         self._add_columns(AUC, roc.histograms_of, targets, scores)
 
     def add_risks(self, targets: Any, risks: Any) -> None:
         """Add predicted probabilities for the metric `calibration`. `targets` are 0 or 1, and `risks` are the predicted
         probabilities of class 1. Unlike `add_probabilities`, this method does not update `auc`."""
-        self._add_columns(CALIBRATION, calibration.sums_of, targets, _probabilities(risks))
+        self._add_columns(CALIBRATION, calibration.sums_of, targets, _checked_probabilities(risks))
 
     def add_class_logits(self, targets: Any, logits: Any) -> None:
         """Add the logits of a multi-class model, for the metrics `auc` and `calibration`, which are computed
@@ -156,19 +165,27 @@ class PooledMetrics:
         (examples, classes). You can also pass log-probabilities."""
         if self.needs_scores:
             values = np.asarray(logits, np.float64)
+            class_count = values.shape[1]
             # With two classes, both have the same AUC.
-            classes = np.arange(1 if values.shape[1] == 2 else 0, values.shape[1])
-            self._check_columns(len(classes))
+            first_class = 1 if class_count == 2 else 0
+            classes = np.arange(first_class, class_count)
+            self._check_column_count(len(classes))
+
+            # Compute the log-odds of each class against all others.
+            log_odds = []
             with np.errstate(invalid="ignore"):
-                # The log-odds of each class against all others.
-                odds = [values[:, each] - np.logaddexp.reduce(np.delete(values, each, 1), axis=1) for each in classes]
-            self.add_logits(np.reshape(targets, (-1, 1)) == classes, np.transpose(odds))
+                for index in classes:
+                    other_logits = np.delete(values, index, axis=1)
+                    log_odds.append(values[:, index] - np.logaddexp.reduce(other_logits, axis=1))
+
+            one_hot_targets = np.reshape(targets, (-1, 1)) == classes
+            self.add_logits(one_hot_targets, np.transpose(log_odds))
 
     def add_probabilities(self, targets: Any, probabilities: Any) -> None:
         """This method works like `add_logits`, but takes the predicted probability of class 1 instead of its
         log-odds."""
         if self.needs_scores:
-            values = _probabilities(probabilities)
+            values = _checked_probabilities(probabilities)
             with np.errstate(divide="ignore"):
                 self.add_scores(targets, np.log(values) - np.log1p(-values))
             self.add_risks(targets, values)
@@ -194,13 +211,13 @@ class PooledMetrics:
     def add_values(self, targets: Any, predicted: Any) -> None:
         """Add the predictions of a regression, for the metrics `rmse` and `r2`. `targets` and `predicted` both have the
         shape (examples,) or (examples, outputs). With several outputs, each metric is averaged over the outputs."""
-        targets, predicted = (each.astype(np.float64) for each in _columns(targets, predicted))
+        targets, predicted = (array.astype(np.float64) for array in _as_columns(targets, predicted))
         with np.errstate(all="ignore"):
             count = np.full(targets.shape[1], len(targets))
-            errors = np.square(targets - predicted).sum(axis=0)
+            squared_errors = np.square(targets - predicted).sum(axis=0)
             mean = targets.sum(axis=0) / max(1, len(targets))
-            self._add("rmse", lambda: [count, errors])
-            self._add("r2", lambda: [count, errors, mean, np.square(targets - mean).sum(axis=0)])
+            self._add("rmse", lambda: [count, squared_errors])
+            self._add("r2", lambda: [count, squared_errors, mean, np.square(targets - mean).sum(axis=0)])
 
     def add_cross_entropy(self, total: float, tokens: int) -> None:
         """Add the loss of a language model, for perplexity. `total` is the sum of the tokens' cross-entropies in nats,
@@ -210,43 +227,49 @@ class PooledMetrics:
     def _add_columns(self, name: str, of_column: Callable[[Any, Any], Sums], targets: Any, scores: Any) -> None:
         """Add to the metric `name` the sums that `of_column` computes from each column's targets and scores."""
         if name in self.names:
-            targets, scores = _columns(targets, scores)
-            self._check_columns(targets.shape[1])
+            targets, scores = _as_columns(targets, scores)
+            self._check_column_count(targets.shape[1])
             columns = zip(_class_numbers(targets, 2).T, scores.astype(np.float64).T, strict=True)
             self._add(name, lambda: np.transpose([of_column(*column) for column in columns]))
 
-    def _check_columns(self, count: int) -> None:
-        for name, rows in ((AUC, 2 * roc.BINS), (CALIBRATION, 3 * calibration.BINS)):
-            most = MAX_SUMS // rows
-            if name in self.names and count > most:
-                raise ValueError(f"{name} allows at most {most} classes or labels, and there are {count}")
+    def _check_column_count(self, count: int) -> None:
+        """Raise ValueError if `auc` or `calibration` would need too many sums for `count` classes or labels."""
+        for name, sums_per_column in ((AUC, 2 * roc.BINS), (CALIBRATION, 3 * calibration.BINS)):
+            max_columns = MAX_SUMS // sums_per_column
+            if name in self.names and count > max_columns:
+                raise ValueError(f"{name} allows at most {max_columns} classes or labels, and there are {count}")
 
     def _add(self, name: str, values: Callable[[], Any]) -> None:
+        """Add the sums that `values()` returns to the metric `name`. Does nothing if that metric is not collected."""
         if name in self.names:
             sums = sums_of(name, values())
-            before = self._sums.get(name)
-            if before is not None and before.shape != sums.shape:
+            earlier_sums = self._sums.get(name)
+            if earlier_sums is not None and earlier_sums.shape != sums.shape:
                 raise ValueError(f"the batches of {name} differ in their number of classes or outputs")
-            self._sums[name] = sums if before is None else POOLED_METRICS[name].add(before, sums)
+            self._sums[name] = sums if earlier_sums is None else POOLED_METRICS[name].add(earlier_sums, sums)
 
 
-def _probabilities(given: Any) -> NDArray[np.float64]:
+def _checked_probabilities(given: Any) -> NDArray[np.float64]:
     values = np.asarray(given, np.float64)
     if ((values < 0) | (values > 1)).any():
         raise ValueError("probabilities must be from 0 to 1; use add_logits for other scores")
     return values
 
 
-def _columns(targets: Any, predicted: Any) -> tuple[NDArray[Any], NDArray[Any]]:
+def _as_columns(targets: Any, predicted: Any) -> tuple[NDArray[Any], NDArray[Any]]:
     """Return both arrays with the shape (examples, columns). Raises ValueError if their shapes differ."""
-    targets, predicted = (np.atleast_1d(each) for each in (targets, predicted))
-    one, other = (each.reshape(len(each), int(np.prod(each.shape[1:]))) for each in (targets, predicted))
-    if one.shape != other.shape:
+    targets = np.atleast_1d(targets)
+    predicted = np.atleast_1d(predicted)
+    target_columns = targets.reshape(len(targets), int(np.prod(targets.shape[1:])))
+    predicted_columns = predicted.reshape(len(predicted), int(np.prod(predicted.shape[1:])))
+    if target_columns.shape != predicted_columns.shape:
         raise ValueError(f"targets of shape {targets.shape} do not fit predictions of shape {predicted.shape}")
-    return one, other
+    return target_columns, predicted_columns
 
 
 def _class_numbers(labels: NDArray[Any], classes: int) -> NDArray[np.int64]:
-    if labels.dtype.kind not in "biuf" or not ((labels >= 0) & (labels < classes) & (labels % 1 == 0)).all():
+    """Return `labels` as int64. Raises ValueError unless all are whole numbers from 0 to `classes` - 1."""
+    is_numeric = labels.dtype.kind in "biuf"
+    if not is_numeric or not ((labels >= 0) & (labels < classes) & (labels % 1 == 0)).all():
         raise ValueError(f"targets and predictions of pooled metrics must be whole numbers from 0 to {classes - 1}")
     return labels.astype(np.int64)

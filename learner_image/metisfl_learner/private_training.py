@@ -106,13 +106,16 @@ class PrivateTraining:
         probability `sampling_rate` (Poisson sampling), using secret random numbers. Raises ValueError if `examples` is
         not the total number of training examples, or if you iterate over a task's batches a second time, because the
         privacy budget does not cover such batches."""
-        if examples != (self.examples if self.persons is None else self.persons.rows):
+        total_rows = self.examples if self.persons is None else self.persons.rows
+        if examples != total_rows:
             count = f" {self.examples}" if self.persons is None else ""
             raise ValueError(f"with differential privacy, batches are drawn from all{count} train_examples")
+
         for _ in range(self.steps):
             if self._batches_drawn == self.steps:
                 raise ValueError("with differential privacy, the batches of a task can only be drawn once")
             self._batches_drawn += 1
+
             units = np.flatnonzero(PrivateRng().random(self.examples) < self.sampling_rate)
             self._units_drawn += len(units)
             if self.persons is None:
@@ -136,7 +139,8 @@ class PrivateTraining:
     def units(self, batch: NDArray[np.int64]) -> list[NDArray[np.int64]]:
         """Split `batch` into one array of row indices for each unit (example or person). `batch` must be the batch that
         `batches` yielded last. If the units are persons, a batch of a different length raises ValueError."""
-        return np.split(batch, np.cumsum(self.sizes(len(batch))))[:-1]
+        unit_ends = np.cumsum(self.sizes(len(batch)))
+        return np.split(batch, unit_ends)[:-1]  # The part after the last unit is empty.
 
     def noise(self, shape: Shape) -> NDArray[np.float64]:
         """Return newly drawn noise to add to a sum of clipped gradients."""
@@ -172,7 +176,8 @@ class PrivateTraining:
         if self.persons is not None and len(sizes := self.sizes(len(rows))):
             with np.errstate(over="ignore", invalid="ignore"):
                 # Average the gradients of each person's rows, which are consecutive.
-                rows = np.add.reduceat(rows, np.cumsum(sizes) - sizes) / sizes[:, None]
+                first_rows = np.cumsum(sizes) - sizes
+                rows = np.add.reduceat(rows, first_rows) / sizes[:, None]
         return self._clipped_sum(rows).reshape(values.shape[1:])
 
     def noisy_mean_of_units(self, gradients: Iterable[ArrayLike], parameters: int) -> NDArray[np.float64]:
@@ -207,7 +212,8 @@ class PrivateTraining:
         """Return the sum of the finite rows, each divided by its norm or by `clip_norm`, whichever is larger."""
         rows = rows[np.isfinite(rows).all(axis=1)]
         self._units_clipped += int(rows.any(axis=1).sum())
-        # Squares of very small or large values would underflow or overflow.
+
+        # Scale each row before taking its norm, because squares of very small or large values underflow or overflow.
         scales = np.abs(rows).max(axis=1, initial=self.clip_norm, keepdims=True)
         rows = rows / scales
         divisors = np.maximum(np.linalg.norm(rows, axis=1), self.clip_norm / scales[:, 0])
@@ -237,4 +243,7 @@ class PrivateTraining:
     def knew_persons(self) -> bool:
         """False if the unit is Person, and the training loop did not group the rows of every batch by person. This
         detects training loops that clip the gradient of each row instead of each person."""
-        return self.persons is None or self._batches_divided >= set(range(1, self.steps + 1))
+        if self.persons is None:
+            return True
+        all_batches = set(range(1, self.steps + 1))
+        return self._batches_divided >= all_batches

@@ -79,7 +79,7 @@ class Terms:
             earlier_uids=tuple(response.earlier_uids),
             parameters=MappingProxyType(dict(response.parameters)),
             partition=PartitionPlace(response.partition.index, response.partition.count),
-            source_partitions={name: (each.index, each.count) for name, each in response.source_partitions.items()},
+            source_partitions={name: (place.index, place.count) for name, place in response.source_partitions.items()},
             possibly_shared=tuple(response.possibly_shared),
             layout_flags=LayoutFlags.of(response),
             has_contributed=response.has_contributed,
@@ -148,19 +148,22 @@ class Terms:
 
     def differences(self, other: Terms) -> list[str]:
         """Return the names of the compared fields that differ."""
-        compared = (each.name for each in fields(self) if each.compare)
+        compared = (term.name for term in fields(self) if term.compare)
         different = [name for name in compared if getattr(self, name) != getattr(other, name)]
         # Layout flags can differ only in `earlier_layout`, which is the name that users know.
         return ["earlier_layout" if name == "layout_flags" else name for name in different]
 
 
 def has_expressions(declaration: str) -> bool:
+    """Return whether a table declaration, which is JSON or empty, has the key `derived` or `where`."""
     return bool(declaration) and not {"derived", "where"}.isdisjoint(json.loads(declaration))
 
 
-def _is_clip_norm(terms: pb.DifferentialPrivacy) -> bool:
-    """Return whether a spec can have this clipping norm. Far outside of this range, the noise would underflow or
-    overflow."""
+def _has_valid_clip_norm(terms: pb.DifferentialPrivacy) -> bool:
+    """Return whether the clipping norm is in the range that a spec allows.
+
+    Far outside of this range, the noise would underflow or overflow.
+    """
     return bool(1e-25 < terms.clip_norm < 1e19)
 
 
@@ -171,9 +174,12 @@ def _differential_privacy(response: pb.JoinResponse) -> pb.DifferentialPrivacy |
         raise FatalError(ExitCode.REFUSED, "the federation has private metrics, and an evaluator's are exact")
     if response.evaluator or not response.HasField("differential_privacy"):
         return None
+
     terms = response.differential_privacy
-    positive = (terms.epsilon, terms.delta, terms.clip_norm, terms.noise_multiplier or 1.0)
-    if not all(0 < value < math.inf for value in positive) or terms.delta >= 1 or not _is_clip_norm(terms):
+    # A noise multiplier of 0 means that it is not set.
+    values = (terms.epsilon, terms.delta, terms.clip_norm, terms.noise_multiplier or 1.0)
+    are_positive_and_finite = all(0 < value < math.inf for value in values)
+    if not are_positive_and_finite or terms.delta >= 1 or not _has_valid_clip_norm(terms):
         raise FatalError(ExitCode.REFUSED, "the controller has sent invalid settings for differential privacy")
     if terms.colluders > max(0, most_colluders(response.secure_aggregation.min_contributors)):
         raise FatalError(ExitCode.REFUSED, "the controller has asked for shared noise without masks that allow it")
