@@ -84,19 +84,21 @@ def make_bundle(spec: BundleSpec) -> Bundle:
 def read_bundle(path: Path) -> Bundle:
     """Read a bundle file. Raises BundleError if it is not a valid bundle, and OSError if it cannot be read."""
     try:
-        documents = [document for document in read_documents(path) if document is not None]
-        if len(documents) != 1 or not isinstance(documents[0], dict) or documents[0].get("kind") != KIND:
+        documents = [content for content in read_documents(path) if content is not None]
+        document = documents[0] if len(documents) == 1 else None
+        if not isinstance(document, dict) or document.get("kind") != KIND:
             raise BundleError(
                 (f"this is no bundle: it must hold one object of kind {KIND}, as `metisfl bundle` writes",)
             )
-        return _parsed(documents[0])
+        return _parse_bundle(document)
     except NewerFormatError as error:
         raise BundleError((str(error),)) from error
     except SpecError as error:
         raise BundleError(error.problems) from error
 
 
-def _parsed(document: dict[str, Any]) -> Bundle:
+def _parse_bundle(document: dict[str, Any]) -> Bundle:
+    """Migrate a YAML document to the current format, and validate it. Raises BundleError and NewerFormatError."""
     migrated = plain(document)
     migrate_bundle(migrated)
     try:

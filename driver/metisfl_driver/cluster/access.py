@@ -39,7 +39,10 @@ class NoKubeconfigError(ClusterError):
 
 
 class RefusedError(ClusterError):
-    """A response other than success. `by_api_server`: the API server itself refused, not the service it forwards to."""
+    """A response with an error status.
+
+    `by_api_server` is True if the API server itself has refused, and False if the service behind it has.
+    """
 
     def __init__(self, code: int, message: str, by_api_server: bool) -> None:
         super().__init__(message)
@@ -63,15 +66,15 @@ class Cluster:
 
     def get(self, path: str, query: Mapping[str, str] | None = None, headers: Mapping[str, str] | None = None) -> Any:
         """Send a GET request, and return the decoded JSON. Raises RefusedError, or ClusterError without a response."""
-        return self._decoded(self._call("GET", path, headers or {}, query or {}))
+        return self._read_json(self._call("GET", path, headers or {}, query or {}))
 
     def merge(self, path: str, body: Json) -> Any:
         """Apply a JSON merge patch. Raises as `get`."""
-        return self._decoded(self._call("PATCH", path, {"Content-Type": "application/merge-patch+json"}, {}, body))
+        return self._read_json(self._call("PATCH", path, {"Content-Type": "application/merge-patch+json"}, {}, body))
 
     def create(self, path: str, manifest: Json) -> Any:
         """POST to a collection. Raises as `get`."""
-        return self._decoded(self._call("POST", path, {"Content-Type": "application/json"}, {}, manifest))
+        return self._read_json(self._call("POST", path, {"Content-Type": "application/json"}, {}, manifest))
 
     def apply(self, path: str, manifest: Json, *, dry_run: bool = False) -> Any:
         """Create or change an object with a server-side apply. Raises as `get`."""
@@ -79,17 +82,17 @@ class Cluster:
         if dry_run:
             query["dryRun"] = "All"
         headers = {"Content-Type": "application/apply-patch+yaml"}
-        return self._decoded(self._call("PATCH", path, headers, query, yaml_text(manifest).encode()))
+        return self._read_json(self._call("PATCH", path, headers, query, yaml_text(manifest).encode()))
 
     def delete(self, path: str, uid: str) -> None:
         """Delete the object if it has this uid. Raises as `get`."""
         options = {"apiVersion": "v1", "kind": "DeleteOptions", "preconditions": {"uid": uid}}
-        self._decoded(self._call("DELETE", path, {"Content-Type": "application/json"}, {}, options))
+        self._read_json(self._call("DELETE", path, {"Content-Type": "application/json"}, {}, options))
 
     def send(self, path: str, content: BinaryIO, size: int) -> Any:
         """PUT a file of this size. Raises as `get`."""
         headers = {"Content-Type": "application/octet-stream", "Content-Length": str(size)}
-        return self._decoded(self._call("PUT", path, headers, {}, content))
+        return self._read_json(self._call("PUT", path, headers, {}, content))
 
     def stream(
         self, path: str, query: Mapping[str, str] | None = None, headers: Mapping[str, str] | None = None
@@ -113,17 +116,19 @@ class Cluster:
             if error.forbidden:
                 self._forbidden.append(error)
             raise
-        response = forwarded.get(_target(path, query), headers, _READ_SECONDS)
+
+        response = forwarded.get(_request_target(path, query), headers, _READ_SECONDS)
         stream = Stream(response, self, forwarded.close)
         if response.status >= 400:
             with stream:
-                raise _refused(response.status, str(response.reason), b"".join(stream.chunks()))
+                raise _refusal_error(response.status, str(response.reason), b"".join(stream.chunks()))
         return stream
 
     def unreachable(self, error: HTTPError) -> ClusterError:
         return ClusterError(f"the cluster of context '{self.context}' cannot be reached: {error}")
 
-    def _decoded(self, response: Any) -> Any:
+    def _read_json(self, response: Any) -> Any:
+        """Read a response's body as JSON, and release its connection. Raises ClusterError."""
         try:
             return json.loads(response.read())
         except HTTPError as error:
@@ -144,7 +149,7 @@ class Cluster:
         try:
             response = self.api.rest_client.pool_manager.request(
                 method,
-                self.api.configuration.host + _target(path, query),
+                self.api.configuration.host + _request_target(path, query),
                 headers={"Accept": "application/json, */*", **self._credentials(), **headers},
                 body=json.dumps(body).encode() if isinstance(body, dict) else body,
                 timeout=_timeout(method, query),
@@ -152,14 +157,17 @@ class Cluster:
                 retries=False,
             )
             if response.status >= 400:
-                raise _refused(response.status, str(response.reason), response.read())
+                raise _refusal_error(response.status, str(response.reason), response.read())
         except HTTPError as error:
             raise self.unreachable(error) from error
         return response
 
     def _credentials(self) -> dict[str, str]:
+        """Return the HTTP headers that authenticate a request to the API server."""
         settings = self.api.configuration.auth_settings().values()
-        return {each["key"]: each["value"] for each in settings if each["in"] == "header" and each["value"]}
+        return {
+            setting["key"]: setting["value"] for setting in settings if setting["in"] == "header" and setting["value"]
+        }
 
 
 @dataclass(frozen=True)
@@ -181,8 +189,8 @@ class Stream:
 
     @property
     def headers(self) -> Mapping[str, str]:
-        found: Mapping[str, str] = self.response.headers
-        return found
+        headers: Mapping[str, str] = self.response.headers
+        return headers
 
     def chunks(self) -> Iterator[bytes]:
         """Yield the body in pieces. Raises ClusterError if the connection breaks."""
@@ -212,22 +220,25 @@ def connect(context: str | None, namespace: str | None) -> Cluster:
     ClusterError.
     """
     # The client library only reads this variable when it is imported, and a notebook may set it later.
-    files = os.environ.get("KUBECONFIG") or "~/.kube/config"
-    has_kubeconfig = any(file and Path(file).expanduser().exists() for file in files.split(os.pathsep))
-    if context is None and not has_kubeconfig and os.environ.get(incluster_config.SERVICE_HOST_ENV_NAME):
+    kubeconfig_paths = os.environ.get("KUBECONFIG") or "~/.kube/config"
+    has_kubeconfig = any(file and Path(file).expanduser().exists() for file in kubeconfig_paths.split(os.pathsep))
+    is_in_pod = bool(os.environ.get(incluster_config.SERVICE_HOST_ENV_NAME))
+    if context is None and not has_kubeconfig and is_in_pod:
         return _connect_from_pod(namespace)
+
     try:
-        contexts, chosen = config.list_kube_config_contexts(files)
+        contexts, chosen = config.list_kube_config_contexts(kubeconfig_paths)
         if context is not None:
-            chosen = next((each for each in contexts if each["name"] == context), None)
+            chosen = next((entry for entry in contexts if entry["name"] == context), None)
         if chosen is None:
-            names = ", ".join(sorted(each["name"] for each in contexts)) or "none"
+            names = ", ".join(sorted(entry["name"] for entry in contexts)) or "none"
             raise ClusterError(f"the kubeconfig has no context '{context}'; it has: {names}")
-        api = config.new_client_from_config(files, context=chosen["name"])
+        api = config.new_client_from_config(kubeconfig_paths, context=chosen["name"])
     except ConfigException as error:
         problem = str(error).rstrip(". ")
         raise NoKubeconfigError(f"no usable kubeconfig: {problem}; set KUBECONFIG or choose a --context") from error
-    return Cluster(api, chosen["name"], namespace or chosen["context"].get("namespace") or "default")
+    default_namespace = namespace or chosen["context"].get("namespace") or "default"
+    return Cluster(api, chosen["name"], default_namespace)
 
 
 def _connect_from_pod(namespace: str | None) -> Cluster:
@@ -246,18 +257,20 @@ def _connect_from_pod(namespace: str | None) -> Cluster:
     return Cluster(client.ApiClient(settings), "in-cluster", namespace)
 
 
-def _target(path: str, query: Mapping[str, str]) -> str:
+def _request_target(path: str, query: Mapping[str, str]) -> str:
     return f"{path}?{urlencode(query)}" if query else path
 
 
 def _timeout(method: str, query: Mapping[str, str]) -> Timeout:
+    """Return the time limits of a request. Uploads get more time, and a log that is followed has no read limit."""
     if method == "PUT":
         # The first value also limits each write, which waits for the receiver's disk.
         return Timeout(connect=_DISK_SECONDS, read=_DISK_SECONDS)
     return Timeout(connect=_CONNECT_SECONDS, read=None if query.get("follow") == "true" else _READ_SECONDS)
 
 
-def _refused(code: int, reason: str, text: bytes) -> RefusedError:
+def _refusal_error(code: int, reason: str, text: bytes) -> RefusedError:
+    """Return the error for a failed response. A body of kind Status shows that the API server itself has sent it."""
     try:
         body = json.loads(text or b"null")
     except ValueError:

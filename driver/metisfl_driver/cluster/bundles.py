@@ -24,18 +24,20 @@ from metisfl_driver.cluster.federations import federation
 
 
 def bundle_of(cluster: Cluster, name: str, group_name: str | None, endpoint: str | None) -> Bundle:
-    """The bundle for an external group. `group_name` may be None if there is only one such group. `endpoint`: None for
-    the address in the Federation's status.
+    """Return the bundle for an external group of Federation `name`.
+
+    `group_name` may be None if there is only one such group. If `endpoint` is None, the address in the Federation's
+    status is used.
 
     Raises ClusterError if there is no such group or it is not external, if the controller is not exposed, or if the
     group's certificate does not exist or may not be read.
     """
-    found = federation(cluster, name)
+    resource = federation(cluster, name)
     try:
-        spec = parse_federation(found).spec
+        spec = parse_federation(resource).spec
     except SpecError as error:
         raise ClusterError(f"Federation '{name}' is not valid: {error}") from error
-    group = _group(name, spec.learner_groups, group_name)
+    group = _choose_external_group(name, spec.learner_groups, group_name)
     assert group.max_learners is not None
     tls = spec.security.tls
     return make_bundle(
@@ -43,14 +45,17 @@ def bundle_of(cluster: Cluster, name: str, group_name: str | None, endpoint: str
             federation=name,
             group=group.name,
             max_learners=group.max_learners,
-            endpoint=endpoint or _endpoint(found, name),
+            endpoint=endpoint or _endpoint(resource, name),
             entrypoint=spec.learner.entrypoint,
-            tls=_tls(cluster, name, group.name, tls.server_name(found["metadata"]["uid"])) if tls.enabled else None,
+            tls=_read_tls(cluster, name, group.name, tls.server_name(resource["metadata"]["uid"]))
+            if tls.enabled
+            else None,
         )
     )
 
 
-def _group(federation_name: str, groups: list[LearnerGroup], wanted: str | None) -> LearnerGroup:
+def _choose_external_group(federation_name: str, groups: list[LearnerGroup], wanted: str | None) -> LearnerGroup:
+    """Return the external group named `wanted`, or the only one if `wanted` is None. Raises ClusterError."""
     external = [group for group in groups if group.external]
     names = ", ".join(group.name for group in external) or "none"
     if wanted is None and len(external) == 1:
@@ -84,7 +89,7 @@ def _endpoint(found: Json, name: str) -> str:
     return endpoint
 
 
-def _tls(cluster: Cluster, name: str, group: str, server_name: str) -> BundleTls:
+def _read_tls(cluster: Cluster, name: str, group: str, server_name: str) -> BundleTls:
     """Read a group's bootstrap certificate from its Secret. Raises ClusterError if it is missing or unusable."""
     secret_name = bootstrap_secret(name, group)
     try:
@@ -95,20 +100,22 @@ def _tls(cluster: Cluster, name: str, group: str, server_name: str) -> BundleTls
                 f"Secret {secret_name} does not exist yet: the operator creates it; try again"
             ) from error
         raise ClusterError(f"a bundle contains Secret {secret_name}, which you cannot read: {error}") from error
+
     ca, certificate, key = (content(secret, entry) for entry in (CA_FILE, CERTIFICATE_FILE, KEY_FILE))
     if not (ca and certificate and key):
         raise ClusterError(f"Secret {secret_name} does not contain {CA_FILE}, {CERTIFICATE_FILE} and {KEY_FILE}")
-    if reason := _flaw(ca, certificate, key):
+    if reason := _certificate_flaw(ca, certificate, key):
         raise ClusterError(
             f"Secret {secret_name} cannot be used: {reason}; the operator renews it, see `metisfl describe`"
         )
+
     # The name in the Secret differs after a restore, which gives the Federation a new UID and keeps its certificates.
     server_name = content(secret, SERVER_NAME_FILE) or server_name
     return BundleTls(ca=ca, certificate=certificate, key=key, server_name=server_name)
 
 
-def _flaw(ca: str, certificate: str, key: str) -> str | None:
-    """Why a learner could not enrol with these certificates; None if it can."""
+def _certificate_flaw(ca: str, certificate: str, key: str) -> str | None:
+    """Return why a learner could not enrol with these certificates, or None if it can."""
     try:
         pair = KeyPair(certificate.encode(), key.encode())
         pair.authority()

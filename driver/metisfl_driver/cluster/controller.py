@@ -37,8 +37,9 @@ _NOT_REACHED = "error trying to reach service"
 def fetch_model(
     cluster: Cluster, name: str, version: Version | None, target: Path, key: ModelKey | None = None
 ) -> int | None:
-    """Download a model of Federation `name`: the given version, else the published or newest one. With `key`, it
-    is decrypted. Returns its version; None if the response does not state it.
+    """Download a model of Federation `name` to `target`, and return its version, or None if that is not known.
+
+    Without `version`, this takes the published model, or else the newest one. With `key`, the model is decrypted.
 
     Raises ClusterError if there is no such federation or its controller has no such model, DownloadError if the model
     arrives damaged, EncryptionError if it cannot be decrypted, and OSError if `target` cannot be written.
@@ -51,17 +52,18 @@ def fetch_model(
 
 
 def _stated_version(response: Stream) -> int | None:
+    """Return the model version in a response's header, or None if it has none."""
     stated = response.headers.get(VERSION_HEADER) or ""
     return int(stated) if stated.isdecimal() else None
 
 
 def open_model(cluster: Cluster, name: str, version: Version | None) -> Stream:
     """Open the model that `fetch_model` would download, for reading. Raises ClusterError as `fetch_model` does."""
-    found = with_controller(cluster, name)
+    resource = with_controller(cluster, name)
     try:
         return _client(cluster, name).open_model(version)
     except RefusedError as error:
-        raise ClusterError(_why_no_model(error, found, cluster, name)) from error
+        raise ClusterError(_why_no_model(error, resource, cluster, name)) from error
 
 
 def fetch_archive(cluster: Cluster, name: str, target: Path) -> tuple[Manifest, str]:
@@ -70,48 +72,48 @@ def fetch_archive(cluster: Cluster, name: str, target: Path) -> tuple[Manifest, 
     Raises ClusterError if there is no such federation or its controller does not provide an archive, ArchiveError if it
     arrives damaged, and OSError if `target` cannot be written.
     """
-    found = with_controller(cluster, name)
+    resource = with_controller(cluster, name)
     try:
         stream = _client(cluster, name).open_archive()
     except RefusedError as error:
-        raise ClusterError(_why_no_archive(error, found, cluster, name)) from error
-    arrived = unfinished_path(target)
-    with renaming(arrived, target):
+        raise ClusterError(_why_no_archive(error, resource, cluster, name)) from error
+    partial_file = unfinished_path(target)
+    with renaming(partial_file, target):
         with stream:
-            save(stream.chunks(), arrived, None)
-        verified = verify(arrived)
+            save(stream.chunks(), partial_file, None)
+        manifest_and_sha256 = verify(partial_file)
     sync(target.parent)
-    return verified
+    return manifest_and_sha256
 
 
 def progress(cluster: Cluster, name: str) -> FederationDocument:
     """Fetch the controller's status document. Raises ClusterError if the controller does not respond."""
-    return _read(cluster, name, ControllerClient.federation)
+    return _call_controller(cluster, name, ControllerClient.federation)
 
 
 def rounds(cluster: Cluster, name: str, after: int, limit: int) -> list[RoundDocument]:
     """Fetch up to `limit` committed rounds after round `after`, oldest first. Raises ClusterError."""
-    return _read(cluster, name, lambda client: client.rounds(after, limit))
+    return _call_controller(cluster, name, lambda client: client.rounds(after, limit))
 
 
 def evaluations(cluster: Cluster, name: str, since: int, limit: int) -> list[EvaluationDocument]:
     """Fetch each learner's metrics of up to `limit` versions, from version `since` on. Raises ClusterError."""
-    return _read(cluster, name, lambda client: client.evaluations(since, limit))
+    return _call_controller(cluster, name, lambda client: client.evaluations(since, limit))
 
 
 def models(cluster: Cluster, name: str) -> list[ModelDocument]:
     """Fetch the list of the model versions that the controller stores. Raises ClusterError."""
-    return _read(cluster, name, ControllerClient.models)
+    return _call_controller(cluster, name, ControllerClient.models)
 
 
 def activities(cluster: Cluster, name: str) -> list[ActivityDocument]:
     """Fetch what the learners did most recently. Raises ClusterError."""
-    return _read(cluster, name, ControllerClient.activities)
+    return _call_controller(cluster, name, ControllerClient.activities)
 
 
 def analyses(cluster: Cluster, name: str) -> AnalysesDocument:
     """Fetch the results of spec.analyses that are known so far. Raises ClusterError."""
-    return _read(cluster, name, ControllerClient.analyses)
+    return _call_controller(cluster, name, ControllerClient.analyses)
 
 
 def statistics(cluster: Cluster, name: str) -> StatisticsDocument | None:
@@ -125,11 +127,14 @@ def statistics(cluster: Cluster, name: str) -> StatisticsDocument | None:
                 return None
             raise
 
-    return _read(cluster, name, read)
+    return _call_controller(cluster, name, read)
 
 
 def fetch_statistics(cluster: Cluster, name: str) -> StatisticsDocument:
-    """The statistics of spec.table. Raises ClusterError if there are none, or the controller does not respond."""
+    """Fetch the statistics of spec.table, after starting the controller again if it was removed.
+
+    Raises ClusterError if there are no statistics, or if the controller does not respond.
+    """
     with_controller(cluster, name)
     try:
         return _client(cluster, name).statistics()
@@ -140,8 +145,10 @@ def fetch_statistics(cluster: Cluster, name: str) -> StatisticsDocument:
 
 
 def event_lines(cluster: Cluster, name: str, last_id: str) -> Iterator[str]:
-    """The lines of `GET /v1/events`, from the event after the one with this id. Raises ClusterError when the controller
-    does not answer, or the connection breaks."""
+    """Yield the lines of the controller's event stream, starting after the event `last_id`.
+
+    Raises ClusterError if the controller does not answer, or if the connection breaks.
+    """
     try:
         stream = _client(cluster, name).open_events(last_id)
     except RefusedError as error:
@@ -154,7 +161,8 @@ def event_lines(cluster: Cluster, name: str, last_id: str) -> Iterator[str]:
         yield from stream.lines()
 
 
-def _read(cluster: Cluster, name: str, read: Callable[[ControllerClient[Stream]], T]) -> T:
+def _call_controller(cluster: Cluster, name: str, read: Callable[[ControllerClient[Stream]], T]) -> T:
+    """Call `read` with a client of the controller, and turn its errors into a ClusterError that explains them."""
     try:
         return read(_client(cluster, name))
     except RefusedError as error:
@@ -203,7 +211,7 @@ def _token(cluster: Cluster, name: str) -> str | None:
 
 
 def content(secret: Json, key: str) -> str:
-    """One value of a Secret as text; empty if it does not exist or is not text."""
+    """Return one value of a Secret as text, or an empty string if it does not exist or is not text."""
     encoded = (secret.get("data") or {}).get(key, "")
     try:
         return base64.b64decode(encoded, validate=True).decode()
@@ -239,11 +247,13 @@ def _why_no_answer(error: RefusedError, cluster: Cluster, name: str) -> str:
 
 
 def _why_no_archive(error: RefusedError, found: Mapping[str, Any], cluster: Cluster, name: str) -> str:
+    """Explain why a request for an archive has failed. `found` is the Federation object."""
     if not error.by_api_server and error.code == 409:
         return f"the controller of '{name}' cannot export an archive: {error}"
     if not error.by_api_server and error.code == 404:
         return f"the controller of '{name}' is of an older release, which cannot export archives"
-    if error.by_api_server and error.code in (404, 503) and not _is_blocked(error, cluster, name):
+    is_unavailable = error.by_api_server and error.code in (404, 503)
+    if is_unavailable and not _is_blocked(error, cluster, name):
         return (
             f"the controller of '{name}' is not running ({main_condition(found)}), so it cannot export an archive; "
             f"its data is on the Federation's volume claim, by default {controller_name(name)}"
@@ -252,6 +262,7 @@ def _why_no_archive(error: RefusedError, found: Mapping[str, Any], cluster: Clus
 
 
 def _why_no_model(error: RefusedError, found: Mapping[str, Any], cluster: Cluster, name: str) -> str:
+    """Explain why a request for a model has failed. `found` is the Federation object."""
     if error.code in (401, 403) or _is_blocked(error, cluster, name):
         return _why_no_answer(error, cluster, name)
     if not error.by_api_server and error.code in (404, 422):

@@ -89,8 +89,10 @@ def _with_examples(spec: Schema, parents: str = "") -> Schema:
 
 
 def _add_rules(root: Schema) -> None:
+    """Add CEL rules to the schema: for the name, for constraints across fields, and for fields that cannot change."""
     name_message = "metadata.name must be lower-case letters, digits and '-', at most 40 characters"
     _add_rule(root, (), _name_rule(), name_message)
+
     for rule in (*CONSTRAINTS, *CLUSTER_CONSTRAINTS):
         place = Place("", root, Federation)
         for key in rule.path:
@@ -98,14 +100,17 @@ def _add_rules(root: Schema) -> None:
         cel = rule.cel if isinstance(rule.cel, str) else rule.cel(replace(place, name="self"))
         if cel:
             _add_rule(root, rule.path, cel, rule.message)
+
     for fixed in FIXED:
         _add_rule(root, fixed.path, fixed.cel, fixed.message)
 
 
 def _name_rule() -> str:
-    """The constraints on metadata.name as CEL, because a schema may not describe metadata in another way."""
-    name = Federation.model_json_schema()["$defs"]["ObjectMeta"]["properties"]["name"]
-    return f"size(self.metadata.name) <= {name['maxLength']} && self.metadata.name.matches('{name['pattern']}')"
+    """Return the constraints on metadata.name as a CEL rule, which is the only way for a schema to restrict it."""
+    name_schema = Federation.model_json_schema()["$defs"]["ObjectMeta"]["properties"]["name"]
+    max_length = name_schema["maxLength"]
+    pattern = name_schema["pattern"]
+    return f"size(self.metadata.name) <= {max_length} && self.metadata.name.matches('{pattern}')"
 
 
 def _add_rule(root: Schema, path: tuple[str, ...], cel: str, message: str) -> None:

@@ -93,20 +93,21 @@ class Findings:
 
 
 def diagnosis(found: Findings, now: datetime) -> list[str]:
-    """Lines for a terminal: the state, the problems, what to do, and all details behind them."""
+    """Return the lines of `metisfl describe`: the state, the problems, what to do, and the details behind them."""
     lines = [*details(found.federation), ""]
     groups = _relevant_groups(found)
     if problems := _all_problems(found, groups):
         lines += ["What is wrong:", *_indented(problems), ""]
-    advice = [line for each in (found, *groups) for line in _advice(each)]
+    advice = [line for findings in (found, *groups) for line in _advice(findings)]
     if advice:
         lines += ["What to do:", *_indented(dict.fromkeys(advice)), ""]
-    lines += ["Conditions:", *_conditions(found.federation), ""]
-    lines += ["Pods:", *(_pods(found.pods, now) or ["  none"])]
+
+    lines += ["Conditions:", *_condition_lines(found.federation), ""]
+    lines += ["Pods:", *(_pod_lines(found.pods, now) or ["  none"])]
     if found.document is not None:
-        lines += ["", "Learners:", *(_learners(found.document) or ["  none has joined yet"])]
+        lines += ["", "Learners:", *(_learner_lines(found.document) or ["  none has joined yet"])]
     if found.events:
-        lines += ["", "Events:", *_events(found.events, now)]
+        lines += ["", "Events:", *_event_lines(found.events, now)]
     if found.unread:
         lines += ["", "Not available:", *_indented(found.unread)]
     return lines
@@ -125,16 +126,16 @@ def _relevant_groups(found: Findings) -> list[Findings]:
 def _all_problems(found: Findings, groups: Sequence[Findings]) -> list[str]:
     """Return the federation's problems, and those of its groups that its own conditions do not already quote."""
     problems = _problems(found)
-    quoted = " ".join(problems)
+    own_problems_text = " ".join(problems)
     for group in groups:
         for problem in _problems(group):
             message = problem.partition(": ")[2]
-            if message not in quoted:
-                problems.append(f"{_name(group)}: {problem}")
+            if message not in own_problems_text:
+                problems.append(f"{_federation_name(group)}: {problem}")
     return problems
 
 
-def _name(found: Findings) -> str:
+def _federation_name(found: Findings) -> str:
     return str(found.federation["metadata"]["name"])
 
 
@@ -150,14 +151,16 @@ def _conditions_with_problems(found: Findings) -> list[Json]:
     else:
         kinds = ["Progressing", "ControllerAvailable", "LearnersReady", "ModelDelivered"]
     conditions = (condition(federation, kind) for kind in kinds)
-    return [each for each in conditions if each.get("status") == "False" and each.get("reason") in ADVICE]
+    return [entry for entry in conditions if entry.get("status") == "False" and entry.get("reason") in ADVICE]
 
 
 def _is_unprocessed(found: Findings) -> bool:
+    """Return whether the operator is responsible for the federation, but has not yet written a condition."""
     return not found.federation.get("status", {}).get("conditions") and not other_manager(found.federation)
 
 
 def _problems(found: Findings) -> list[str]:
+    """Return a line for each problem of one federation. Conditions with the same message share a line."""
     if _is_unprocessed(found):
         return ["The operator has not processed this federation: it is not running, or does not serve this namespace."]
     by_message: dict[str, str] = {}
@@ -179,7 +182,7 @@ def _advice(found: Findings) -> list[str]:
     if holds(found.federation, "Suspended"):
         return [f"it is suspended: metisfl resume {metadata['name']} -n {metadata['namespace']}"]
 
-    reasons = dict.fromkeys(reason for problem in _conditions_with_problems(found) for reason in _causes(problem))
+    reasons = dict.fromkeys(reason for problem in _conditions_with_problems(found) for reason in _advice_keys(problem))
     lines = [ADVICE[reason] for reason in reasons if reason in ADVICE]
     if holds(found.federation, "Failed") and "parent" not in found.federation["spec"]:
         lines.append("after fixing the cause, continue from the last version: metisfl retry NAME -n NS")
@@ -188,7 +191,7 @@ def _advice(found: Findings) -> list[str]:
     ]
 
 
-def _causes(problem: Json) -> list[str]:
+def _advice_keys(problem: Json) -> list[str]:
     """Return the keys of ADVICE that apply to a condition that reports a problem.
 
     Its reason alone is not enough. A learner whose site's policy refuses the federation is reported as failed or lost,
@@ -204,17 +207,18 @@ def _causes(problem: Json) -> list[str]:
     return ["RefusedByPolicy", reason]
 
 
-def _conditions(federation: Json) -> list[str]:
+def _condition_lines(federation: Json) -> list[str]:
     """Return a line for each condition except Warnings, which `details` shows."""
     lines = [
-        f"  {each['type']:<20} {each['status']:<6} {each['reason']}: {each['message']}"
-        for each in federation.get("status", {}).get("conditions", [])
-        if each["type"] != "Warnings"
+        f"  {entry['type']:<20} {entry['status']:<6} {entry['reason']}: {entry['message']}"
+        for entry in federation.get("status", {}).get("conditions", [])
+        if entry["type"] != "Warnings"
     ]
     return lines or ["  none yet"]
 
 
-def _pods(pods: Iterable[Json], now: datetime) -> list[str]:
+def _pod_lines(pods: Iterable[Json], now: datetime) -> list[str]:
+    """Return a line for each pod, with its state, its number of restarts and its age."""
     lines = []
     for pod in pods:
         status = pod.get("status", {})
@@ -230,22 +234,24 @@ def _pods(pods: Iterable[Json], now: datetime) -> list[str]:
 
 
 def _pod_state(status: Json) -> str:
+    """Return a short text for a pod's status: "ready", what a container is waiting for, or else the phase."""
     containers = status.get("containerStatuses", [])
     if containers and all(container.get("ready") for container in containers):
         return "ready"
     phase: str = status.get("phase", "Pending")
-    return _init_state(status) or _reason_of(containers) or phase
+    return _init_state(status) or _first_container_reason(containers) or phase
 
 
 def _init_state(status: Json) -> str:
     """The state of the first init container that is not done; empty if there is none."""
     for container in status.get("initContainerStatuses", []):
         if not container.get("ready"):
-            return f"init container {container['name']}: {_reason_of([container]) or 'Running'}"
+            return f"init container {container['name']}: {_first_container_reason([container]) or 'Running'}"
     return ""
 
 
-def _reason_of(containers: Iterable[Json]) -> str:
+def _first_container_reason(containers: Iterable[Json]) -> str:
+    """Return the first reason in the containers' states, such as CrashLoopBackOff, or an empty string."""
     for container in containers:
         for state in container.get("state", {}).values():
             if reason := state.get("reason"):
@@ -253,16 +259,16 @@ def _reason_of(containers: Iterable[Json]) -> str:
     return ""
 
 
-def _learners(document: FederationDocument) -> list[str]:
+def _learner_lines(document: FederationDocument) -> list[str]:
     """Return a line for each learner, those with problems first."""
     ordered = sorted(document.learners, key=lambda learner: (learner.connected and not learner.message, learner.id))
-    lines = _indented(shortened(map(_learner, ordered), _SHOWN_LEARNERS))
+    lines = _indented(shortened(map(_learner_line, ordered), _SHOWN_LEARNERS))
     if document.not_joined:
         lines.append(f"  not yet joined: {', '.join(document.not_joined)}")
     return lines
 
 
-def _learner(learner: LearnerDocument) -> str:
+def _learner_line(learner: LearnerDocument) -> str:
     state = learner.activity if learner.state in ("", "Working") else learner.state
     if not learner.connected:
         state = f"{state}, not connected"
@@ -270,7 +276,8 @@ def _learner(learner: LearnerDocument) -> str:
     return f"{line}: {learner.message}" if learner.message else line
 
 
-def _events(events: Sequence[Json], now: datetime) -> list[str]:
+def _event_lines(events: Sequence[Json], now: datetime) -> list[str]:
+    """Return a line for each of the most recent events."""
     lines = []
     for event in events[-_SHOWN_EVENTS:]:
         subject = event.get("involvedObject", {})

@@ -15,14 +15,17 @@ _GROUP = f"/apis/{API_GROUP}/{API_VERSION}"
 def federation(cluster: Cluster, name: str) -> Json:
     """Return the Federation object. Raises ClusterError, which says whether the name is wrong or MetisFL is missing."""
     try:
-        found: Json = cluster.get(_path(cluster, name))
+        resource: Json = cluster.get(_path(cluster, name))
     except RefusedError as error:
         raise _read_error(error, cluster, name) from error
-    return found
+    return resource
 
 
 def identity(cluster: Cluster, found: Json) -> str:
-    """The UID by which sites know a Federation: its own, or the one it had before a restore. Raises ClusterError."""
+    """Return the UID by which sites know the Federation `found`: its own, or the one that it had before a restore.
+
+    Raises ClusterError.
+    """
     meta = found["metadata"]
     name = controller_name(meta["name"])
     try:
@@ -49,7 +52,9 @@ def groups(cluster: Cluster, parent: Json) -> list[Json]:
     if not any("aggregator" in group for group in parent["spec"]["learnerGroups"]):
         return []
     name = parent["metadata"]["name"]
-    return [each for each in federations(cluster) if each["spec"].get("parent", {}).get("federation") == name]
+    return [
+        candidate for candidate in federations(cluster) if candidate["spec"].get("parent", {}).get("federation") == name
+    ]
 
 
 def suspend(cluster: Cluster, name: str, suspended: bool) -> bool:
@@ -66,18 +71,24 @@ def suspend(cluster: Cluster, name: str, suspended: bool) -> bool:
 
 
 def retry(cluster: Cluster, name: str) -> Json:
-    """Continue a federation that has failed or has lost its state. Returns the Federation as it was before. Raises
-    ClusterError, also if there is nothing to retry."""
-    found = federation(cluster, name)
-    if not state_loss(found):
-        _require_failure(found, name)
-    edited = _edit(cluster, name, {"spec": {"retryRequestedAt": datetime.now(UTC).isoformat(timespec="milliseconds")}})
+    """Continue a federation that has failed or has lost its state, and return the Federation as it was before.
+
+    Raises ClusterError, also if there is nothing to retry.
+    """
+    resource = federation(cluster, name)
+    if not state_loss(resource):
+        _require_failure(resource, name)
+
+    now = datetime.now(UTC).isoformat(timespec="milliseconds")
+    edited = _edit(cluster, name, {"spec": {"retryRequestedAt": now}})
+    # The API server drops a field that the installed CustomResourceDefinition does not have.
     if "retryRequestedAt" not in edited["spec"]:
         raise ClusterError("the operator in this cluster cannot continue failed federations: upgrade it")
-    return found
+    return resource
 
 
 def _require_failure(found: Json, name: str) -> None:
+    """Raise ClusterError unless the Federation `found` has failed and is not a group of another federation."""
     if parent := found["spec"].get("parent"):
         raise ClusterError(
             f"'{name}' is a group, which continues with its parent: metisfl retry {parent['federation']}"
@@ -131,11 +142,12 @@ def pods(cluster: Cluster, name: str) -> list[Json]:
 def events(cluster: Cluster, name: str) -> list[Json]:
     """Events about the Federation and the objects named after it, oldest first. Raises RefusedError or ClusterError."""
     items: list[Json] = cluster.get(f"/api/v1/namespaces/{cluster.namespace}/events")["items"]
-    about = [event for event in items if _is_about(event.get("involvedObject", {}), name)]
-    return sorted(about, key=lambda event: str(event.get("lastTimestamp") or event.get("eventTime") or ""))
+    relevant = [event for event in items if _is_about(event.get("involvedObject", {}), name)]
+    return sorted(relevant, key=lambda event: str(event.get("lastTimestamp") or event.get("eventTime") or ""))
 
 
 def _is_about(subject: Json, name: str) -> bool:
+    """Return whether an event's `subject` is the federation `name`, or an object that is named after it."""
     subject_name = str(subject.get("name", ""))
     if subject_name == name:
         return True
@@ -148,6 +160,7 @@ def _path(cluster: Cluster, name: str | None = None) -> str:
 
 
 def _read_error(error: RefusedError, cluster: Cluster, name: str) -> ClusterError:
+    """Return the error to show when the Federation `name` cannot be read."""
     if error.code == 404 and not error.by_api_server:
         return _not_installed(cluster)
     if error.code == 404:

@@ -21,7 +21,7 @@ _COLUMNS = ("NAME", "STATE", "ROUND", "LEARNERS", "METRIC", "AGE")
 def condition(federation: Json, kind: str) -> Json:
     """The condition of this type; empty if there is none yet."""
     conditions = federation.get("status", {}).get("conditions", [])
-    return next((each for each in conditions if each.get("type") == kind), {})
+    return next((entry for entry in conditions if entry.get("type") == kind), {})
 
 
 def holds(federation: Json, kind: str) -> bool:
@@ -97,7 +97,10 @@ def state(federation: Json) -> str:
 
 
 def table(federations: Iterable[Json], now: datetime, namespaces: bool) -> list[str]:
-    """One line for each federation, under a header, in columns. Then a line for each one that has warnings."""
+    """Return the lines of a table with one row for each federation, followed by a line for each that has warnings.
+
+    With `namespaces`, the table also has a column for the namespace.
+    """
     rows = [("NAMESPACE", *_COLUMNS) if namespaces else _COLUMNS]
     notes = []
     for federation in federations:
@@ -124,12 +127,12 @@ def details(federation: Json) -> list[str]:
     facts = {
         "round": rounds(federation),
         "learners": f"{learners(federation)} connected",
-        **{entry["name"]: _with_error(entry) for entry in status.get("metrics", [])},
-        "epsilon": _epsilon(privacy),
+        **{entry["name"]: _value_with_error(entry) for entry in status.get("metrics", [])},
+        "epsilon": _epsilon_text(privacy),
         "privacy": privacy.get("scope", ""),
-        "model": _model(status.get("globalModel") or {}),
+        "model": _model_text(status.get("globalModel") or {}),
         "endpoint": status.get("endpoint", ""),
-        "groups": ", ".join(_groups(federation)),
+        "groups": ", ".join(_group_federation_names(federation)),
         "parent": federation["spec"].get("parent", {}).get("federation", ""),
         "queue": "" if holds(federation, "Queued") else condition(federation, "Queued").get("message", ""),
         "output": condition(federation, "ModelDelivered").get("message", ""),
@@ -149,7 +152,7 @@ def _headline(federation: Json) -> str:
     return ": ".join(filter(None, [progressing.get("reason"), progressing.get("message")])) or headline
 
 
-def _with_error(metric: Json) -> str:
+def _value_with_error(metric: Json) -> str:
     return " ± ".join(filter(None, [metric["value"], metric.get("error")]))
 
 
@@ -159,7 +162,7 @@ def warnings(federation: Json) -> list[str]:
     return [f"warning: {line}" for line in message.splitlines()]
 
 
-def _groups(federation: Json) -> Iterator[str]:
+def _group_federation_names(federation: Json) -> Iterator[str]:
     """Yield the name of the federation behind each aggregator, or the range of names if its group has several."""
     for group in federation["spec"]["learnerGroups"]:
         if "aggregator" in group:
@@ -173,6 +176,7 @@ def _groups(federation: Json) -> Iterator[str]:
 
 
 def has_rounds(federation: Json) -> bool:
+    """Return whether the federation trains in rounds, and does not only evaluate, analyse or collect statistics."""
     spec = federation["spec"]
     roles = {group.get("role") for group in spec.get("learnerGroups", ())}
     statistics = spec.get("table", {}).get("statistics")
@@ -181,6 +185,7 @@ def has_rounds(federation: Json) -> bool:
 
 
 def rounds(federation: Json) -> str:
+    """Return the progress as text, such as `3/10`. It is empty without rounds, and has no total for a group."""
     if not has_rounds(federation):
         return ""
     done = federation.get("status", {}).get("currentRound", 0)
@@ -190,10 +195,12 @@ def rounds(federation: Json) -> str:
 
 
 def learners(federation: Json) -> str:
+    """Return the status's summary of the learners, such as `3/4`."""
     return str((federation.get("status", {}).get("learners") or {}).get("summary", "0/0"))
 
 
 def metric(federation: Json) -> str:
+    """Return the name and the value of the first metric in the status, or an empty string if there is none."""
     metrics = federation.get("status", {}).get("metrics")
     if not metrics or not metrics[0]:
         return ""
@@ -212,10 +219,10 @@ def since(moment: str | None, now: datetime) -> str:
     return duration(max(timedelta(), now - then.astimezone(UTC)))
 
 
-def _epsilon(privacy: Json) -> str:
+def _epsilon_text(privacy: Json) -> str:
     spent = str(privacy.get("epsilon", ""))
     return f"at least {spent}; the total is unknown" if privacy.get("incomplete") else spent
 
 
-def _model(model: Json) -> str:
+def _model_text(model: Json) -> str:
     return f"version {model['version']}, sha256 {model['sha256'][:12]}…" if model else ""

@@ -25,7 +25,7 @@ _PROTOCOL = "v4.channel.k8s.io"
 
 
 class ForwardingError(Exception):
-    """The pod was not reached. `forbidden`: the user has no permission to forward ports."""
+    """The pod was not reached. `forbidden` is True if the user has no permission to forward ports."""
 
     def __init__(self, message: str, *, forbidden: bool = False) -> None:
         super().__init__(message)
@@ -93,7 +93,7 @@ def _open(configuration: Configuration, credentials: Mapping[str, str], pod: str
                 ws_client.portforward_call(configuration, "GET", url, query_params=query, headers=headers)
             )
         except ApiException as error:
-            opened.set_exception(_translated(error))
+            opened.set_exception(_forwarding_error(error))
 
     Thread(target=connect, name="port-forward", daemon=True).start()
     try:
@@ -102,8 +102,8 @@ def _open(configuration: Configuration, credentials: Mapping[str, str], pod: str
         raise ForwardingError(f"no answer within {_OPEN_SECONDS} s") from None
 
 
-def _translated(error: ApiException) -> ForwardingError:
-    """Return a short error. The library passes on the text of the WebSocket's error, which quotes the response."""
+def _forwarding_error(error: ApiException) -> ForwardingError:
+    """Convert the library's error to a ForwardingError, without the part of its text that quotes the response."""
     summary = str(error.reason).partition(" -+-+- ")[0]
     if "status 403" in summary:
         return ForwardingError("you have no permission to get and create pods/portforward", forbidden=True)

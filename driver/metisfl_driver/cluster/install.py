@@ -18,22 +18,25 @@ _IMAGE_VARIABLES = {OperatorVariable.CONTROLLER_IMAGE: "controller", OperatorVar
 
 def default_image(role: str) -> str:
     """The image of this release for `role`: controller or learner."""
-    (deployment,) = (found for found in _operator_objects() if found["kind"] == "Deployment")
+    (deployment,) = (manifest for manifest in _operator_objects() if manifest["kind"] == "Deployment")
     variables = deployment["spec"]["template"]["spec"]["containers"][0]["env"]
-    return str(next(each["value"] for each in variables if _IMAGE_VARIABLES.get(each["name"]) == role))
+    return str(next(variable["value"] for variable in variables if _IMAGE_VARIABLES.get(variable["name"]) == role))
 
 
 def installation(namespace: str, images: Mapping[str, str], with_crd: bool) -> str:
-    """YAML for `kubectl apply -f -`. `images`: images by role (operator, controller, learner) that differ from the
-    chart's."""
-    objects = [_in_namespace(found, namespace) for found in _operator_objects()]
-    for found in objects:
-        if found["kind"] == "Deployment":
-            _set_images(found["spec"]["template"]["spec"]["containers"][0], images)
+    """Return the YAML that installs the operator with `kubectl apply -f -`.
+
+    `images` replaces the chart's images, and has the roles operator, controller and learner as keys.
+    """
+    objects = [_in_namespace(manifest, namespace) for manifest in _operator_objects()]
+    for manifest in objects:
+        if manifest["kind"] == "Deployment":
+            _set_images(manifest["spec"]["template"]["spec"]["containers"][0], images)
+
     prerequisites: list[dict[str, Any]] = [{"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": namespace}}]
     if with_crd:
         prerequisites.append(crd())
-    return "---\n".join(yaml_text(each) for each in (*prerequisites, *objects))
+    return "---\n".join(yaml_text(document) for document in (*prerequisites, *objects))
 
 
 def _operator_objects() -> list[Any]:
@@ -55,6 +58,7 @@ def _in_namespace(node: Any, namespace: str) -> Any:
 
 
 def _set_images(container: dict[str, Any], images: Mapping[str, str]) -> None:
+    """Set the operator's own image in its `container`, and the variables that name the other default images."""
     if "operator" in images:
         container["image"] = images["operator"]
     for variable in container["env"]:

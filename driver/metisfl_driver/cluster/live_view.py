@@ -31,68 +31,71 @@ class LiveView:
     def suspend(self, suspended: bool) -> None:
         """Set `spec.suspend`. Raises ClusterError."""
         suspend(self._cluster, self._name, suspended)
-        self._actions = [_action(suspended)]
+        self._actions = [_available_action(suspended)]
 
     def events(self, last_id: str = "") -> Iterator[str]:
         """Yield server-sent events in text form, without end. `last_id` is the id of the viewer's last event."""
-        sent = ""
-        sent_at = 0.0
+        last_text = ""
+        last_sent_at = 0.0
         while True:
-            changes = self._look()
+            changes = self._read_state()
             if not changes.absent:
-                received = False
+                has_received = False
                 try:
-                    for event in _events(event_lines(self._cluster, self._name, last_id)):
+                    for event in _parse_events(event_lines(self._cluster, self._name, last_id)):
                         last_id = event.get("id", last_id)
-                        received = True
-                        yield self._forwarded(event)
+                        has_received = True
+                        yield self._forwarded_text(event)
                 except ClusterError as error:
                     changes = changes.model_copy(update={"absent": str(error)})
-                if received:
+                if has_received:
                     # The connection has ended with the controller. The Federation object says why there is none.
-                    sent = ""
+                    last_text = ""
                     self._sleep(POLL_SECONDS)
                     continue
-            text = _text({"data": changes.model_dump_json(by_alias=True, exclude_none=True)})
-            if text != sent or time.monotonic() - sent_at > SILENCE_SECONDS:
+
+            text = _event_text({"data": changes.model_dump_json(by_alias=True, exclude_none=True)})
+            # An unchanged state is repeated now and then, to show that the connection is alive.
+            if text != last_text or time.monotonic() - last_sent_at > SILENCE_SECONDS:
                 yield text
-                sent = text
-                sent_at = time.monotonic()
+                last_text = text
+                last_sent_at = time.monotonic()
             self._sleep(POLL_SECONDS)
 
-    def _look(self) -> ChangesDocument:
+    def _read_state(self) -> ChangesDocument:
         """Read the Federation object, and return the state and the actions that it implies for the page.
 
         The result's `absent` says why there is no controller, and is empty if there is one.
         """
         try:
-            found = federation(self._cluster, self._name)
-            request_controller(self._cluster, self._name, found)
+            resource = federation(self._cluster, self._name)
+            request_controller(self._cluster, self._name, resource)
         except ClusterError as error:
             return ChangesDocument(absent=str(error), actions=[])
-        ended = holds(found, "Complete") or holds(found, "Failed")
-        self._actions = [] if ended else [_action(bool(found["spec"].get("suspend")))]
-        if holds(found, "ControllerAvailable"):
+        ended = holds(resource, "Complete") or holds(resource, "Failed")
+        self._actions = [] if ended else [_available_action(bool(resource["spec"].get("suspend")))]
+
+        if holds(resource, "ControllerAvailable"):
             return ChangesDocument(absent="", actions=self._actions)
         try:
-            settings = settings_document(parse_federation(found))
+            settings = settings_document(parse_federation(resource))
         except SpecError:
             settings = None
-        return ChangesDocument(absent=main_condition(found), actions=self._actions, settings=settings)
+        return ChangesDocument(absent=main_condition(resource), actions=self._actions, settings=settings)
 
-    def _forwarded(self, event: dict[str, str]) -> str:
+    def _forwarded_text(self, event: dict[str, str]) -> str:
         """Return a controller's event as text, with its actions replaced by those that are possible in a cluster."""
         if "data" in event:
             changes: Json = json.loads(event["data"])
             event = {**event, "data": json.dumps({**changes, "absent": "", "actions": self._actions})}
-        return _text(event)
+        return _event_text(event)
 
 
-def _action(suspended: bool) -> Action:
+def _available_action(suspended: bool) -> Action:
     return Action.RESUME if suspended else Action.PAUSE
 
 
-def _events(lines: Iterable[str]) -> Iterator[dict[str, str]]:
+def _parse_events(lines: Iterable[str]) -> Iterator[dict[str, str]]:
     """Parse server-sent events, and yield the fields of each complete one. Comments are fields without a name."""
     fields: dict[str, str] = {}
     for line in lines:
@@ -104,5 +107,6 @@ def _events(lines: Iterable[str]) -> Iterator[dict[str, str]]:
             fields = {}
 
 
-def _text(event: dict[str, str]) -> str:
+def _event_text(event: dict[str, str]) -> str:
+    """Format the fields of a server-sent event for sending."""
     return "".join(f"{name}: {value}\n" for name, value in event.items()) + "\n"

@@ -55,7 +55,7 @@ def read_log(
     pod = pod_name(federation, learner)
     query = {"follow": str(follow).lower(), "tailLines": str(tail), "previous": str(previous).lower()}
     try:
-        stream = _open(cluster, federation, learner, query)
+        stream = _open_log(cluster, federation, learner, query)
     except RefusedError as error:
         if error.code != 404:
             raise ClusterError(f"the log of pod '{pod}' in {cluster.location} cannot be read: {error}") from error
@@ -63,9 +63,9 @@ def read_log(
             raise ClusterError(_why_no_controller_log(cluster, federation)) from error
 
         # The learner's pod is gone, so show what remains of its log.
-        if kept := _kept(cluster, federation, learner, previous):
+        if saved_lines := _saved_log_lines(cluster, federation, learner, previous):
             if tail:
-                yield from kept[-tail:]
+                yield from saved_lines[-tail:]
             return
         if message := _last_error(cluster, federation, learner):
             yield f"pod '{pod}' no longer exists; the controller's last message about {learner}: {message}"
@@ -80,23 +80,23 @@ def read_log(
 
 def _why_no_controller_log(cluster: Cluster, name: str) -> str:
     """Explain why the controller of Federation `name` has no pod. Raises ClusterError."""
-    found = federations.federation(cluster, name)
-    if is_expired(found):
-        why = "it was removed after ttlSecondsAfterFinished, and its log was not kept"
+    resource = federations.federation(cluster, name)
+    if is_expired(resource):
+        reason = "it was removed after ttlSecondsAfterFinished, and its log was not kept"
     else:
-        why = main_condition(found)
+        reason = main_condition(resource)
     return (
-        f"the controller of '{name}' in {cluster.location} has no pod: {why}. See `metisfl describe {name}`, or read "
-        "a learner's log with --learner"
+        f"the controller of '{name}' in {cluster.location} has no pod: {reason}. See `metisfl describe {name}`, or "
+        "read a learner's log with --learner"
     )
 
 
-def _open(cluster: Cluster, federation: str, learner: str | None, query: dict[str, str]) -> Stream:
+def _open_log(cluster: Cluster, federation: str, learner: str | None, query: dict[str, str]) -> Stream:
     """Open the log of the controller or of a learner."""
     pods = f"/api/v1/namespaces/{cluster.namespace}/pods"
     name = pod_name(federation, learner)
     try:
-        return _open_pod(cluster, f"{pods}/{name}", query)
+        return _open_pod_log(cluster, f"{pods}/{name}", query)
     except RefusedError as error:
         if error.code != 404 or learner is None:
             raise
@@ -104,7 +104,7 @@ def _open(cluster: Cluster, federation: str, learner: str | None, query: dict[st
     return cluster.stream(f"{pods}/{pod_name(name, None)}/log", {**query, "container": AGGREGATOR})
 
 
-def _open_pod(cluster: Cluster, pod: str, query: dict[str, str]) -> Stream:
+def _open_pod_log(cluster: Cluster, pod: str, query: dict[str, str]) -> Stream:
     """Open the log of the pod at the path `pod`.
 
     If the pod has several containers or is initialising, the API server refuses, and this names a container.
@@ -130,34 +130,35 @@ def _container_to_show(pod: Json) -> str | None:
     return str(pod["spec"]["containers"][0]["name"])
 
 
-def _kept(cluster: Cluster, federation: str, learner: str, previous: bool) -> list[str]:
+def _saved_log_lines(cluster: Cluster, federation: str, learner: str, previous: bool) -> list[str]:
     """Return the end of a learner's log, which the operator has saved when it stopped the pod. Raises ClusterError."""
-    name = logs_secret(federation)
+    secret_name = logs_secret(federation)
     try:
-        entries = cluster.get(f"/api/v1/namespaces/{cluster.namespace}/secrets/{name}").get("data", {})
+        entries = cluster.get(f"/api/v1/namespaces/{cluster.namespace}/secrets/{secret_name}").get("data", {})
     except RefusedError as error:
         if error.code == 404:
             return []
         message = (
-            f"pod '{pod_name(federation, learner)}' no longer exists, and Secret {name}, in which the operator keeps "
-            f"the end of its log, cannot be read: {error}"
+            f"pod '{pod_name(federation, learner)}' no longer exists, and Secret {secret_name}, in which the "
+            f"operator keeps the end of its log, cannot be read: {error}"
         )
         if last_error := _last_error(cluster, federation, learner):
             message += f". Its last error: {last_error}"
         raise ClusterError(message) from error
+
     # Users are advised to pass --previous for a learner that crashed. If it was stopped before it could restart, only
     # its current log was saved.
-    text = entries.get(log_entry(learner, previous=previous)) or entries.get(log_entry(learner, previous=False), "")
-    return base64.b64decode(text).decode(errors="replace").splitlines()
+    encoded = entries.get(log_entry(learner, previous=previous)) or entries.get(log_entry(learner, previous=False), "")
+    return base64.b64decode(encoded).decode(errors="replace").splitlines()
 
 
 def _last_error(cluster: Cluster, federation: str, learner: str) -> str:
-    """The last error of a learner that the controller knows of."""
+    """Return the last error of a learner that the controller knows of, or an empty string."""
     try:
         document = progress(cluster, federation)
     except ClusterError:
         return ""
-    return next((each.message for each in (*document.learners, *document.evaluators) if each.id == learner), "")
+    return next((entry.message for entry in (*document.learners, *document.evaluators) if entry.id == learner), "")
 
 
 def readable(line: str) -> str:

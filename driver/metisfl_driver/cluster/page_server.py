@@ -56,8 +56,8 @@ class _Handler(BaseHTTPRequestHandler):
             if path == "/v1/events":
                 stream = self.server.view.events(self.headers.get("Last-Event-ID", ""))
                 self._answer(200, {"Content-Type": "text/event-stream", **EVENT_HEADERS}, map(str.encode, stream))
-            elif found := _MODEL.fullmatch(path):
-                self._send_model(int(found[1]))
+            elif match := _MODEL.fullmatch(path):
+                self._send_model(int(match[1]))
             else:
                 self._refuse(404, "there is nothing here")
 
@@ -83,8 +83,8 @@ class _Handler(BaseHTTPRequestHandler):
             self._refuse(502, str(error))
             return
         with stream, suppress(ClusterError):
-            wanted = ("Content-Type", "Content-Length", "Content-Disposition", SHA256_HEADER)
-            fields = {name: stream.headers[name] for name in wanted if name in stream.headers}
+            forwarded_headers = ("Content-Type", "Content-Length", "Content-Disposition", SHA256_HEADER)
+            fields = {name: stream.headers[name] for name in forwarded_headers if name in stream.headers}
             self._answer(200, fields, stream.chunks())
 
     def _admitted(self) -> bool:

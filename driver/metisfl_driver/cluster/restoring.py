@@ -59,33 +59,35 @@ def lost_claim(cluster: Cluster, name: str) -> Claim | None:
     Returns None if its state is not lost, or if the Federation cannot be read.
     """
     try:
-        found = federation(cluster, name)
+        resource = federation(cluster, name)
     except ClusterError:
         return None
-    if not state_loss(found):
+    if not state_loss(resource):
         return None
-    storage = found["spec"].get("controller", {}).get("storage", {})
+    storage = resource["spec"].get("controller", {}).get("storage", {})
     claim = storage.get("existingClaim") or controller_name(name)
     return Claim(claim, storage.get("size", "1Gi"), storage.get("storageClassName"))
 
 
 def restore(cluster: Cluster, archive: Archive, claim: Claim, image: str, seconds: float) -> str | None:
-    """Create the claim and unpack the archive on its volume. If this fails, no claim is left.
+    """Create the claim, and unpack the archive on its volume. If this fails, no claim is left.
 
-    `seconds`: time limit for the pod to become ready. Returns what is left to clean up by hand, if anything. Raises
-    ClusterError, and OSError if the archive cannot be read.
+    `seconds` is the time limit for the pod to become ready. If the pod cannot be deleted afterwards, this returns a
+    message that says how to do that, and otherwise None. Raises ClusterError, and OSError if the archive cannot be
+    read.
     """
     volume = claim_manifest(claim, archive.manifest)
-    pod = pod_manifest(claim, archive, image, None if _assigns_users(cluster) else _USER)
+    user = None if _platform_assigns_user_ids(cluster) else _USER
+    pod = pod_manifest(claim, archive, image, user)
     pod_name = pod["metadata"]["name"]
     pod_path = f"{_path(cluster, 'pods')}/{pod_name}"
 
     with (
-        _created(cluster, "persistentvolumeclaims", volume),
-        _created(cluster, "pods", pod) as uid,
+        _create_or_roll_back(cluster, "persistentvolumeclaims", volume),
+        _create_or_roll_back(cluster, "pods", pod) as uid,
         archive.path.open("rb") as file,
     ):
-        _until_ready(cluster, pod_path, seconds)
+        _wait_until_ready(cluster, pod_path, seconds)
         try:
             cluster.send(f"{pod_path}:{_PORT}/proxy/archive", file, archive.bytes)
         except RefusedError as error:
@@ -150,7 +152,7 @@ def pod_manifest(claim: Claim, archive: Archive, image: str, user: int | None) -
 
 
 @contextmanager
-def _created(cluster: Cluster, kind: str, manifest: Json) -> Iterator[str]:
+def _create_or_roll_back(cluster: Cluster, kind: str, manifest: Json) -> Iterator[str]:
     """Create an object and yield its uid. The object is deleted if the block raises. Raises ClusterError."""
     name = manifest["metadata"]["name"]
     path = f"{_path(cluster, kind)}/{name}"
@@ -169,7 +171,7 @@ def _created(cluster: Cluster, kind: str, manifest: Json) -> Iterator[str]:
         raise
 
 
-def _assigns_users(cluster: Cluster) -> bool:
+def _platform_assigns_user_ids(cluster: Cluster) -> bool:
     """Whether this is OpenShift, which assigns user ids to each namespace and accepts no others."""
     try:
         cluster.get("/apis/security.openshift.io")
@@ -178,13 +180,13 @@ def _assigns_users(cluster: Cluster) -> bool:
     return True
 
 
-def _until_ready(cluster: Cluster, path: str, seconds: float) -> None:
+def _wait_until_ready(cluster: Cluster, path: str, seconds: float) -> None:
     """Wait until the pod at `path` is ready. Raises ClusterError if it ends, or is not ready within `seconds`."""
     name = path.rpartition("/")[2]
     deadline = time.monotonic() + seconds
     while True:
         pod: Json = cluster.get(path)
-        conditions = {each["type"]: each for each in pod.get("status", {}).get("conditions", [])}
+        conditions = {condition["type"]: condition for condition in pod.get("status", {}).get("conditions", [])}
         if conditions.get("Ready", {}).get("status") == "True":
             return
         if pod.get("status", {}).get("phase") in ("Failed", "Succeeded"):
@@ -199,8 +201,8 @@ def _why_not_ready(pod: Json) -> str:
     status = pod.get("status", {})
     for container in status.get("containerStatuses", []):
         for state in container.get("state", {}).values():
-            if why := ": ".join(filter(None, (state.get("reason"), state.get("message")))):
-                return why
+            if explanation := ": ".join(filter(None, (state.get("reason"), state.get("message")))):
+                return explanation
     for condition in status.get("conditions", []):
         if condition.get("status") == "False" and condition.get("message"):
             return str(condition["message"])

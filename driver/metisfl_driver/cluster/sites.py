@@ -14,21 +14,21 @@ NOTHING = (
 
 
 def site_results(document: FederationDocument, evaluations: Sequence[EvaluationDocument]) -> list[str]:
-    """One line for each learner, then the mean over all learners, the lowest and the highest value of each metric.
+    """Return the lines of a table with each learner's metrics, and with their mean, lowest and highest values.
 
-    `evaluations` are of one version.
+    All `evaluations` must be of the same model version.
     """
     if not evaluations:
         return [NOTHING]
-    values = [_columns(evaluation) for evaluation in evaluations]
-    names = list(dict.fromkeys(name for each in values for name in each))
+    metrics_by_learner = [_columns(evaluation) for evaluation in evaluations]
+    names = list(dict.fromkeys(name for metrics in metrics_by_learner for name in metrics))
     means = {metric.name: metric.value for metric in document.metrics if metric.version == evaluations[0].version}
-    lowest = {name: min(_values_of(name, values)) for name in names}
-    highest = {name: max(_values_of(name, values)) for name in names}
+    lowest = {name: min(_values_of(name, metrics_by_learner)) for name in names}
+    highest = {name: max(_values_of(name, metrics_by_learner)) for name in names}
 
     rows = [["LEARNER", "EXAMPLES", *names]]
-    for evaluation, own in zip(evaluations, values, strict=True):
-        rows.append([evaluation.learner, str(evaluation.examples), *_cells(own, names)])
+    for evaluation, learner_metrics in zip(evaluations, metrics_by_learner, strict=True):
+        rows.append([evaluation.learner, str(evaluation.examples), *_cells(learner_metrics, names)])
     rows.append(["(mean)", "", *_cells(means, names)])
     rows.append(["(lowest)", "", *_cells(lowest, names)])
     rows.append(["(highest)", "", *_cells(highest, names)])

@@ -25,19 +25,21 @@ def with_controller(cluster: Cluster, name: str) -> Json:
 
     Raises ClusterError if there is no such federation, if its state is lost, or if the controller does not start.
     """
-    found = federation(cluster, name)
-    request_controller(cluster, name, found)
-    if _is_awaited(found):
+    resource = federation(cluster, name)
+    request_controller(cluster, name, resource)
+    if _is_controller_restarting(resource):
         print(f"waiting for the controller of '{name}' to start again", file=sys.stderr)
-        found = _wait(cluster, name)
-    if loss := state_loss(found):
+        resource = _wait_for_controller(cluster, name)
+    if loss := state_loss(resource):
         raise ClusterError(loss)
-    return found
+    return resource
 
 
 def request_controller(cluster: Cluster, name: str, found: Json) -> None:
-    """Ask the operator to run the controller of this Federation for a while, if it has ended. A controller that still
-    runs is requested too, so that it is not removed during a download. Raises ClusterError."""
+    """Ask the operator to run the controller of the Federation `found` for a while, if the federation has ended.
+
+    A controller that still runs is requested too, so that it is not removed during a download. Raises ClusterError.
+    """
     if not _has_ended(found):
         return
     request = new_request(found, _server_time(cluster))
@@ -55,13 +57,13 @@ def _has_ended(found: Json) -> bool:
     return holds(found, "Complete") or holds(found, "Failed")
 
 
-def _is_awaited(found: Json) -> bool:
+def _is_controller_restarting(found: Json) -> bool:
     """Whether the federation has ended, and its controller has been removed or is starting."""
     reason = condition(found, "ControllerAvailable").get("reason")
     return _has_ended(found) and reason in ("Expired", "Starting")
 
 
-def _wait(cluster: Cluster, name: str) -> Json:
+def _wait_for_controller(cluster: Cluster, name: str) -> Json:
     """Wait until the controller is available, or the federation is suspended or has lost its state.
 
     Returns the Federation. Raises ClusterError if the controller does not start in time.
@@ -69,18 +71,18 @@ def _wait(cluster: Cluster, name: str) -> Json:
     began = time.monotonic()
     while True:
         time.sleep(POLL_SECONDS)
-        found = federation(cluster, name)
-        if holds(found, "ControllerAvailable") or holds(found, "Suspended") or state_loss(found):
-            return found
-        waited = time.monotonic() - began
-        if is_expired(found) and waited > OPERATOR_SECONDS:
+        resource = federation(cluster, name)
+        if holds(resource, "ControllerAvailable") or holds(resource, "Suspended") or state_loss(resource):
+            return resource
+        waited_seconds = time.monotonic() - began
+        if is_expired(resource) and waited_seconds > OPERATOR_SECONDS:
             raise ClusterError(
                 f"the operator has not started the controller of '{name}' again: it is not running, or is older than "
                 f"0.6.0. With an older one, run this first: {keep_controller_command(name, cluster.namespace)}"
             )
-        if waited > START_SECONDS:
-            why = condition(found, "ControllerAvailable").get("message")
-            raise ClusterError(f"the controller of '{name}' has not started within {START_SECONDS:.0f} s: {why}")
+        if waited_seconds > START_SECONDS:
+            message = condition(resource, "ControllerAvailable").get("message")
+            raise ClusterError(f"the controller of '{name}' has not started within {START_SECONDS:.0f} s: {message}")
 
 
 def _server_time(cluster: Cluster) -> datetime:

@@ -77,7 +77,7 @@ class Watch:
         federation = self.source.federation()
         self.display.open(parse_federation(federation), "")
         began = self.monotonic()
-        last_answer = began
+        last_answer_at = began
         while True:
             if (loss := state_loss(federation)) and is_current(federation):
                 raise ClusterError(loss)
@@ -85,21 +85,23 @@ class Watch:
             if has_ended(federation):
                 return federation
             if seconds is not None and self.monotonic() - began >= seconds:
-                raise TimeoutError(f"the federation has not ended within {seconds:g} s: {_state(federation)}")
+                raise TimeoutError(
+                    f"the federation has not ended within {seconds:g} s: {_progress_message(federation)}"
+                )
 
             self.sleep(POLL_SECONDS)
             try:
                 federation = self.source.federation()
-                last_answer = self.monotonic()
+                last_answer_at = self.monotonic()
             except ClusterError as error:
-                if self.monotonic() - last_answer > PATIENCE_SECONDS:
+                if self.monotonic() - last_answer_at > PATIENCE_SECONDS:
                     raise
                 self._note(str(error))
 
     def remaining_warnings(self, found: Json) -> list[str]:
         """The lines of the Federation's condition Warnings that `run` has not shown."""
-        shown = tuple(f": {each.message}" for each in self._warnings.shown)
-        return [line for line in warnings(found) if not line.endswith(shown)]
+        shown_endings = tuple(f": {warning.message}" for warning in self._warnings.shown)
+        return [line for line in warnings(found) if not line.endswith(shown_endings)]
 
     def _show(self, found: Json) -> None:
         """Show the controller's progress and new warnings, or else why the controller cannot be asked."""
@@ -130,5 +132,5 @@ class Watch:
             self.display.note(text)
 
 
-def _state(found: Json) -> str:
+def _progress_message(found: Json) -> str:
     return str(condition(found, "Progressing").get("message") or main_condition(found))

@@ -53,7 +53,7 @@ def analyses_lines(results: Mapping[str, AnalysisResult]) -> Iterator[str]:
     """Yield a heading, a table, the problems and an empty line for each analysis."""
     for name, stored in results.items():
         result = corrected(stored)
-        heading, *lines = _lines(result)
+        heading, *lines = _result_lines(result)
         if result.sites is not None:
             heading += f"; {plural(result.sites, 'site')}"
         if getattr(result, "for_publication", False):
@@ -67,27 +67,27 @@ def analyses_lines(results: Mapping[str, AnalysisResult]) -> Iterator[str]:
 
 
 def excluded_lines(excluded: Sequence[Exclusion]) -> Iterator[str]:
-    for each in excluded:
-        rows = "fewer than minCount rows" if each.rows is None else plural(each.rows, "row")
-        yield f"excluded {rows}: {each.reason}"
+    for exclusion in excluded:
+        rows = "fewer than minCount rows" if exclusion.rows is None else plural(exclusion.rows, "row")
+        yield f"excluded {rows}: {exclusion.reason}"
 
 
-def _lines(result: AnalysisResult) -> Iterator[str]:
+def _result_lines(result: AnalysisResult) -> Iterator[str]:
     """Yield the heading of an analysis's result, and then the lines of its tables."""
     match result:
         case RegressionResult():
-            yield from _regression(result)
-            yield from _diagnostics(result)
-            yield from _weighting(result)
+            yield from _regression_lines(result)
+            yield from _diagnostic_lines(result)
+            yield from _weighting_lines(result)
         case TableResult():
-            yield from _baseline(result)
-            yield from _weighted_baseline(result)
-            yield from _weighting(result)
+            yield from _baseline_lines(result)
+            yield from _weighted_baseline_lines(result)
+            yield from _weighting_lines(result)
         case SurvivalResult():
-            yield from _survival(result)
-            yield from _weighting(result)
+            yield from _survival_lines(result)
+            yield from _weighting_lines(result)
         case TreesResult():
-            yield from _trees(result)
+            yield from _trees_lines(result)
         case _:
             yield "what the analysis has returned"
             for key, value in result.values.items():
@@ -97,7 +97,8 @@ def _lines(result: AnalysisResult) -> Iterator[str]:
                 yield f"{key}: {text}"
 
 
-def _regression(result: RegressionResult) -> Iterator[str]:
+def _regression_lines(result: RegressionResult) -> Iterator[str]:
+    """Yield a regression's heading, and the table of its terms."""
     yield _regression_heading(result)
     rows = _term_rows(result)
     titles = ["term", "coefficient", "standard error", f"{_effect_name(result)} (95 % CI)", "p"]
@@ -110,12 +111,13 @@ def _regression(result: RegressionResult) -> Iterator[str]:
 
 
 def _regression_heading(result: RegressionResult) -> str:
-    what = f"{result.method}{_weighted(result)}; outcome {_event(result.outcome, result)}"
+    """Return the heading of a regression: its method, its outcome, and the numbers of rows, persons and events."""
+    subject = f"{result.method}{_weighting_suffix(result)}; outcome {_outcome_title(result.outcome, result)}"
     if result.family == "Poisson" and result.event_value is None:
-        parts = {"with an event": result.events, "events": result.event_sum, "of exposure": result.exposure_sum}
-        totals = [f"{count:.10g} {noun}" for noun, count in parts.items() if count is not None]
-        return ", ".join([_heading(what, row=result.rows, person=result.persons), *totals])
-    return _heading(what, row=result.rows, person=result.persons, event=result.events)
+        count_by_noun = {"with an event": result.events, "events": result.event_sum, "of exposure": result.exposure_sum}
+        totals = [f"{count:.10g} {noun}" for noun, count in count_by_noun.items() if count is not None]
+        return ", ".join([_heading(subject, row=result.rows, person=result.persons), *totals])
+    return _heading(subject, row=result.rows, person=result.persons, event=result.events)
 
 
 def _term_rows(result: RegressionResult) -> list[list[str]]:
@@ -123,15 +125,15 @@ def _term_rows(result: RegressionResult) -> list[list[str]]:
     rows = []
     previous_column = None
     for term in result.terms:
-        name = _term_title(result, term.name) if term.column is None else _title(result, term.column)
+        name = _term_title(result, term.name) if term.column is None else _column_title(result, term.column)
         if term.reference is not None and term.column != previous_column:
-            reference = _value(result, term.column, term.reference)
-            counts = _counts(result, term, term.reference_rows, term.reference_events)
+            reference = _value_label(result, term.column, term.reference)
+            counts = _count_cells(result, term, term.reference_rows, term.reference_events)
             rows.append([f"{name}={reference}", "", "", "reference", "", *counts])
         previous_column = term.column
         if term.value is not None:
-            name += f"={_value(result, term.column, term.value)}"
-        rows.append([name, *_term(result, term), *_counts(result, term, term.rows, term.events)])
+            name += f"={_value_label(result, term.column, term.value)}"
+        rows.append([name, *_term_cells(result, term), *_count_cells(result, term, term.rows, term.events)])
     return rows
 
 
@@ -139,17 +141,17 @@ def _effect_name(result: RegressionResult) -> str:
     return (result.ratio_name or "coefficient").lower()
 
 
-def _diagnostics(result: RegressionResult) -> Iterator[str]:
+def _diagnostic_lines(result: RegressionResult) -> Iterator[str]:
     """Yield the notes on splines and interactions, the heterogeneity between sites, and the tests of hazards."""
     if any(term.is_spline for term in result.terms):
         yield "the coefficients of a spline describe one curve together, and are no effects of their own"
     if any(term.entry and not term.is_spline for term in result.terms):
         yield "a term that is part of an interaction has its effect where the other parts are 0 or the reference"
-    yield from _heterogeneity(result)
-    yield from _hazards_tests(result)
+    yield from _heterogeneity_lines(result)
+    yield from _hazards_test_lines(result)
 
 
-def _heterogeneity(result: RegressionResult) -> Iterator[str]:
+def _heterogeneity_lines(result: RegressionResult) -> Iterator[str]:
     """Yield a table of how much each term's effect differs between the sites."""
     digits = digits_of(result)
     rows = []
@@ -166,70 +168,73 @@ def _heterogeneity(result: RegressionResult) -> Iterator[str]:
         yield "a site at which a group has no events contributes Firth's estimate, unless a warning says it is left out"
 
 
-def _hazards_tests(result: RegressionResult) -> Iterator[str]:
+def _hazards_test_lines(result: RegressionResult) -> Iterator[str]:
+    """Yield a table with the tests of proportional hazards, and a note on their time scale."""
     digits = digits_of(result)
     rows = []
     for test in result.proportional_hazards:
         statistic = f"≈{test.chi_square:g}" if test.rounded else digits.statistic(test.chi_square)
-        p = f"≈{test.p:g}" if test.rounded and test.p >= 0.001 else digits.p(test.p)
-        rows.append([_term_title(result, test.term or "all terms"), statistic, str(test.degrees_of_freedom), p])
+        p_value = f"≈{test.p:g}" if test.rounded and test.p >= 0.001 else digits.p(test.p)
+        rows.append([_term_title(result, test.term or "all terms"), statistic, str(test.degrees_of_freedom), p_value])
     yield from _table(["test of proportional hazards", "chi-square", "df", "p"], rows)
     if rows and (scale := result.proportional_hazards[0].time_scale):
         yield _TIME_SCALES[scale]
 
 
-def _weighted(result: RegressionResult | SurvivalResult) -> str:
+def _weighting_suffix(result: RegressionResult | SurvivalResult) -> str:
+    """Return the words that a heading gets if the analysis is weighted, or an empty string."""
     return "" if result.weighting is None else f", weighted ({result.weighting.estimand})"
 
 
-def _weighting(result: RegressionResult | TableResult | SurvivalResult) -> Iterator[str]:
+def _weighting_lines(result: RegressionResult | TableResult | SurvivalResult) -> Iterator[str]:
     """Yield a description of the weights, and each column's balance before and after weighting."""
     if (weighting := result.weighting) is None:
         return
-    treated = _value(result, weighting.treatment, weighting.treated_value)
+    treated = _value_label(result, weighting.treatment, weighting.treated_value)
     yield (
-        f"{weighting.estimand} weights for {_title(result, weighting.treatment)}={treated} "
+        f"{weighting.estimand} weights for {_column_title(result, weighting.treatment)}={treated} "
         f"from {weighting.model}: "
         f"{fixed(weighting.effective_treated, 0)} treated and {fixed(weighting.effective_untreated, 0)} untreated "
         "effective rows; counts are not weighted"
     )
     rows = []
     for balance in weighting.balance:
-        title = _title(result, balance.column)
+        title = _column_title(result, balance.column)
         if balance.value is not None:
-            title += f"={_value(result, balance.column, balance.value)}"
-        rows.append([title, _smd(balance.before), _smd(balance.after)])
+            title += f"={_value_label(result, balance.column, balance.value)}"
+        rows.append([title, _smd_cell(balance.before), _smd_cell(balance.after)])
     yield from _table(["balance", "SMD before", "SMD after"], rows)
 
 
-def _weighted_baseline(result: TableResult) -> Iterator[str]:
+def _weighted_baseline_lines(result: TableResult) -> Iterator[str]:
     """Yield the table of baseline characteristics after weighting, if the result has weighted values."""
     has_difference = len(result.groups) > 1
     rows = []
-    for line in result.characteristics:
-        title = _title(result, line.column)
-        cells = line.weighted_cells
-        difference = [_smd(line.weighted_difference)] if has_difference else []
-        if cells and line.kind == "Number":
-            rows.append([f"{title}, mean (SD)", *(_mean(result, cell) for cell in cells), *difference])
-        elif cells and line.kind == "Value":
-            value = _value(result, line.column, line.value or "")
-            rows.append([f"{title}={value}, %", *map(_percent, cells), *difference])
-    titles = ["after weighting", *(_value(result, result.by, group.name) for group in result.groups)]
+    for characteristic in result.characteristics:
+        title = _column_title(result, characteristic.column)
+        cells = characteristic.weighted_cells
+        difference = [_smd_cell(characteristic.weighted_difference)] if has_difference else []
+        if cells and characteristic.kind == "Number":
+            rows.append([f"{title}, mean (SD)", *(_mean_cell(result, cell) for cell in cells), *difference])
+        elif cells and characteristic.kind == "Value":
+            value = _value_label(result, characteristic.column, characteristic.value or "")
+            rows.append([f"{title}={value}, %", *map(_percent_cell, cells), *difference])
+    titles = ["after weighting", *(_value_label(result, result.by, group.name) for group in result.groups)]
     if has_difference:
         titles.append("SMD")
     yield from _table(titles, rows)
 
 
-def _percent(cell: Cell) -> str:
+def _percent_cell(cell: Cell) -> str:
     return HIDDEN if cell.percent is None else fixed(cell.percent, 1)
 
 
-def _smd(value: float | None) -> str:
+def _smd_cell(value: float | None) -> str:
+    """Format a standardised mean difference (SMD), which may be hidden."""
     return HIDDEN if value is None else fixed(value, 2)
 
 
-def _counts(result: RegressionResult, term: Term, rows: int | None, events: int | None) -> list[str]:
+def _count_cells(result: RegressionResult, term: Term, rows: int | None, events: int | None) -> list[str]:
     """Return the cells with the numbers of rows and events of one value of a category."""
 
     def cell(count: int | None) -> str:
@@ -239,12 +244,13 @@ def _counts(result: RegressionResult, term: Term, rows: int | None, events: int 
 
 
 def _why_no_estimate(result: RegressionResult, term: Term) -> str:
-    if any(each.reason is ProblemReason.SMALL_GROUP and term.name in each.terms for each in result.problems):
+    """Return the words that a table shows in place of a term's missing estimate."""
+    if any(problem.reason is ProblemReason.SMALL_GROUP and term.name in problem.terms for problem in result.problems):
         return "withheld"
     return "no rows" if term.rows == 0 else "not estimable"
 
 
-def _term(result: RegressionResult, term: Term) -> list[str]:
+def _term_cells(result: RegressionResult, term: Term) -> list[str]:
     """Return a term's cells: its coefficient, its standard error, its effect with the interval, and its p-value."""
     if term.estimate is None:
         return ["", "", _why_no_estimate(result, term), ""]
@@ -257,25 +263,25 @@ def _term(result: RegressionResult, term: Term) -> list[str]:
     return [digits.coefficient(term.estimate), error, interval, digits.p(term.p)]
 
 
-def _baseline(result: TableResult) -> Iterator[str]:
+def _baseline_lines(result: TableResult) -> Iterator[str]:
     """Yield the heading, the table of baseline characteristics by group, and its footnotes."""
-    by = f" by {_title(result, result.by)}" if result.by else ""
-    yield _heading_of_groups(f"Baseline characteristics{by}", result)
-    has_total = any(line.total for line in result.characteristics)
+    grouping = f" by {_column_title(result, result.by)}" if result.by else ""
+    yield _heading_of_groups(f"Baseline characteristics{grouping}", result)
+    has_total = any(characteristic.total for characteristic in result.characteristics)
     titles = [""]
     for group in result.groups:
-        titles.append(_with_size(_value(result, result.by, group.name), group.rows))
+        titles.append(_with_size(_value_label(result, result.by, group.name), group.rows))
     if has_total:
         titles += [_with_size("total", result.rows), "SMD"]
 
     rows = []
     previous_column = None
-    for line in result.characteristics:
-        if line.kind != "Number" and line.column != previous_column:
+    for characteristic in result.characteristics:
+        if characteristic.kind != "Number" and characteristic.column != previous_column:
             empty_cells = [""] * (len(titles) - 1)
-            rows.append([f"{_title(result, line.column)}, n (%)", *empty_cells])
-        rows += _characteristic_rows(result, line, has_total)
-        previous_column = line.column
+            rows.append([f"{_column_title(result, characteristic.column)}, n (%)", *empty_cells])
+        rows += _characteristic_rows(result, characteristic, has_total)
+        previous_column = characteristic.column
     yield from _table(titles, rows)
     yield from _baseline_footnotes(result, rows)
     if has_total:
@@ -291,23 +297,24 @@ def _characteristic_rows(result: TableResult, line: Characteristic, has_total: b
     cells = list(line.cells)
     if line.total:
         cells.append(line.total)
-    difference = [_difference(digits_of(result), line)] if has_total else []
+    difference = [_difference_cell(digits_of(result), line)] if has_total else []
     if line.kind != "Number":
-        name = "missing" if line.value is None else _value(result, line.column, line.value)
-        return [[f"  {name}", *(_count(result, cell) for cell in cells), *difference]]
+        name = "missing" if line.value is None else _value_label(result, line.column, line.value)
+        return [[f"  {name}", *(_count_cell(result, cell) for cell in cells), *difference]]
 
-    title = _title(result, line.column)
-    rows = [[f"{title}, mean (SD)", *(_mean(result, cell) for cell in cells), *difference]]
+    title = _column_title(result, line.column)
+    rows = [[f"{title}, mean (SD)", *(_mean_cell(result, cell) for cell in cells), *difference]]
     if line.has_median:
         no_difference = [""] if has_total else []
-        rows.append([f"{title}, {_quartiles_title(cells)}", *map(_quartiles, cells), *no_difference])
+        rows.append([f"{title}, {_quartiles_title(cells)}", *map(_quartiles_cell, cells), *no_difference])
     return rows
 
 
 def _baseline_footnotes(result: TableResult, rows: Sequence[Sequence[str]]) -> Iterator[str]:
     """Explain the marks and the rounding that occur in the table."""
     texts = " ".join(text for row in rows for text in row[1:])
-    if HIDDEN in texts.replace("(", " ").replace(")", " ").split():
+    words = texts.replace("(", " ").replace(")", " ").split()
+    if HIDDEN in words:
         yield f"{HIDDEN} is unknown, or would reveal a count below {result.min_count}"
     if "≈" in texts:
         yield "≈ is rounded, so that no small count follows from it"
@@ -318,17 +325,18 @@ def _baseline_footnotes(result: TableResult, rows: Sequence[Sequence[str]]) -> I
         yield "medians and quartiles are rounded, by about a twentieth of their distance at most"
 
 
-def _difference(digits: Digits, line: Characteristic) -> str:
+def _difference_cell(digits: Digits, line: Characteristic) -> str:
     """Return the cell with the standardised mean difference: its value, its range, or a mark if it has neither."""
     if line.standardised_difference is not None:
         return digits.marked(fixed(line.standardised_difference, 2), any(cell.rounded for cell in line.cells))
     if line.difference_least is not None:
         return range_text(line.difference_least, line.difference_most, 2)
+
     # Without a standardised difference and with nothing hidden, the groups differ but have no variance. That is shown
     # as an infinite difference.
-    shown = [cell for cell in line.cells if cell.percent is not None or cell.deviation is not None]
-    nothing_is_hidden = all(cell in shown or cell.count == 0 for cell in line.cells)
-    return "∞" if len(shown) > 1 and nothing_is_hidden else HIDDEN
+    shown_cells = [cell for cell in line.cells if cell.percent is not None or cell.deviation is not None]
+    nothing_is_hidden = all(cell in shown_cells or cell.count == 0 for cell in line.cells)
+    return "∞" if len(shown_cells) > 1 and nothing_is_hidden else HIDDEN
 
 
 def _quartiles_title(cells: Sequence[Cell]) -> str:
@@ -342,13 +350,14 @@ def _quartiles_title(cells: Sequence[Cell]) -> str:
     return f"median (Q1 to Q3), rounded to {known(step)} or finer"
 
 
-def _quartiles(cell: Cell) -> str:
+def _quartiles_cell(cell: Cell) -> str:
     if cell.quartile_step is None:
         return HIDDEN
     return f"{known(cell.median)} ({known(cell.lower_quartile)} to {known(cell.upper_quartile)})"
 
 
-def _mean(result: TableResult, cell: Cell) -> str:
+def _mean_cell(result: TableResult, cell: Cell) -> str:
+    """Format a mean and its standard deviation, or the ranges that contain them if they are withheld."""
     if cell.mean is not None:
         return digits_of(result).moments(cell.mean, cell.deviation, is_rounded=cell.rounded)
     if cell.mean_least is None:
@@ -356,7 +365,8 @@ def _mean(result: TableResult, cell: Cell) -> str:
     return f"{range_text(cell.mean_least, cell.mean_most)} ({range_text(cell.deviation_least, cell.deviation_most)})"
 
 
-def _count(result: TableResult, cell: Cell) -> str:
+def _count_cell(result: TableResult, cell: Cell) -> str:
+    """Format a count, followed by its percentage or the range of that if either is known."""
     if cell.count is None:
         return HIDDEN
     count = digits_of(result).marked(str(cell.count), cell.rounded)
@@ -367,27 +377,38 @@ def _count(result: TableResult, cell: Cell) -> str:
     return count
 
 
-def _survival(result: SurvivalResult) -> Iterator[str]:
+def _survival_lines(result: SurvivalResult) -> Iterator[str]:
     """Yield a Kaplan-Meier result: its heading, each group's median, the log-rank tests, and survival over time."""
-    group = _title(result, result.by) if result.by else "group"
-    time = _title(result, result.time)
-    by = f"; by {group}" if result.by else ""
+    group_title = _column_title(result, result.by) if result.by else "group"
+    time_title = _column_title(result, result.time)
+    grouping = f"; by {group_title}" if result.by else ""
     yield _heading_of_groups(
-        f"Kaplan-Meier estimate{_weighted(result)}; event {_event(result.event, result)}{by}", result
+        f"Kaplan-Meier estimate{_weighting_suffix(result)}; event {_outcome_title(result.event, result)}{grouping}",
+        result,
     )
 
     median_rows = [
-        [_value(result, result.by, curve.name), known(curve.rows), _events(curve), _median(result, curve)]
+        [
+            _value_label(result, result.by, curve.name),
+            known(curve.rows),
+            _events_cell(curve),
+            _median_cell(result, curve),
+        ]
         for curve in result.curves
     ]
-    yield from _table([group, "rows", "events", f"median {time} (95 % CI)"], median_rows)
+    yield from _table([group_title, "rows", "events", f"median {time_title} (95 % CI)"], median_rows)
     yield from _median_footnote(result)
 
     for name, test in (("log-rank test", result.log_rank), ("stratified by site", result.stratified_log_rank)):
         if test is not None:
-            yield f"{name}: {_test(digits_of(result), test)}"
+            yield f"{name}: {_log_rank_text(digits_of(result), test)}"
 
-    titles = [group, time, "survival (95 % CI)", "at risk" if _counts_before(result) else "at risk after it"]
+    titles = [
+        group_title,
+        time_title,
+        "survival (95 % CI)",
+        "at risk" if _has_at_risk_before(result) else "at risk after it",
+    ]
     if any(curve.at_times for curve in result.curves):
         yield from _survival_at_chosen_times(result, titles)
     else:
@@ -395,6 +416,7 @@ def _survival(result: SurvivalResult) -> Iterator[str]:
 
 
 def _median_footnote(result: SurvivalResult) -> Iterator[str]:
+    """Yield a note on how the median times are rounded, if any are shown."""
     if all(curve.median is None and curve.median_lower is None for curve in result.curves):
         return
     if result.median_step and result.for_publication:
@@ -406,21 +428,23 @@ def _median_footnote(result: SurvivalResult) -> Iterator[str]:
 
 
 def _survival_at_chosen_times(result: SurvivalResult, titles: Sequence[str]) -> Iterator[str]:
-    rows = [_survival_at(result, curve, point) for curve in result.curves for point in _chosen_and_last(curve)]
+    """Yield a table of the survival at the times that the analysis names, and notes on its marks."""
+    rows = [_survival_row(result, curve, point) for curve in result.curves for point in _chosen_and_last(curve)]
     yield from _table(titles, rows)
-    texts = [text for row in rows for text in row[2:]]
-    if any(text == HIDDEN or text.startswith("between") for text in texts):
+    value_cells = [text for row in rows for text in row[2:]]
+    if any(text == HIDDEN or text.startswith("between") for text in value_cells):
         yield f"{HIDDEN} or a range: unknown, or would reveal a count below {result.min_count}"
-    if any(text.startswith("≈") for text in texts):
+    if any(text.startswith("≈") for text in value_cells):
         yield "≈ is a count that is rounded to 5, so that no small count follows from it"
     yield "the report and the CSV files have the curves"
 
 
 def _survival_at_steps(result: SurvivalResult, titles: Sequence[str]) -> Iterator[str]:
+    """Yield a table of the survival at evenly spaced steps of each curve."""
     rows = []
     for curve in result.curves:
         for point in _evenly_spaced(curve.points, _MAX_POINTS):
-            rows.append(_survival_at(result, curve, point))
+            rows.append(_survival_row(result, curve, point))
     yield from _table(titles, rows)
     steps = sum(len(curve.points) for curve in result.curves)
     if len(rows) < steps:
@@ -439,24 +463,24 @@ def _chosen_and_last(curve: Curve) -> list[CurvePoint | SurvivalAt]:
 
     The last point is often the end of the follow-up, which is the trial's main result.
     """
-    chosen: dict[float, CurvePoint | SurvivalAt] = {each.time: each for each in curve.at_times}
+    chosen: dict[float, CurvePoint | SurvivalAt] = {point.time: point for point in curve.at_times}
     if chosen and curve.points:
         chosen.setdefault(curve.points[-1].time, curve.points[-1])
     return [chosen[time] for time in sorted(chosen)]
 
 
-def _events(curve: Curve) -> str:
+def _events_cell(curve: Curve) -> str:
     if curve.events is None and curve.rounded_events is not None:
         return f"≈{curve.rounded_events}"
     return known(curve.events)
 
 
-def _counts_before(result: SurvivalResult) -> bool:
+def _has_at_risk_before(result: SurvivalResult) -> bool:
     """Whether the result has the numbers at risk before each time. Releases before 0.5.0 only stored those after it."""
     return any(at.at_risk_before is not None for curve in result.curves for at in curve.at_times)
 
 
-def _survival_at(result: SurvivalResult, curve: Curve, at: CurvePoint | SurvivalAt) -> list[str]:
+def _survival_row(result: SurvivalResult, curve: Curve, at: CurvePoint | SurvivalAt) -> list[str]:
     """Return the cells for one time of a curve: the group, the time, the survival, and the number at risk."""
     digits = digits_of(result)
     at_risk = known(at.at_risk)
@@ -465,14 +489,14 @@ def _survival_at(result: SurvivalResult, curve: Curve, at: CurvePoint | Survival
         if at.survival is None and at.survival_least is not None and at.survival_most is not None:
             least, most = outwards(at.survival_least, at.survival_most, 2)
             survival = f"between {least:.2f} and {most:.2f}, no CI"
-        if _counts_before(result):
+        if _has_at_risk_before(result):
             at_risk = digits.marked(known(at.at_risk_before), at.at_risk_rounded)
-    elif _counts_before(result):
+    elif _has_at_risk_before(result):
         at_risk = ""
-    return [_value(result, result.by, curve.name), known(at.time), survival, at_risk]
+    return [_value_label(result, result.by, curve.name), known(at.time), survival, at_risk]
 
 
-def _median(result: SurvivalResult, curve: Curve) -> str:
+def _median_cell(result: SurvivalResult, curve: Curve) -> str:
     """Return the cell with a curve's median time and its interval. A published median is shown as a range."""
     median = _WITHOUT_TIME.get(curve.median_status, known(curve.median))
     if result.for_publication and result.median_step and curve.median:
@@ -483,59 +507,64 @@ def _median(result: SurvivalResult, curve: Curve) -> str:
     return f"{median} ({known(curve.median_lower)} to {upper})"
 
 
-def _test(digits: Digits, test: LogRankTest) -> str:
+def _log_rank_text(digits: Digits, test: LogRankTest) -> str:
+    """Format a log-rank test, as in "chi-square = 4.20, df = 1, p = 0.040"."""
     p = digits.p(test.p)
     relation = f"< {p.removeprefix('<')}" if p.startswith("<") else f"= {p}"
     return f"chi-square = {digits.statistic(test.chi_square)}, df = {test.degrees_of_freedom}, p {relation}"
 
 
-def _trees(result: TreesResult) -> Iterator[str]:
+def _trees_lines(result: TreesResult) -> Iterator[str]:
+    """Yield the heading of boosted trees, their held-out metrics, and a table of the most important features."""
     counts = {"training row": result.rows, "held-out row": result.held_out_rows}
-    yield _heading(f"{plural(result.trees, 'boosted tree')}; outcome {_event(result.outcome, result)}", **counts)
+    yield _heading(
+        f"{plural(result.trees, 'boosted tree')}; outcome {_outcome_title(result.outcome, result)}", **counts
+    )
     if result.metrics:
         metrics = [f"{name} {digits_of(result).coefficient(value)}" for name, value in result.metrics.items()]
         yield f"on the held-out rows: {', '.join(metrics)}"
-    features = sorted(result.importance.items(), key=lambda each: -each[1])
-    rows = [[_feature(result, name), f"{fixed(100 * share, 1)} %"] for name, share in features[:_MAX_FEATURES]]
+
+    features = sorted(result.importance.items(), key=lambda name_and_share: -name_and_share[1])
+    rows = [[_feature_title(result, name), f"{fixed(100 * share, 1)} %"] for name, share in features[:_MAX_FEATURES]]
     yield from _table(["feature", "share of the gain"], rows)
     if len(rows) < len(features):
         yield f"the {len(rows)} most important of {len(features)} features; the CSV file has all"
 
 
-def _feature(result: RegressionResult | TreesResult, name: str) -> str:
+def _feature_title(result: RegressionResult | TreesResult, name: str) -> str:
     """Return the title of a feature. `name` is a column or column=value, and both may contain an equals sign."""
     candidates = [column for column in result.labels if name == column or name.startswith(f"{column}=")]
     column = max(candidates, key=len, default=name)
     if column == name:
-        return _title(result, column)
+        return _column_title(result, column)
     value = name.removeprefix(f"{column}=")
-    return f"{_title(result, column)}={_value(result, column, value)}"
+    return f"{_column_title(result, column)}={_value_label(result, column, value)}"
 
 
 def _term_title(result: RegressionResult, name: str) -> str:
     """Return the title of a term. The name of an interaction joins its features with colons."""
     if name in result.labels:
-        return _title(result, name)
-    return ":".join(_feature(result, part) for part in name.split(":"))
+        return _column_title(result, name)
+    return ":".join(_feature_title(result, part) for part in name.split(":"))
 
 
-def _event(column: str, result: RegressionResult | SurvivalResult | TreesResult) -> str:
+def _outcome_title(column: str, result: RegressionResult | SurvivalResult | TreesResult) -> str:
     """Return the title of an outcome column. For one with two values, add which is compared against which."""
-    title = _title(result, column)
+    title = _column_title(result, column)
     if result.event_value is None or result.event_reference is None:
         return title
-    event = _value(result, column, result.event_value)
-    return f"{title} = {event} against {_value(result, column, result.event_reference)}"
+    event = _value_label(result, column, result.event_value)
+    return f"{title} = {event} against {_value_label(result, column, result.event_reference)}"
 
 
-def _title(result: RegressionResult | TableResult | SurvivalResult | TreesResult, column: str) -> str:
+def _column_title(result: RegressionResult | TableResult | SurvivalResult | TreesResult, column: str) -> str:
     """Return the column's label and unit, as a paper would print them."""
     declared = result.labels.get(column, ColumnLabel())
     label = declared.label or column
     return f"{label} ({declared.unit})" if declared.unit else label
 
 
-def _value(
+def _value_label(
     result: RegressionResult | TableResult | SurvivalResult | TreesResult, column: str | None, value: str
 ) -> str:
     """Return the label of a value of the column, or the value itself if it has none."""
@@ -543,11 +572,13 @@ def _value(
 
 
 def _heading(what: str, **counts: int | None) -> str:
-    shown = ", ".join(plural(count, noun) for noun, count in counts.items() if count is not None)
-    return f"{what}; {shown}" if shown else what
+    """Return `what`, followed by the counts that are known. Each keyword is the singular noun for its count."""
+    counts_text = ", ".join(plural(count, noun) for noun, count in counts.items() if count is not None)
+    return f"{what}; {counts_text}" if counts_text else what
 
 
 def _heading_of_groups(what: str, result: TableResult | SurvivalResult) -> str:
+    """Return `what`, followed by the result's exact or rounded number of rows."""
     if result.rounded_rows is None:
         return _heading(what, row=result.rows)
     return f"{what}; ≈{plural(result.rounded_rows, 'row')}"

@@ -31,13 +31,17 @@ class Digits:
         if value is None or lower is None or upper is None or not _is_narrow(value, lower, upper):
             return _interval(self.estimate(value), self.estimate(lower), self.estimate(upper))
         # A narrow interval gets more decimals. Otherwise, a ratio per small unit would read 1.00 (1.00 to 1.00).
-        decimals = min(math.ceil(-math.log10((upper - lower) / 2)), _MAX_DECIMALS)
-        return _interval(*(fixed(each, decimals) for each in (value, lower, upper)))
+        # The decimals reach to the first significant digit of the half-width.
+        half_width = (upper - lower) / 2
+        decimals = min(math.ceil(-math.log10(half_width)), _MAX_DECIMALS)
+        return _interval(fixed(value, decimals), fixed(lower, decimals), fixed(upper, decimals))
 
     def survival(self, value: float | None, lower: float | None, upper: float | None) -> str:
+        """Format a survival probability with the limits of its interval."""
         return self.interval(value, lower, upper)
 
     def moments(self, mean: float, deviation: float | None, *, is_rounded: bool) -> str:
+        """Format a mean, followed by its standard deviation in parentheses."""
         if is_rounded:
             # Zeros after a rounded value would look like known digits.
             return f"≈{known(mean)} ({known(deviation)})"
@@ -58,7 +62,7 @@ class Digits:
         return fixed(p, 3 if p < 0.1 else 2)
 
     def marked(self, text: str, is_rounded: bool | None) -> str:
-        """Marks a rounded number among exact ones."""
+        """Put ≈ in front of `text` if it is a rounded number among exact ones."""
         return f"≈{text}" if is_rounded else text
 
 
@@ -78,11 +82,13 @@ class PublishedDigits(Digits):
         """
         numbers = (value, lower, upper)
         places = max(_further_decimals(lower), _further_decimals(upper))
-        return _interval(*(self._with_decimals(each, places) for each in numbers))
+        return _interval(*(self._with_decimals(figure, places) for figure in numbers))
 
     def _with_decimals(self, value: float | None, places: int) -> str:
+        """Format an estimate with at least `places` decimals, unless it is hidden or needs an exponent."""
         text = self.estimate(value)
-        if value is None or _needs_exponent(value) or len(text.partition(".")[2]) >= places:
+        decimals = len(text.partition(".")[2])
+        if value is None or _needs_exponent(value) or decimals >= places:
             return text
         return fixed(value, places)
 
@@ -107,6 +113,7 @@ class PublishedDigits(Digits):
 
 
 def digits_of(result: RegressionResult | TableResult | SurvivalResult | TreesResult) -> Digits:
+    """Return the formatter for a result's numbers, which depends on whether they were rounded for publication."""
     return PublishedDigits() if result.for_publication else Digits()
 
 
@@ -154,10 +161,13 @@ def _own_digits(value: float, least: int) -> str:
     digits = max(least, len(shortest.as_tuple().digits))
     if _needs_exponent(value):
         return f"{value:.{digits - 1}e}"
-    return fixed(value, max(digits - 1 - shortest.adjusted(), 0))
+    leading_digit_exponent = shortest.adjusted()
+    decimals = max(digits - 1 - leading_digit_exponent, 0)
+    return fixed(value, decimals)
 
 
 def _probability(value: float | None) -> str:
+    """Format a published probability with two decimals, or with all of its digits if it has more."""
     if value is None:
         return HIDDEN
     return fixed(value, 2) if round(value, 2) == value else known(value)
@@ -165,6 +175,9 @@ def _probability(value: float | None) -> str:
 
 def _further_decimals(limit: float | None) -> int:
     """Return the number of decimals of a published limit that has more than three digits, and otherwise 0."""
-    if limit is None or _needs_exponent(limit) or float(f"{limit:.3g}") == limit:
+    if limit is None or _needs_exponent(limit):
+        return 0
+    fits_three_digits = float(f"{limit:.3g}") == limit
+    if fits_three_digits:
         return 0
     return len(_own_digits(limit, 3).partition(".")[2])

@@ -99,8 +99,8 @@ def opening(federation: Federation) -> RenderableType:
 def frame(federation: Federation, snapshot: Snapshot, width: int, height: int) -> RenderableType:
     """Everything on the screen at one moment, for a terminal with `width` columns and `height` lines."""
     header = _header(federation)
-    errors = _errors(snapshot.document)
-    metrics = _metrics(snapshot, width, most=max(4, height // 3))
+    errors = _error_lines(snapshot.document)
+    metrics = _metrics_table(snapshot, width, most=max(4, height // 3))
     waiting_for = []
     if absent := ", ".join(snapshot.document.not_joined):
         waiting_for.append(Text(f"not yet joined: {absent}", style="dim", no_wrap=True, overflow="ellipsis"))
@@ -109,11 +109,12 @@ def frame(federation: Federation, snapshot: Snapshot, width: int, height: int) -
     if width < _WIDTH_FOR_BARS:
         wrapped_lines += 1  # The times are below the bar.
     other_lines = _FIXED_LINES + wrapped_lines + len(waiting_for) + len(errors) + len(metrics.rows)
+    learner_rows = max(3, min(_MOST_ROWS, height - other_lines))
     return Group(
         header,
-        _rounds(snapshot, federation, width),
+        _rounds_bar(snapshot, federation, width),
         "",
-        _learners(snapshot, width, most=max(3, min(_MOST_ROWS, height - other_lines))),
+        _learners_section(snapshot, width, most=learner_rows),
         *waiting_for,
         *errors,
         "",
@@ -128,7 +129,7 @@ def _header(federation: Federation) -> Text:
     )
 
 
-def _rounds(snapshot: Snapshot, federation: Federation, width: int) -> RenderableType:
+def _rounds_bar(snapshot: Snapshot, federation: Federation, width: int) -> RenderableType:
     """Return the progress bar of the rounds, with the times beside it, or below it on a narrow terminal."""
     document = snapshot.document
     termination = federation.spec.termination
@@ -145,9 +146,12 @@ def _rounds(snapshot: Snapshot, federation: Federation, width: int) -> Renderabl
     cells: list[RenderableType] = [
         Text(_STATES[document.state], style=style, no_wrap=True),
         ProgressBar(
-            document.max_rounds or None, document.committed_rounds, width=min(32, width // 4), complete_style=style
+            total=document.max_rounds or None,
+            completed=document.committed_rounds,
+            width=min(32, width // 4),
+            complete_style=style,
         ),
-        Text(_reached(document, federation.spec.protocol.type.unit)),
+        Text(_rounds_text(document, federation.spec.protocol.type.unit)),
     ]
     lines_below = []
     if width < _WIDTH_FOR_BARS:
@@ -162,13 +166,13 @@ def _rounds(snapshot: Snapshot, federation: Federation, width: int) -> Renderabl
     return Group(bar, *(Text(text, style="dim") for text in lines_below if text))
 
 
-def _reached(document: FederationDocument, unit: str) -> str:
+def _rounds_text(document: FederationDocument, unit: str) -> str:
     done = document.committed_rounds
     total = document.max_rounds
     return f"{done}/{plural(total, unit)}" if total else plural(done, unit)
 
 
-def _learners(snapshot: Snapshot, width: int, most: int) -> RenderableType:
+def _learners_section(snapshot: Snapshot, width: int, most: int) -> RenderableType:
     """Return a table of up to `most` learners, and a line that counts the others by their state."""
     document = snapshot.document
     # If not all learners fit, those with problems are shown.
@@ -178,10 +182,10 @@ def _learners(snapshot: Snapshot, width: int, most: int) -> RenderableType:
     )
     shown = ordered[:most] if len(ordered) > most else sorted(ordered, key=lambda learner: learner.id)
     table = _learner_table(shown, snapshot.restarts, width)
-    if rest := ordered[len(shown) :]:
-        counts = Counter(state_name(learner) for learner in rest)
+    if not_shown := ordered[len(shown) :]:
+        counts = Counter(state_name(learner) for learner in not_shown)
         summary = ", ".join(f"{count} {activity}" for activity, count in counts.most_common())
-        return Group(table, Text(f"and {len(rest)} more: {summary}", style="dim"))
+        return Group(table, Text(f"and {len(not_shown)} more: {summary}", style="dim"))
     return table
 
 
@@ -223,6 +227,7 @@ def _is_busy(learner: LearnerDocument) -> bool:
 
 
 def _activity(learner: LearnerDocument, with_progress: bool) -> Text:
+    """Return a learner's state as coloured text. `with_progress` adds the percentage of its task that is done."""
     name = state_name(learner)
     if with_progress and _is_busy(learner):
         name += f" {int(100 * learner.progress)} %"
@@ -239,7 +244,7 @@ def _examples(learner: LearnerDocument) -> str:
     return f"{learner.test_examples} held out" if learner.test_examples else ""
 
 
-def _errors(document: FederationDocument) -> list[Text]:
+def _error_lines(document: FederationDocument) -> list[Text]:
     """The last error of the first learners that have one, each on a line."""
     failed = [learner for learner in (*document.learners, *document.evaluators) if learner.message]
     lines = [
@@ -251,7 +256,7 @@ def _errors(document: FederationDocument) -> list[Text]:
     return lines
 
 
-def _metrics(snapshot: Snapshot, width: int, most: int) -> Table:
+def _metrics_table(snapshot: Snapshot, width: int, most: int) -> Table:
     """Return a table of up to `most` metrics, each with its newest value and a sparkline of its history."""
     table = Table.grid(padding=(0, _METRIC_PADDING))
     rows = [
@@ -260,12 +265,12 @@ def _metrics(snapshot: Snapshot, width: int, most: int) -> Table:
     ][:most]
 
     # The sparklines get the width that the columns of text leave.
-    room = width
+    free_width = width
     for column in range(_METRIC_TEXT_COLUMNS):
-        room -= max((len(row[column]) for row in rows), default=0) + _METRIC_PADDING
+        free_width -= max((len(row[column]) for row in rows), default=0) + _METRIC_PADDING
 
     for name, value, version, values in rows:
-        bars = sparkline(values, min(_TREND_WIDTH, room)) if room >= _LEAST_TREND_WIDTH else ""
+        bars = sparkline(values, min(_TREND_WIDTH, free_width)) if free_width >= _LEAST_TREND_WIDTH else ""
         table.add_row(
             Text(name, no_wrap=True),
             Text(value, style="bold", no_wrap=True),

@@ -31,19 +31,19 @@ class NotebookDisplay:
         self._show(opening(federation))
 
     def show_address(self, address: str) -> None:
-        self._add(Text.assemble("web page: ", (address, f"link {address}")))
+        self._add_note(Text.assemble("web page: ", (address, f"link {address}")))
 
     def update(self, snapshot: Snapshot) -> None:
         if self._federation:
             self._show(frame(self._federation, snapshot, _WIDTH, _HEIGHT))
 
     def note(self, text: str) -> None:
-        self._add(Text(text, style="yellow"))
+        self._add_note(Text(text, style="yellow"))
 
     def close(self) -> None:
         """Do nothing, so that the last state stays visible in the notebook."""
 
-    def _add(self, note: Text) -> None:
+    def _add_note(self, note: Text) -> None:
         note.no_wrap = True
         note.overflow = "ignore"
         self._notes.append(note)

@@ -29,8 +29,10 @@ _BEFORE_ROUNDS = (None, FederationState.WAITING_FOR_LEARNERS, FederationState.IN
 
 
 class QuietDisplay:
-    """Only shows notes, and the problems of external learners: their logs are at their sites, so the user has no other
-    place to look."""
+    """A display that only shows notes, and the problems of external learners.
+
+    The logs of these learners are at their sites, so the user has no other place to look.
+    """
 
     def __init__(self, console: Console) -> None:
         self._console = console
@@ -44,7 +46,7 @@ class QuietDisplay:
         """Nothing to show."""
 
     def update(self, snapshot: Snapshot) -> None:
-        for learner in self._sites(snapshot.document):
+        for learner in self._external_learners(snapshot.document):
             has_new_problem = learner.message not in ("", self._site_problems.get(learner.id))
             if has_new_problem:
                 _print(self._console, f"{learner.id}: {' '.join(learner.message.split())}")
@@ -56,8 +58,10 @@ class QuietDisplay:
     def close(self) -> None:
         """Nothing to close."""
 
-    def _sites(self, document: FederationDocument) -> list[LearnerDocument]:
-        return [each for each in (*document.learners, *document.evaluators) if each.group in self._external_groups]
+    def _external_learners(self, document: FederationDocument) -> list[LearnerDocument]:
+        return [
+            learner for learner in (*document.learners, *document.evaluators) if learner.group in self._external_groups
+        ]
 
 
 class PlainDisplay(QuietDisplay):
@@ -70,7 +74,7 @@ class PlainDisplay(QuietDisplay):
         self._state: FederationState | None = None
         self._remark = ""
         self._rounds_shown = 0
-        self._told_of_kernels = False
+        self._has_announced_compiling = False
         self._site_states: dict[str, str] = {}
         self._not_joined: list[str] = []
 
@@ -87,8 +91,8 @@ class PlainDisplay(QuietDisplay):
 
     def update(self, snapshot: Snapshot) -> None:
         document = snapshot.document
-        if document.compiling and not self._told_of_kernels:
-            self._told_of_kernels = True
+        if document.compiling and not self._has_announced_compiling:
+            self._has_announced_compiling = True
             _print(self._console, compiling(document.compiling))
         super().update(snapshot)
         self._show_sites(document)
@@ -119,17 +123,21 @@ class PlainDisplay(QuietDisplay):
             _print(self._console, _state_line(document))
 
     def _show_sites(self, document: FederationDocument) -> None:
-        for learner in self._sites(document):
+        for learner in self._external_learners(document):
             self._show_site_state(learner, document)
         if document.not_joined and document.not_joined != self._not_joined:
             _print(self._console, f"not yet joined: {', '.join(document.not_joined)}")
         self._not_joined = document.not_joined
 
     def _show_site_state(self, learner: LearnerDocument, document: FederationDocument) -> None:
-        """Print a site's new state, except at the end, when all sites leave, and for problems, which have own lines."""
+        """Print a line if an external learner's state has changed.
+
+        Nothing is printed at the end of the run, when all sites leave, or for a problem, which gets its own line.
+        """
         if document.completion_time is not None or not learner.state or learner.message:
             return
-        state = "joined" if learner.connected or learner.state == LearnerState.PREPARING else state_name(learner)
+        has_joined = learner.connected or learner.state == LearnerState.PREPARING
+        state = "joined" if has_joined else state_name(learner)
         if state != self._site_states.get(learner.id):
             self._site_states[learner.id] = state
             _print(self._console, f"{learner.id}: {state}")
@@ -169,7 +177,7 @@ def _round_line(entry: RoundDocument, snapshot: Snapshot, max_seconds: int | Non
     parts += [f"{training_name(name)} {number(value)}" for name, value in entry.train_metrics.items()]
 
     version = _shown_version(entry, document)
-    metrics = _metrics_of(version, snapshot)
+    metrics = _metric_texts_of_version(version, snapshot)
     if metrics and version != entry.version:
         metrics[0] = f"version {version}: {metrics[0]}"
     parts += metrics
@@ -190,16 +198,19 @@ def _shown_version(entry: RoundDocument, document: FederationDocument) -> int:
     return min(entry.version, document.metrics[0].version)
 
 
-def _metrics_of(version: int, snapshot: Snapshot) -> list[str]:
-    """The learners' metrics of one version, and then the evaluators'."""
+def _metric_texts_of_version(version: int, snapshot: Snapshot) -> list[str]:
+    """Return a text for each metric of a model version: first those of the learners, then those of the evaluators."""
     source: RoundDocument | FederationDocument = snapshot.document  # No round has created version 0.
     for entry in reversed(snapshot.rounds):
         if entry.version == version and (entry.metrics or entry.evaluator_metrics):
             source = entry
             break
-    of_learners = [_metric(each) for each in source.metrics if each.version == version]
-    of_evaluators = [evaluators_name(_metric(each)) for each in source.evaluator_metrics if each.version == version]
-    return of_learners + of_evaluators
+
+    learner_texts = [_metric_text(metric) for metric in source.metrics if metric.version == version]
+    evaluator_texts = [
+        evaluators_name(_metric_text(metric)) for metric in source.evaluator_metrics if metric.version == version
+    ]
+    return learner_texts + evaluator_texts
 
 
 def _state_line(document: FederationDocument) -> str:
@@ -220,14 +231,14 @@ def _state_line(document: FederationDocument) -> str:
             text = "delivering the model"
         case _:
             text = document.state.value
-    why = ": ".join(filter(None, [document.reason, document.message]))
-    return f"{text} ({why})" if why else text
+    explanation = ": ".join(filter(None, [document.reason, document.message]))
+    return f"{text} ({explanation})" if explanation else text
 
 
 def _print(console: Console, text: str) -> None:
     console.print(text, markup=False, highlight=False, soft_wrap=True)
 
 
-def _metric(metric: MetricValue) -> str:
+def _metric_text(metric: MetricValue) -> str:
     text = f"{metric.name} {number(metric.value)}"
     return f"{text} ± {metric.error:.2g}" if metric.error else text

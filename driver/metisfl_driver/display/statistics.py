@@ -47,6 +47,7 @@ def statistics_lines(document: StatisticsDocument) -> Iterator[str]:
 
 
 def _private_lines(document: StatisticsDocument, count_error: float) -> Iterator[str]:
+    """Yield the lines for statistics with differential privacy, whose counts have the error `count_error`."""
     units = plural(document.rows, "person" if document.unit == "Person" else "training row")
     yield f"{units} of {plural(document.learners, 'learner')}, with noise: each count below is ± {count_error:.0f}"
     rows = [_private_number_row(column) for column in document.columns if column.mean is not None]
@@ -63,33 +64,43 @@ def _private_number_row(column: ColumnStatistics) -> list[str]:
 
 
 def _category_lines(document: StatisticsDocument) -> Iterator[str]:
+    """Yield a heading and a bar chart of the counts for each categorical column."""
     for column in document.columns:
         if column.categories:
-            largest = max(each.count for each in column.categories) or 1
-            rows = [[f"  {_label(each)}", str(each.count), _bar(each.count / largest)] for each in column.categories]
+            largest_count = max(category.count for category in column.categories) or 1
+            rows = [
+                [f"  {_label(category)}", str(category.count), _bar(category.count / largest_count)]
+                for category in column.categories
+            ]
             yield ""
-            yield f"{printable(column.name)} (missing: {_missing(column, document)})"
+            yield f"{printable(column.name)} (missing: {_missing_count_text(column, document)})"
             yield from _aligned(rows)
 
 
 def _number_row(column: ColumnStatistics, document: StatisticsDocument) -> list[str]:
     values = [column.mean, column.deviation, *map(column.quantiles.get, _PERCENTS)]
-    return [printable(column.name), _missing(column, document), *map(_number, values), _sparkline(column.histogram)]
+    return [
+        printable(column.name),
+        _missing_count_text(column, document),
+        *map(_number, values),
+        _sparkline(column.histogram),
+    ]
 
 
 def _number(value: float | None) -> str:
+    """Format a value with four significant digits, or as a whole number where that avoids an exponent."""
     if value is None:
         return "-"
     return f"{value:.0f}" if 1e4 <= abs(value) < 1e12 else f"{value:.4g}"
 
 
-def _missing(column: ColumnStatistics, document: StatisticsDocument) -> str:
+def _missing_count_text(column: ColumnStatistics, document: StatisticsDocument) -> str:
     return f"<{document.min_count}" if column.missing is None else str(column.missing)
 
 
 def _sparkline(bins: Sequence[Bin]) -> str:
     """Draw a histogram's density. As on the web page, the open bins at the ends have the mean width of the others."""
-    edges = np.array([each.upper for each in bins[:-1]], np.float64)
+    edges = np.array([histogram_bin.upper for histogram_bin in bins[:-1]], np.float64)
     if len(edges) < 2:
         return ""
 
@@ -97,14 +108,15 @@ def _sparkline(bins: Sequence[Bin]) -> str:
     edges = np.array([edges[0] - mean_width, *edges, edges[-1] + mean_width])
 
     # Redistribute the counts to bars of equal width, by interpolating their running total.
-    counts_below = np.cumsum([0, *(each.count for each in bins)])
+    counts_below = np.cumsum([0, *(histogram_bin.count for histogram_bin in bins)])
     bar_edges = np.linspace(edges[0], edges[-1], _WIDTH + 1)
     heights = np.diff(np.interp(bar_edges, edges, counts_below))
 
     # Round up, so that a small count is visible, but not because of a floating-point error.
     highest = heights.max() or 1
     levels = len(_BARS) - 1
-    return "".join(_BARS[int(np.ceil(levels * height / highest - 1e-9))] for height in heights)
+    bar_levels = [int(np.ceil(levels * height / highest - 1e-9)) for height in heights]
+    return "".join(_BARS[level] for level in bar_levels)
 
 
 def _bar(fraction: float) -> str:

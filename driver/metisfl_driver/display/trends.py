@@ -25,8 +25,11 @@ class Trend:
 
 
 def trends(document: FederationDocument, rounds: Sequence[RoundDocument]) -> dict[str, Trend]:
-    """The trend of every metric: means of the learners' training reports, then metrics of evaluated versions, then
-    those of evaluators."""
+    """Return the trend of each metric by its shown name.
+
+    The means of the learners' training reports come first, then the metrics of evaluated versions, and then those of
+    the evaluators.
+    """
     by_name: dict[str, Trend] = {}
     for entry in rounds:
         for name, value in entry.train_metrics.items():
@@ -53,16 +56,17 @@ def sparkline(values: Sequence[float], width: int) -> str:
     if not finite:
         return " " * len(shown)
     # Halved, because the difference of the largest floats would overflow.
-    low = min(finite) / 2
-    span = max(finite) / 2 - low
+    half_min = min(finite) / 2
+    half_span = max(finite) / 2 - half_min
 
     def bar_of(value: float) -> str:
         if not math.isfinite(value):
             return " "
-        return _bar((value / 2 - low) / span if span else 0.5)
+        return _bar((value / 2 - half_min) / half_span if half_span else 0.5)
 
     return "".join(map(bar_of, shown))
 
 
 def _bar(share: float) -> str:
+    """Return the block character for a height between 0 and 1."""
     return _BARS[min(int(share * len(_BARS)), len(_BARS) - 1)]

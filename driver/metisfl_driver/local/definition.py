@@ -79,7 +79,7 @@ class Definition:
         federation = file.federation(overrides)
         if federation.spec.parent is not None:
             raise SpecError(["spec.parent: this is the federation of an aggregator's group; run its parent"])
-        source = _source(file, federation)
+        source = _embedded_source(file, federation)
         _refuse_file_name(federation.spec.learner.entrypoint, beside, source)
         federation = with_data_paths(federation, beside)
         federation = with_initial_model(federation, beside, RUNS)
@@ -193,12 +193,12 @@ class Definition:
             folder.write_source(self.source)
 
 
-def _source(file: FederationFile, federation: Federation) -> dict[str, str]:
+def _embedded_source(file: FederationFile, federation: Federation) -> dict[str, str]:
     """Return the code of the learners and the controller, which share one folder here. Raises SpecError."""
-    of_learner = federation.spec.learner.source_ref
-    of_controller = federation.spec.controller.source_ref
-    learner_files = file.source(of_learner.name) if of_learner else {}
-    controller_files = file.source(of_controller.name) if of_controller else {}
+    learner_ref = federation.spec.learner.source_ref
+    controller_ref = federation.spec.controller.source_ref
+    learner_files = file.source(learner_ref.name) if learner_ref else {}
+    controller_files = file.source(controller_ref.name) if controller_ref else {}
     for name, text in controller_files.items():
         if learner_files.get(name, text) != text:
             raise SpecError([f"spec.controller.sourceRef: learner.sourceRef has another file {name}; rename one"])
@@ -211,5 +211,5 @@ def _refuse_file_name(entrypoint: str, beside: Path, source: Container[str]) -> 
     `learner.py:MyLearner` can mean a module `py` in a package `learner`, but not if there is a file `learner.py`.
     """
     file = entrypoint.partition(":")[0]
-    if (meant := suggest_entrypoint(entrypoint)) and (file in source or (beside / file).is_file()):
-        raise SpecError([f"spec.learner.entrypoint: '{entrypoint}' names a file; did you mean '{meant}'?"])
+    if (suggestion := suggest_entrypoint(entrypoint)) and (file in source or (beside / file).is_file()):
+        raise SpecError([f"spec.learner.entrypoint: '{entrypoint}' names a file; did you mean '{suggestion}'?"])

@@ -35,7 +35,7 @@ THREAD_VARIABLES = (
     "NPROC",
 )
 # METISFL_* variables of the user's environment that also apply to a local run.
-_KEPT = (ControllerVariable.LOG_LEVEL, LearnerVariable.LOG_LEVEL)
+_INHERITED_VARIABLES = (ControllerVariable.LOG_LEVEL, LearnerVariable.LOG_LEVEL)
 
 
 @dataclass(frozen=True)
@@ -107,17 +107,18 @@ def controller_launch(
     if federation.spec.controller.threads is not None:
         settings[ControllerVariable.THREADS] = str(federation.spec.controller.threads)
     if sha256 := code_of(federation.spec.learner.entrypoint, host.import_paths).sha256:
+        code_folders = [str(path.absolute()) for path in host.import_paths]
         settings[ControllerVariable.CODE_SHA256] = sha256
-        settings[ControllerVariable.CODE_FOLDERS] = os.pathsep.join(str(each.absolute()) for each in host.import_paths)
+        settings[ControllerVariable.CODE_FOLDERS] = os.pathsep.join(code_folders)
     if entrypoints := federation.spec.controller_entrypoints:
         settings["PYTHONPATH"] = python_path(host.import_paths, host.environment.get("PYTHONPATH"), entrypoints[0])
-    return Launch(name, _module("metisfl_controller"), _base(host) | settings)
+    return Launch(name, _module_command("metisfl_controller"), _base_environment(host) | settings)
 
 
 def learners_environment(federation: Federation, host: HostSettings) -> dict[str, str]:
     """Environment variables that all learners have in common, except the controller's address."""
     threads = str(_threads_per_learner(federation, host.processors))
-    base = _base(host)
+    base = _base_environment(host)
     thread_limits = {name: base.get(name, threads) for name in THREAD_VARIABLES}
     entrypoint = federation.spec.learner.entrypoint
     model_key: dict[str, str] = {} if host.model_key is None else {LearnerVariable.MODEL_KEY_FILE: str(host.model_key)}
@@ -139,6 +140,7 @@ def learners_environment(federation: Federation, host: HostSettings) -> dict[str
 
 
 def _threads_per_learner(federation: Federation, processors: int) -> int:
+    """Return the number of threads for each learner, by dividing the processors among the local learners."""
     learners = 0
     for group in federation.spec.learner_groups:
         # An aggregator itself has hardly anything to compute, so only the learners behind it count.
@@ -163,31 +165,38 @@ def learner_launches(
     launches: list[Launch] = []
     for group in federation.spec.learner_groups:
         variables = group_variables(group, host.environment)
-        of_group = learners_environment(federation, replace(host, environment={**host.environment, **variables}))
-        of_group[LearnerVariable.CONTROLLER] = from_this_machine(endpoints.grpc)
+        group_host = replace(host, environment={**host.environment, **variables})
+        group_environment = learners_environment(federation, group_host)
+        group_environment[LearnerVariable.CONTROLLER] = from_this_machine(endpoints.grpc)
         # The fork server has imported its libraries without the group's variables.
         forkable = has_built_in_learners(federation) and not variables
         device = {**federation.spec.learner.parameters, **group.parameters}.get("device", "")
-        chooses_gpu = ":" in device or VISIBLE_GPUS in variables
+        chooses_gpu = ":" in device or VISIBLE_GPUS in variables  # A device such as cuda:1 names one GPU.
 
         for ordinal in range(group.pods):
             name = f"{group.name}-{ordinal}"
-            of_learner: dict[str, str] = {
+            learner_variables: dict[str, str] = {
                 LearnerVariable.GROUP: group.name,
                 LearnerVariable.ORDINAL: str(ordinal),
                 LearnerVariable.STATE_DIR: str(folder.learner_state(name)),
             }
             if federation.spec.security.tls.enabled:
-                of_learner[LearnerVariable.TLS_DIR] = str(folder.certificates.learners(group.name))
+                learner_variables[LearnerVariable.TLS_DIR] = str(folder.certificates.learners(group.name))
             if not chooses_gpu:
-                of_learner |= _gpu_variables(host.gpus, started + len(launches))
+                learner_variables |= _gpu_variables(host.gpus, started + len(launches))
             if group.aggregator is not None:
                 group_folder = folder.group(name)
-                of_learner[LearnerVariable.ENTRYPOINT] = AGGREGATOR_ENTRYPOINT
-                of_learner[LearnerVariable.ENDPOINT_FILE] = str(group_folder.endpoints)
-                of_learner[LearnerVariable.API_TOKEN_FILE] = str(group_folder.token)
+                learner_variables[LearnerVariable.ENTRYPOINT] = AGGREGATOR_ENTRYPOINT
+                learner_variables[LearnerVariable.ENDPOINT_FILE] = str(group_folder.endpoints)
+                learner_variables[LearnerVariable.API_TOKEN_FILE] = str(group_folder.token)
+
             launches.append(
-                Launch(f"{prefix}{name}", _module("metisfl_learner"), of_group | of_learner, forkable=forkable)
+                Launch(
+                    name=f"{prefix}{name}",
+                    argv=_module_command("metisfl_learner"),
+                    environment=group_environment | learner_variables,
+                    forkable=forkable,
+                )
             )
     return launches
 
@@ -228,19 +237,20 @@ def _gpu_variables(gpus: Sequence[str], turn: int) -> dict[str, str]:
     return {VISIBLE_GPUS: ",".join([*gpus[first:], *gpus[:first]]), LearnerVariable.FIRST_GPU: "true"}
 
 
-def _module(name: str) -> tuple[str, ...]:
+def _module_command(name: str) -> tuple[str, ...]:
     # -P: the folder the user happens to be in must not shadow modules.
     return (sys.executable, "-P", "-m", name)
 
 
-def _base(host: HostSettings) -> dict[str, str]:
+def _base_environment(host: HostSettings) -> dict[str, str]:
     """Return the environment that all processes of a run start from."""
+    environment = inherited(host.environment, _INHERITED_VARIABLES)
 
-    kept = inherited(host.environment, _KEPT)
     # gRPC would send even loopback traffic to a proxy from the environment.
     controller_host = from_this_machine(host.listen or ANY_PORT).rpartition(":")[0].strip("[]")
-    hosts = [kept.get("no_proxy") or kept.get("NO_PROXY"), LOOPBACK, "localhost", controller_host]
+    hosts = [environment.get("no_proxy") or environment.get("NO_PROXY"), LOOPBACK, "localhost", controller_host]
     without_proxy = ",".join(dict.fromkeys(filter(None, hosts)))
+
     # Logs are UTF-8, whatever encoding the terminal has.
-    output = {"PYTHONUNBUFFERED": "1", "PYTHONIOENCODING": "utf-8"}
-    return kept | output | {"no_proxy": without_proxy, "NO_PROXY": without_proxy}
+    output_settings = {"PYTHONUNBUFFERED": "1", "PYTHONIOENCODING": "utf-8"}
+    return environment | output_settings | {"no_proxy": without_proxy, "NO_PROXY": without_proxy}

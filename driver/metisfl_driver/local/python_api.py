@@ -71,13 +71,15 @@ def run(
         raise RunError(str(error)) from error
     except OSError as error:
         raise RunError(f"the run cannot continue: {error}") from error
+
     # The summary is also read apart from the progress, so it has all warnings.
     outcome = replace(outcome, shown_warnings=())
     resume_call = f"metisfl.run(…, output={shown_path(folder.root)!r}, resume=True)"
     summary = "\n".join(result_lines(outcome, folder, resume_call))
     if outcome.interrupted:
         raise KeyboardInterrupt(summary)
-    if not outcome.complete or (outcome.model or outcome.results) is None or outcome.report is None:
+    has_result = (outcome.model or outcome.results) is not None
+    if not outcome.complete or not has_result or outcome.report is None:
         raise RunError(summary)
     return result_of(outcome, folder, summary)
 
@@ -103,7 +105,7 @@ def _check_call(*, resume: bool, has_output: bool, has_archive: bool) -> None:
 
 
 def result_of(outcome: Outcome, folder: RunFolder, summary: str) -> RunResult:
-    """The result of a federation that is complete."""
+    """Return the RunResult of a complete federation, from its outcome and the summary file in its folder."""
     record = RunRecord.model_validate_json(folder.summary.read_bytes())
     best = None
     if outcome.best and outcome.best_model:
@@ -128,16 +130,16 @@ def definition_of(
     """Return the definition for the arguments of `run`. Raises DefinitionError and LearnerCodeError."""
     changes = as_changes(overrides)
     if learner is None:
-        definition = _read(federation, changes)
+        definition = _read_definition(federation, changes)
         learner = learner_of_program(definition.federation.spec.learner.entrypoint)
         if learner is None:
             return definition
     code = code_of(learner)
-    definition = _read(federation, [*changes, f"learner.entrypoint={code.entrypoint}"])
+    definition = _read_definition(federation, [*changes, f"learner.entrypoint={code.entrypoint}"])
     return replace(definition, source={**definition.source, **code.files})
 
 
-def _read(federation: Path | Mapping[str, Any], changes: list[str]) -> Definition:
+def _read_definition(federation: Path | Mapping[str, Any], changes: list[str]) -> Definition:
     if isinstance(federation, Path):
         return Definition.read(federation, changes)
     try:

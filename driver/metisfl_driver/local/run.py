@@ -63,11 +63,10 @@ def run_federation(
     show_address: Callable[[str], None],
     beside: Sequence[Launch] = (),
 ) -> Outcome:
-    """Run a federation to its end in a prepared folder, which then contains the model, history, logs, summary and
-    report.
+    """Run a federation to its end in a prepared folder, and return its outcome.
 
-    `show_address`: called with the address of the web page once the controller listens. `beside`: further processes,
-    such as the aggregator of a site.
+    The folder then contains the model, history, logs, summary and report. `show_address` is called with the address of
+    the web page once the controller listens. `beside` has further processes to run, such as the aggregator of a site.
 
     All processes have ended when this returns. Failures and interrupts are part of the outcome. Only disk errors are
     raised, as OSError or DiskError.
@@ -81,23 +80,35 @@ def run_federation(
         try:
             display.open(federation, str(folder.root))
             with ProcessGroup(folder.logs) as group:
-                if has_built_in_learners(federation) and any(each.pods for each in federation.spec.learner_groups):
+                has_local_learners = any(learner_group.pods for learner_group in federation.spec.learner_groups)
+                if has_built_in_learners(federation) and has_local_learners:
                     group.prepare_to_fork(learners_environment(federation, host), tables=bool(federation.spec.table))
                 supervisor = Supervisor(group, display.note)
-                session = Session(federation, folder, uid, host, supervisor, display, limits, show_address, beside)
+                session = Session(
+                    federation=federation,
+                    folder=folder,
+                    uid=uid,
+                    host=host,
+                    supervisor=supervisor,
+                    display=display,
+                    limits=limits,
+                    show_address=show_address,
+                    beside=beside,
+                )
                 try:
                     failure = _drive(session, supervisor)
                     if failure is not None:
                         # If the disk fails, the processes that write to it fail first.
                         folder.check_room()
                     findings = _collect(session, federation)
-                    refused_by = _refusing(supervisor)
+                    refused_by = _refusing_learner(supervisor)
                 finally:
                     session.close()
                     restarts = supervisor.restarts()
                     group.stop(limits.stop, lambda: interrupts.impatient)
 
-            outcome = conclude(folder, findings, failure, restarts, time.monotonic() - began, write_report)
+            seconds = time.monotonic() - began
+            outcome = conclude(folder, findings, failure, restarts, seconds=seconds, write_report=write_report)
             failed = outcome.failed_process or _failed_learner(findings, supervisor)
             return replace(outcome, failed_process=failed, refused_by=refused_by, shown_warnings=session.warnings.shown)
         except Interrupted as interrupt:
@@ -140,28 +151,31 @@ def _drive(session: Session, supervisor: Supervisor) -> Failure | None:
     except ProcessFailedError as error:
         return Failure(str(error), FailedProcess(error.name, error.log, tuple(error.lines)))
     except RunFailedError as error:
-        process = _with_log(error.process, supervisor)
+        process = _failed_process(error.process, supervisor)
         return Failure(str(error), process, of_script=isinstance(error, ScriptUnfinishedError))
     return None
 
 
-def _with_log(name: str, supervisor: Supervisor) -> FailedProcess:
+def _failed_process(name: str, supervisor: Supervisor) -> FailedProcess:
+    """Return the record of a failed process, with the path and the last lines of its log."""
     return FailedProcess(name, supervisor.log(name), tuple(supervisor.log_end(name)))
 
 
 def _failed_learner(findings: Findings | None, supervisor: Supervisor) -> FailedProcess | None:
     """Return the first local learner that the message of a failed federation names, with the end of its log."""
     if findings is not None and findings.document.state is FederationState.FAILED:
-        for name in supervisor.restarts():
+        process_names = supervisor.restarts().keys()
+        for name in process_names:
+            # The spaces keep a name from matching the end of a longer one.
             if f" {name}: " in f" {findings.document.message}":
-                return _with_log(name, supervisor)
+                return _failed_process(name, supervisor)
     return None
 
 
-def _refusing(supervisor: Supervisor) -> FailedProcess | None:
+def _refusing_learner(supervisor: Supervisor) -> FailedProcess | None:
     """Return the first learner that has exited because its site's policy refused something."""
     names = supervisor.ended_with(LearnerExit.POLICY)
-    return _with_log(names[0], supervisor) if names else None
+    return _failed_process(names[0], supervisor) if names else None
 
 
 def conclude(
@@ -187,7 +201,7 @@ def conclude(
 
     warnings = [*findings.document.warnings, *folder.changes.warnings()]
     document = findings.document.model_copy(update={"warnings": warnings})
-    ending = _ending(findings, failure)
+    ending = _decide_ending(findings, failure)
     record = RunRecord(
         final=ending.final,
         ending=ending.message or ending.reason,
@@ -230,7 +244,7 @@ def conclude(
     return _with_status(outcome, document, record.created_at)
 
 
-def _ending(findings: Findings, failure: Failure | None) -> _Ending:
+def _decide_ending(findings: Findings, failure: Failure | None) -> _Ending:
     """Decide how the run has ended. It can be unfinished although its federation is complete."""
     document = findings.document
     if failure is not None and failure.of_script:
@@ -263,8 +277,8 @@ def _with_status(outcome: Outcome, document: FederationDocument, now: datetime) 
         outcome,
         rounds=document.committed_rounds,
         unit=ProtocolType(document.protocol).unit,
-        metrics=_metrics(document.metrics),
-        evaluator_metrics=_metrics(document.evaluator_metrics),
+        metrics=_values_by_name(document.metrics),
+        evaluator_metrics=_values_by_name(document.evaluator_metrics),
         metric_versions={name: metric.version for name, metric in by_shown_name(document).items()},
         pooled={name: metric.pooled for name, metric in by_shown_name(document).items()},
         training_seconds=_training_seconds(document, now),
@@ -276,7 +290,7 @@ def _with_status(outcome: Outcome, document: FederationDocument, now: datetime) 
     )
 
 
-def _metrics(values: Iterable[MetricValue]) -> dict[str, float]:
+def _values_by_name(values: Iterable[MetricValue]) -> dict[str, float]:
     return {metric.name: metric.value for metric in values}
 
 

@@ -74,7 +74,7 @@ class Limits:
 
 
 class RunFailedError(Exception):
-    """The run cannot continue. `process`: the process whose log has details."""
+    """The run cannot continue. `process` names the process whose log has the details."""
 
     def __init__(self, message: str, process: str) -> None:
         super().__init__(message)
@@ -188,15 +188,15 @@ class Session:
         groups = prepare_groups(self._folder, self._federation)
         host = replace(self._host, listen=None, processors=self._host.processors // max(1, len(groups)))
 
-        def controller(aggregator: str, endpoints: Endpoints | None) -> Launch:
+        def group_controller_launch(aggregator: str, endpoints: Endpoints | None) -> Launch:
             federation, folder, uid = groups[aggregator]
             return controller_launch(federation, folder, host, uid, endpoints, f"{aggregator}-{CONTROLLER}")
 
         for aggregator in groups:
-            self._supervisor.start(controller(aggregator, None), decide_controller)
+            self._supervisor.start(group_controller_launch(aggregator, None), decide_controller)
         for aggregator, (federation, folder, _) in groups.items():
             endpoints = self._await_endpoints(folder.endpoints)
-            self._supervisor.replace(controller(aggregator, endpoints))
+            self._supervisor.replace(group_controller_launch(aggregator, endpoints))
             launches = learner_launches(
                 federation, folder, host, endpoints, prefix=f"{aggregator}-", started=len(self._learners)
             )
@@ -208,7 +208,7 @@ class Session:
         Raises ProcessFailedError or RunFailedError if it cannot continue.
         """
         waiting_since: float | None = time.monotonic()
-        last_answer = time.monotonic()
+        last_answer_at = time.monotonic()
         log = RoundLog()
         change_warnings = self._folder.changes.warnings()
         while True:
@@ -217,7 +217,7 @@ class Session:
             ended = self._supervisor.ended()
             document = self._document()
             if document is not None:
-                last_answer = time.monotonic()
+                last_answer_at = time.monotonic()
                 self._show_progress(document, log)
                 if document.state.final:
                     return
@@ -232,7 +232,7 @@ class Session:
             self._supervisor.judge(name for name in ended if needs_learners or name == CONTROLLER)
             self._supervisor.restart_due()
 
-            if time.monotonic() - last_answer > self._limits.silence:
+            if time.monotonic() - last_answer_at > self._limits.silence:
                 raise RunFailedError(
                     f"the controller has not answered for {plural(round(self._limits.silence), 'second')}", CONTROLLER
                 )
@@ -253,40 +253,42 @@ class Session:
     def _report_deliveries(self, document: FederationDocument) -> None:
         """Report once why models cannot be copied to spec.output. The run continues."""
         output = document.output
-        trouble = output.message if output else ""
-        if output and trouble and trouble != self._undelivered:
-            self._display.note(f"models cannot be copied to {output.url}: {trouble}")
-        self._undelivered = trouble
+        problem = output.message if output else ""
+        if output and problem and problem != self._undelivered:
+            self._display.note(f"models cannot be copied to {output.url}: {problem}")
+        self._undelivered = problem
 
     def wait_for_learners(self) -> None:
-        """Wait for the learners to exit after the federation has ended. Raises ScriptUnfinishedError if it is
-        complete, and a script has not run to its end."""
+        """Wait for the learners to exit after the federation has ended.
+
+        Raises ScriptUnfinishedError if the federation is complete, and a script has not run to its end.
+        """
         self._supervisor.release(self._learners)
-        codes = self._exit_codes(self._limits.learners_end)
+        exit_codes = self._exit_codes(self._limits.learners_end)
         spec = self._federation.spec
         is_complete = self.latest is not None and self.latest.state is FederationState.COMPLETE
-        scripts_save = bool(spec.learner.command) and is_complete
+        scripts_must_finish = bool(spec.learner.command) and is_complete
 
-        if scripts_save and None in codes.values():
+        if scripts_must_finish and None in exit_codes.values():
             parameters = [{**spec.learner.parameters, **group.parameters} for group in spec.learner_groups]
             seconds = max(map(ending_seconds, parameters))
             self._display.note(f"waiting up to {seconds:.0f} s for the scripts to finish")
-            codes = self._exit_codes(seconds)
+            exit_codes = self._exit_codes(seconds)
 
-        for name, code in codes.items():
+        for name, code in exit_codes.items():
             if code is None:
                 self._display.note(f"{name} did not exit and is being stopped")
             elif code != 0:
                 self._display.note(f"{name} ended with exit status {code}; see {self._supervisor.log(name)}")
-        if scripts_save:
-            self._check_scripts(codes)
+        if scripts_must_finish:
+            self._check_scripts(exit_codes)
 
     def _check_scripts(self, codes: Mapping[str, int | None]) -> None:
         """Raise ScriptUnfinishedError if an exit code shows that a script has not run to its end."""
         for name, code in codes.items():
             # An aggregator has no script, and the run does not need an evaluator that has ended earlier.
-            needed = name in self._direct and not self._evaluates(name)
-            if code != 0 and (needed or code == LearnerExit.SCRIPT_UNFINISHED):
+            is_needed = name in self._direct and not self._evaluates(name)
+            if code != 0 and (is_needed or code == LearnerExit.SCRIPT_UNFINISHED):
                 message = f"the final model is saved, but the script of {name} failed after its loop or was stopped"
                 raise ScriptUnfinishedError(f"{message}, so what it saves may be missing or incomplete", name)
 
@@ -315,6 +317,7 @@ class Session:
             analyses = self._client.analyses() if self._federation.spec.analyses else None
         except ControllerApiError:
             return None
+
         model = self._save_model(self._folder.model, document.global_model.version) if document.global_model else None
         self._folder.best.unlink(missing_ok=True)  # A resumed run may have an earlier one.
         best = self._save_model(self._folder.best, document.best.version) if document.best else None
@@ -339,6 +342,7 @@ class Session:
         return read_token(self._folder.token)
 
     def _statistics(self) -> StatisticsDocument | None:
+        """Fetch the table's statistics. Returns None if the federation has no table, or if the request fails."""
         assert self._client is not None
         try:
             return self._client.statistics() if self._federation.spec.table else None
@@ -350,8 +354,8 @@ class Session:
         assert self._client is not None
         try:
             key = None if self._host.model_key is None else ModelKey.read(self._host.model_key)
-            with disk_errors(self._folder.root), decrypting(file, key, version) as arriving:
-                self._client.save_model(arriving, version)
+            with disk_errors(self._folder.root), decrypting(file, key, version) as destination:
+                self._client.save_model(destination, version)
         except (ControllerApiError, DownloadError, EncryptionError, ModelKeyError, OSError) as error:
             self._unsaved = f"{file.name} could not be saved: {error}"
             self._display.note(self._unsaved)
@@ -362,6 +366,11 @@ class Session:
         return controller_launch(self._federation, self._folder, self._host, self._uid, endpoints)
 
     def _await_endpoints(self, file: Path) -> Endpoints:
+        """Wait until a controller has written its addresses to `file`, and return them.
+
+        Processes that exit meanwhile are restarted. Raises ProcessFailedError, and RunFailedError after the time limit
+        for the start.
+        """
         deadline = time.monotonic() + self._limits.startup
         while (endpoints := _endpoints(file)) is None:
             self._supervisor.judge(self._supervisor.ended())
@@ -389,6 +398,7 @@ class Session:
         return not spec.evaluates_only and any(group.name == group_name for group in spec.evaluator_groups)
 
     def _rounds(self, document: FederationDocument, log: RoundLog) -> Sequence[RoundDocument]:
+        """Read the new rounds into `log`, and return all that are known, even if the request fails."""
         assert self._client is not None
         try:
             return log.follow(document, self._client.rounds)
@@ -407,10 +417,12 @@ class Session:
         for group in self._federation.spec.learner_groups:
             if group.external and group.name not in present_groups:
                 missing.append(f"all learners of {group.name}")
+
+        process_with_details = next((name for name in missing if name in self._learners), CONTROLLER)
         raise RunFailedError(
             f"not enough learners were ready within {plural(round(self._limits.startup), 'second')}; "
             f"missing: {', '.join(missing) or 'none; see the log of the controller'}",
-            next((name for name in missing if name in self._learners), CONTROLLER),
+            process_with_details,
         )
 
 

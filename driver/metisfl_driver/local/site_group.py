@@ -36,7 +36,7 @@ _UNCHECKED_ROWS = (
     "the policy's limits hold only if the group's learners have no examples in common, which cannot be checked without "
     "spec.table: each learner must load only the share in context.partition_of(), or data of its own"
 )
-_TERMS = (sys.executable, "-P", "-m", "metisfl_learner.aggregator.terms")
+_TERMS_COMMAND = (sys.executable, "-P", "-m", "metisfl_learner.aggregator.terms")
 
 
 class TermsError(Exception):
@@ -101,7 +101,8 @@ def run_site_group(site: SiteGroup, variables: Mapping[str, str], display: Displ
 
     for message in terms.warnings.values():
         display.note(f"warning: {message}")
-    if LearnerVariable.POLICY in variables and federation.spec.table is None and site.learners + site.others > 1:
+    has_several_learners = site.learners + site.others > 1
+    if LearnerVariable.POLICY in variables and federation.spec.table is None and has_several_learners:
         display.note(_UNCHECKED_ROWS)
 
     aggregator = _aggregator_launch(terms, folder, variables)
@@ -124,13 +125,13 @@ def run_site_group(site: SiteGroup, variables: Mapping[str, str], display: Displ
         beside=[aggregator],
     )
 
-    if (refusing := outcome.refused_by) is None:
+    if (refusing_process := outcome.refused_by) is None:
         return outcome
-    message = _refusal_of(refusing)
+    message = _refusal_of(refusing_process)
     # The aggregator reports its own refusals to the federation. It was stopped before it could learn of a refusal by
     # one of its learners, so that is reported here.
-    if refusing.name != aggregator.name:
-        subprocess.run((*_TERMS, message), env=dict(variables), check=False)
+    if refusing_process.name != aggregator.name:
+        subprocess.run((*_TERMS_COMMAND, message), env=dict(variables), check=False)
     return replace(outcome, message=message)
 
 
@@ -148,13 +149,13 @@ def _aggregator_launch(terms: GroupTerms, folder: RunFolder, variables: Mapping[
 
 def _refusal_of(process: FailedProcess) -> str:
     """Return the policy's refusal from the end of a learner's log, which is text or JSON."""
-    found = re.findall(f'{POLICY_REFUSAL}[^"\n]*', "\n".join(process.lines))
-    return str(found[-1]) if found else POLICY_REFUSAL
+    refusals = re.findall(f'{POLICY_REFUSAL}[^"\n]*', "\n".join(process.lines))
+    return str(refusals[-1]) if refusals else POLICY_REFUSAL
 
 
 def _member_settings(variables: Mapping[str, str]) -> dict[str, str]:
     """Return the site's variables that also apply to the learners behind its aggregator."""
-    passed = (
+    shared_names = (
         LearnerVariable.COMMAND,
         LearnerVariable.COMMAND_DIR,
         LearnerVariable.GROUP_MODEL,
@@ -164,11 +165,14 @@ def _member_settings(variables: Mapping[str, str]) -> dict[str, str]:
         LearnerVariable.BUDGET_DIR,
         LearnerVariable.DIVIDE_ROWS,
     )
-    return {LearnerVariable.GROUP_MEMBER: "true", **{name: variables.get(name, "") for name in passed}}
+    return {LearnerVariable.GROUP_MEMBER: "true", **{name: variables.get(name, "") for name in shared_names}}
 
 
 def _prepare_rows(folder: RunFolder, site: SiteGroup) -> dict[str, str]:
-    """Empty the folder of `metisfl_learner.tables.group_rows`, as tables may have changed, and return its settings."""
+    """Create an empty folder for `metisfl_learner.tables.group_rows`, and return the variables that configure it.
+
+    An existing folder is emptied, because the tables may have changed since the last start.
+    """
     rows = folder.root / "rows"
     shutil.rmtree(rows, ignore_errors=True)
     rows.mkdir()
@@ -200,7 +204,8 @@ def prepare_folder(folder: RunFolder, federation: Federation, terms: GroupTerms)
 
 
 def _request_terms(variables: Mapping[str, str]) -> GroupTerms:
-    asked = subprocess.run(_TERMS, env=dict(variables), stdout=subprocess.PIPE, check=False)
-    if asked.returncode:
-        raise TermsError(asked.returncode)
-    return GroupTerms.model_validate_json(asked.stdout)
+    """Ask the federation for the group's settings, in a child process. Raises TermsError if that fails."""
+    process = subprocess.run(_TERMS_COMMAND, env=dict(variables), stdout=subprocess.PIPE, check=False)
+    if process.returncode:
+        raise TermsError(process.returncode)
+    return GroupTerms.model_validate_json(process.stdout)

@@ -20,10 +20,10 @@ def restriction(cluster: Cluster, federation: Federation) -> str | None:
 
     Policies that the user may not read are not found. Raises ClusterError.
     """
-    policies = _listed(cluster, f"/apis/networking.k8s.io/v1/namespaces/{cluster.namespace}/networkpolicies")
-    existing = {f"NetworkPolicy {each['metadata']['name']}": each["spec"] for each in policies}
-    operators = _listed(cluster, "/apis/apps/v1/deployments", _OPERATORS)
-    return restricted_by({**existing, **_of_operators(operators, cluster.namespace)}, federation)
+    policies = _list_objects(cluster, f"/apis/networking.k8s.io/v1/namespaces/{cluster.namespace}/networkpolicies")
+    existing = {f"NetworkPolicy {policy['metadata']['name']}": policy["spec"] for policy in policies}
+    operators = _list_objects(cluster, "/apis/apps/v1/deployments", _OPERATORS)
+    return restricted_by({**existing, **_operator_policy(operators, cluster.namespace)}, federation)
 
 
 def restricted_by(policies: Mapping[str, Json], federation: Federation) -> str | None:
@@ -42,32 +42,38 @@ def restricted_by(policies: Mapping[str, Json], federation: Federation) -> str |
             LABEL_FEDERATION: federation.metadata.name,
             f"{API_GROUP}/group": group.name,
         }
-        limiting = {
+        egress_policies = {
             name: spec
             for name, spec in policies.items()
             if "Egress" in spec.get("policyTypes", ()) and _selects(spec.get("podSelector", {}), labels)
         }
-        rules = [rule for spec in limiting.values() for rule in spec.get("egress", ())]
-        if group.pods and limiting and not any(map(_allows_https, rules)):
-            return " and ".join(limiting)
+
+        rules = [rule for spec in egress_policies.values() for rule in spec.get("egress", ())]
+        if group.pods and egress_policies and not any(map(_allows_https, rules)):
+            return " and ".join(egress_policies)
     return None
 
 
-def _of_operators(deployments: Iterable[Json], namespace: str) -> dict[str, Json]:
-    """The policy that the operator will create for the learners, if it limits their egress."""
+def _operator_policy(deployments: Iterable[Json], namespace: str) -> dict[str, Json]:
+    """Return the policy that an operator will create for the learners, by a name for messages.
+
+    The result is empty unless one of the `deployments` serves `namespace` and limits the learners' egress.
+    """
     for deployment in deployments:
         container = deployment["spec"]["template"]["spec"]["containers"][0]
-        variables = {each["name"]: each.get("value", "") for each in container.get("env", ())}
+        variables = {variable["name"]: variable.get("value", "") for variable in container.get("env", ())}
         served_namespaces = variables.get(OperatorVariable.NAMESPACES)
         rules = json.loads(variables.get(OperatorVariable.NETWORK_POLICIES) or "{}").get("learnerEgress")
-        if rules is not None and (not served_namespaces or namespace in served_namespaces.split(",")):
+        serves_namespace = not served_namespaces or namespace in served_namespaces.split(",")
+        if rules is not None and serves_namespace:
             return {
                 "the operator's networkPolicies.restrictLearnerEgress": {"policyTypes": ["Egress"], "egress": rules}
             }
     return {}
 
 
-def _listed(cluster: Cluster, path: str, query: Mapping[str, str] | None = None) -> list[Json]:
+def _list_objects(cluster: Cluster, path: str, query: Mapping[str, str] | None = None) -> list[Json]:
+    """Return the objects of a collection, or an empty list if the request is refused."""
     try:
         items: list[Json] = cluster.get(path, query)["items"]
     except RefusedError:
@@ -76,11 +82,14 @@ def _listed(cluster: Cluster, path: str, query: Mapping[str, str] | None = None)
 
 
 def _selects(selector: Json, labels: Mapping[str, str]) -> bool:
+    """Return whether a Kubernetes label selector matches these labels."""
     has_labels = selector.get("matchLabels", {}).items() <= labels.items()
-    return has_labels and all(_holds(expression, labels) for expression in selector.get("matchExpressions", ()))
+    return has_labels and all(
+        _matches_expression(expression, labels) for expression in selector.get("matchExpressions", ())
+    )
 
 
-def _holds(expression: Json, labels: Mapping[str, str]) -> bool:
+def _matches_expression(expression: Json, labels: Mapping[str, str]) -> bool:
     """Whether the labels satisfy one entry of a selector's matchExpressions."""
     key = expression["key"]
     match expression["operator"]:
@@ -95,6 +104,7 @@ def _holds(expression: Json, labels: Mapping[str, str]) -> bool:
 
 
 def _allows_https(rule: Json) -> bool:
+    """Return whether an egress rule allows HTTPS to any address. A rule without peers or ports allows all of them."""
     peers = rule.get("to")
     ports = rule.get("ports")
     anywhere = not peers or any(peer.get("ipBlock", {}).get("cidr") in _EVERYWHERE for peer in peers)
@@ -102,6 +112,7 @@ def _allows_https(rule: Json) -> bool:
 
 
 def _covers_https(port: Json) -> bool:
-    first = port.get("port", _HTTPS)
-    in_range = isinstance(first, int) and first <= _HTTPS <= port.get("endPort", first)
+    """Return whether a port or range of ports in an egress rule includes TCP port 443."""
+    first_port = port.get("port", _HTTPS)
+    in_range = isinstance(first_port, int) and first_port <= _HTTPS <= port.get("endPort", first_port)
     return in_range and port.get("protocol", "TCP") == "TCP"

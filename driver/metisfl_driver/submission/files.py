@@ -92,7 +92,7 @@ def select(folder: Path, include: Sequence[str] = (), data: Sequence[str] = (), 
     """
     folder = folder.resolve()
     reasons = dict(_walk(folder, folder, _ignores_above(folder)))
-    _leave_out_data(reasons, [folder / each for each in data])
+    _leave_out_data(reasons, [folder / data_path for data_path in data])
     _treat_links_as_targets(reasons)
     _add_included(reasons, folder, include)
     if not records:
@@ -109,8 +109,9 @@ def select(folder: Path, include: Sequence[str] = (), data: Sequence[str] = (), 
 
 
 def _leave_out_data(reasons: _Reasons, data: Sequence[Path]) -> None:
+    """Mark the files at or below the paths in `data` as data, except for Python files."""
     for path, reason in reasons.items():
-        if reason is None and path.suffix != ".py" and any(path.is_relative_to(each) for each in data):
+        if reason is None and path.suffix != ".py" and any(path.is_relative_to(data_path) for data_path in data):
             reasons[path] = Reason.DATA
 
 
@@ -123,18 +124,18 @@ def _treat_links_as_targets(reasons: _Reasons) -> None:
 
 def _add_included(reasons: _Reasons, folder: Path, include: Sequence[str]) -> None:
     """Update `reasons` with the files that the --include patterns name. Raises SubmissionError."""
-    included = [entry for pattern in include for entry in _named(folder, pattern)]
+    included = [entry for pattern in include for entry in _included_files(folder, pattern)]
     left_out: list[tuple[Path, Reason | None]] = [(path, reason) for path, reason in included if reason is not None]
     sent: list[tuple[Path, Reason | None]] = [(path, reason) for path, reason in included if reason is None]
     # Those that are sent come last, because a key that is named is sent even if its folder is named, too.
     for path, reason in (*left_out, *sent):
-        _list_folders_above(path, reasons)
+        _expand_folders_above(path, reasons)
         reasons[path] = reason
 
 
 def _leave_out_records(reasons: _Reasons, folder: Path, include: Sequence[str]) -> None:
     """Leave out files that look like records, except Python files and those that `include` names by their own paths."""
-    own_paths = {_relative(folder, pattern) for pattern in include}
+    own_paths = {_relative_to_project(folder, pattern) for pattern in include}
     for path, reason in reasons.items():
         if reason is not None or path.suffix == ".py":
             continue
@@ -144,19 +145,22 @@ def _leave_out_records(reasons: _Reasons, folder: Path, include: Sequence[str]) 
 
 def has_records(file: Path) -> bool:
     """Whether the file looks like the rows of a table. Raises OSError."""
-    return looks_like_records(file.name, _beginning(file, _PARSED_BYTES))
+    return looks_like_records(file.name, _first_bytes(file, _PARSED_BYTES))
 
 
-def _relative(folder: Path, pattern: str) -> Path:
-    return Path(pattern).resolve().relative_to(folder) if _is_inside(pattern, folder) else Path(pattern)
+def _relative_to_project(folder: Path, pattern: str) -> Path:
+    """Return an --include pattern as a path relative to the project's `folder`."""
+    return (
+        Path(pattern).resolve().relative_to(folder) if _is_shell_path_into_project(pattern, folder) else Path(pattern)
+    )
 
 
-def _list_folders_above(path: Path, reasons: _Reasons) -> None:
+def _expand_folders_above(path: Path, reasons: _Reasons) -> None:
     """Replace each left-out folder above `path` by its entries, so that the rest of it remains listed."""
     for parent in reversed(path.parents):
         if reason := reasons.pop(parent, None):
             for entry in sorted(parent.iterdir()):
-                if not _is_of_tools(entry) and any(_files_in(entry)):
+                if not _is_tool_path(entry) and any(_files_in(entry)):
                     reasons[entry] = reason
 
 
@@ -167,15 +171,15 @@ def _walk(root: Path, folder: Path, ignores: _Ignores) -> Iterator[tuple[Path, R
     """
     ignores = [*ignores, *_ignores_in(folder)]
     for path in sorted(folder.iterdir()):
-        if _is_of_tools(path):
+        if _is_tool_path(path):
             continue
-        if path.is_symlink() and not (path.is_file() and path.resolve().is_relative_to(root)):
+        if path.is_symlink() and not _leads_to_file_in(path, root):
             yield path, Reason.LINK
         elif _is_ignored(path, ignores):
             yield path, Reason.IGNORED
         elif not path.is_dir():
             yield path, _reason_against(path, root)
-        elif _is_of_runs(path):
+        elif _is_run_output(path):
             yield path, Reason.RUN
         elif (path / ledger.FILE).is_file() or (path / SITE_KEY).is_file():
             yield path, Reason.SITE
@@ -183,13 +187,17 @@ def _walk(root: Path, folder: Path, ignores: _Ignores) -> Iterator[tuple[Path, R
             yield from _walk(root, path, ignores)
 
 
-def _is_of_tools(path: Path) -> bool:
+def _leads_to_file_in(link: Path, root: Path) -> bool:
+    return link.is_file() and link.resolve().is_relative_to(root)
+
+
+def _is_tool_path(path: Path) -> bool:
     """Whether the path is a hidden file, a cache or an environment. These are not even listed as left out."""
-    environment = (path / "pyvenv.cfg").exists() or (path / "conda-meta").exists()
-    return path.name.startswith(".") or bool(_GENERATED_FOLDERS.fullmatch(path.name)) or environment
+    is_environment = (path / "pyvenv.cfg").exists() or (path / "conda-meta").exists()
+    return path.name.startswith(".") or bool(_GENERATED_FOLDERS.fullmatch(path.name)) or is_environment
 
 
-def _is_of_runs(folder: Path) -> bool:
+def _is_run_output(folder: Path) -> bool:
     """Whether the folder holds the output of runs. Results that were downloaded from a cluster have no marker."""
     results = RunFolder(folder)
     has_results = results.summary.exists() and results.report.exists()
@@ -222,32 +230,34 @@ def _is_data(path: Path, root: Path) -> bool:
 
 
 def _has_name_of_key(path: Path, root: Path) -> bool:
-    among_keys = any(part.lower() in _KEY_FOLDERS for part in path.parent.relative_to(root).parts)
-    return path.suffix.lower() != ".py" and (among_keys or bool(_KEY_NAMES.fullmatch(path.name)))
+    """Return whether the name of a file or of one of its folders suggests a secret. Python files never count."""
+    is_in_key_folder = any(part.lower() in _KEY_FOLDERS for part in path.parent.relative_to(root).parts)
+    return path.suffix.lower() != ".py" and (is_in_key_folder or bool(_KEY_NAMES.fullmatch(path.name)))
 
 
 def _contains_key(path: Path) -> bool:
-    content = _beginning(path)
+    """Return whether the beginning of a file contains a private key, a password or a model key."""
+    content = _first_bytes(path)
     password = _PASSWORD_IN_CODE if path.suffix.lower() == ".py" else _PASSWORD_IN_SETTINGS
     return bool(_KEY_CONTENT.search(content) or password.search(content) or contains_key(content))
 
 
-def _beginning(path: Path, size: int = _SEARCHED_BYTES) -> bytes:
+def _first_bytes(path: Path, size: int = _SEARCHED_BYTES) -> bytes:
     with path.open("rb") as file:
         return file.read(size)
 
 
-def _named(folder: Path, pattern: str) -> list[tuple[Path, Reason | None]]:
+def _included_files(folder: Path, pattern: str) -> list[tuple[Path, Reason | None]]:
     """Return the files that an --include pattern names, each with the reason why it is still left out, or None.
 
     Raises SubmissionError if the pattern names nothing in `folder`, or names a model key.
     """
-    relative = _relative(folder, pattern)
+    relative = _relative_to_project(folder, pattern)
     if relative.is_absolute() or ".." in relative.parts or not relative.parts:
         raise SubmissionError(f"--include {pattern}: name a file or folder inside of {folder}")
 
     if (folder / relative).is_file():
-        if contains_key(_beginning(folder / relative)):
+        if contains_key(_first_bytes(folder / relative)):
             raise SubmissionError(
                 f"--include {pattern}: it contains a model key, which learners get only from a Secret"
             )
@@ -257,15 +267,16 @@ def _named(folder: Path, pattern: str) -> list[tuple[Path, Reason | None]]:
         named_paths = [folder / relative]
     else:
         matches = sorted(folder.glob(relative.as_posix()))
-        named_paths = [each for each in matches if not _is_among_tools(each, folder)]
-    files = [each for path in named_paths for each in _files_in(path)]
+        named_paths = [match for match in matches if not _is_within_tool_path(match, folder)]
+    files = [file for path in named_paths for file in _files_in(path)]
     if not files:
         raise SubmissionError(f"--include {pattern}: there is no such file in {folder}")
     return [(path, _reason_against_unnamed(path, folder)) for path in files]
 
 
-def _is_among_tools(path: Path, root: Path) -> bool:
-    return any(_is_of_tools(each) for each in (path, *path.parents) if root in each.parents)
+def _is_within_tool_path(path: Path, root: Path) -> bool:
+    """Return whether the path, or a folder between it and `root`, is hidden, a cache or an environment."""
+    return any(_is_tool_path(level) for level in (path, *path.parents) if root in level.parents)
 
 
 def _files_in(path: Path) -> Iterator[Path]:
@@ -274,7 +285,7 @@ def _files_in(path: Path) -> Iterator[Path]:
         yield path
     elif path.is_dir():
         for entry in sorted(path.iterdir()):
-            if _is_of_tools(entry):
+            if _is_tool_path(entry):
                 continue
             if entry.is_symlink():
                 yield entry
@@ -289,7 +300,7 @@ def _reason_against_unnamed(path: Path, root: Path) -> Reason | None:
     return Reason.KEY if _has_name_of_key(path, root) or _contains_key(path) else None
 
 
-def _is_inside(pattern: str, folder: Path) -> bool:
+def _is_shell_path_into_project(pattern: str, folder: Path) -> bool:
     """Whether the pattern is a path from the working directory into the project, as a shell completes it."""
     path = Path(pattern)
     from_project = not path.is_absolute() and (folder / path).exists()
@@ -297,6 +308,7 @@ def _is_inside(pattern: str, folder: Path) -> bool:
 
 
 def _ignores_in(folder: Path, name: str = ".gitignore") -> _Ignores:
+    """Return the patterns of the folder's ignore file, paired with the folder, or an empty list without that file."""
     file = folder / name
     if not file.is_file():
         return []
@@ -306,7 +318,7 @@ def _ignores_in(folder: Path, name: str = ".gitignore") -> _Ignores:
 
 def _ignores_above(folder: Path) -> _Ignores:
     """Return the patterns of the repository that contains the project, unless they ignore the whole project."""
-    repository = next((each for each in (folder, *folder.parents) if (each / ".git").exists()), folder)
+    repository = next((candidate for candidate in (folder, *folder.parents) if (candidate / ".git").exists()), folder)
     ignores = list(_ignores_in(repository, ".git/info/exclude"))
     for parent in reversed(folder.parents):
         if parent.is_relative_to(repository):

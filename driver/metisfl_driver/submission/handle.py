@@ -86,12 +86,13 @@ class SubmittedFederation:
 
     def status(self) -> Status:
         with as_run_error():
-            found = federations.federation(self._cluster, self.name)
-        status = found.get("status", {})
-        metrics = {each["name"]: float(each["value"]) for each in status.get("metrics", [])}
-        summary = "\n".join(formatting.details(found))
-        state = formatting.state(found)
-        if state in ("Complete", "Failed") and not formatting.has_ended(found):
+            resource = federations.federation(self._cluster, self.name)
+        status = resource.get("status", {})
+        metrics = {metric["name"]: float(metric["value"]) for metric in status.get("metrics", [])}
+        summary = "\n".join(formatting.details(resource))
+
+        state = formatting.state(resource)
+        if state in ("Complete", "Failed") and not formatting.has_ended(resource):
             state = "Pending"  # the operator has not yet seen an edit, which may continue the run
         return Status(state, status.get("currentRound", 0), metrics, summary)
 
@@ -114,14 +115,14 @@ class SubmittedFederation:
         with as_run_error():
             model_key = None if key is None else ModelKey.read(Path(key))
             with closing(display_for(Console(), quiet=not progress)) as display:
-                found = Watch(ClusterSource(self._cluster, self.name), display).run(timeout)
-            if formatting.holds(found, "Failed"):
-                raise RunError(f"{formatting.main_condition(found)}\nafter fixing this, continue with: retry()")
-            if self._earlier_end is not None and found["status"].get("completionTime") == self._earlier_end:
-                self._warn_of_earlier_result(found)
+                resource = Watch(ClusterSource(self._cluster, self.name), display).run(timeout)
+            if formatting.holds(resource, "Failed"):
+                raise RunError(f"{formatting.main_condition(resource)}\nafter fixing this, continue with: retry()")
+            if self._earlier_end is not None and resource["status"].get("completionTime") == self._earlier_end:
+                self._warn_of_earlier_result(resource)
 
             root = Path(output) if output else new_folder(RUNS, f"{self.name}-{datetime.now():%Y%m%d-%H%M%S}")
-            return self._download(found, root.absolute(), model_key)
+            return self._download(resource, root.absolute(), model_key)
 
     def logs(self, learner: str | None = None, *, tail: int = 200, previous: bool = False) -> str:
         """Return the last `tail` lines of the controller's log. To read a learner's log instead, pass its name as

@@ -45,13 +45,13 @@ class Submission:
     @classmethod
     def of(cls, project: Project, namespace: str | None, index_url: str | None = None) -> Submission:
         """Return the objects for a project. The same files and versions give the same ones. Raises SubmissionError."""
-        federation = _federation(project, namespace)
+        federation = _federation_manifest(project, namespace)
         pinned = _pin_requirements(project, index_url)
         archive = archive_of(project)
-        data = _pins(pinned) if pinned else {}
-        total = len(archive) + sum(map(len, data.values()))
-        if total > MAX_BYTES:
-            raise _too_large(project, f"{size(total)} after compression")
+        data = _requirement_files(pinned) if pinned else {}
+        total_bytes = len(archive) + sum(map(len, data.values()))
+        if total_bytes > MAX_BYTES:
+            raise _too_large_error(project, f"{size(total_bytes)} after compression")
 
         source = _config_map(federation, data, {workspace.ARCHIVE: base64.b64encode(archive).decode()})
         federation["spec"].setdefault("learner", {})["sourceRef"] = {"name": source["metadata"]["name"]}
@@ -60,7 +60,7 @@ class Submission:
     @classmethod
     def from_image(cls, project: Project, namespace: str | None, image: str) -> Submission:
         """Return the objects for a project whose learners run from an image that contains it."""
-        federation = _federation(project, namespace)
+        federation = _federation_manifest(project, namespace)
         federation["spec"].get("learner", {}).pop("sourceRef", None)
         for group in federation["spec"]["learnerGroups"]:
             if not group.get("external"):
@@ -69,7 +69,7 @@ class Submission:
 
     @property
     def config_maps(self) -> list[dict[str, Any]]:
-        return [each for each in (self.source, self.controller_source) if each]
+        return [config_map for config_map in (self.source, self.controller_source) if config_map]
 
     def listing(self) -> Iterator[str]:
         """Lines that say what is sent, and what is not."""
@@ -133,7 +133,8 @@ def _has_default_image(project: Project) -> bool:
     return False
 
 
-def _federation(project: Project, namespace: str | None) -> dict[str, Any]:
+def _federation_manifest(project: Project, namespace: str | None) -> dict[str, Any]:
+    """Return the project's Federation as a manifest, without the metadata that the API server sets."""
     document = project.federation.model_dump(mode="json", by_alias=True, exclude_unset=True, exclude_none=True)
     meta = {key: value for key, value in document["metadata"].items() if key not in _SERVER_FIELDS}
     if namespace:
@@ -145,15 +146,18 @@ def _controller_source(project: Project, federation: dict[str, Any]) -> dict[str
     """Return the ConfigMap with the controller's files, if it has any, and name it in `federation`."""
     if not project.controller_files:
         return None
-    total = sum(len(text.encode()) for text in project.controller_files.values())
-    if total > MAX_BYTES:
-        raise SubmissionError(f"the controller's Python files have {size(total)}; put them into spec.controller.image")
+    total_bytes = sum(len(text.encode()) for text in project.controller_files.values())
+    if total_bytes > MAX_BYTES:
+        raise SubmissionError(
+            f"the controller's Python files have {size(total_bytes)}; put them into spec.controller.image"
+        )
     source = _config_map(federation, project.controller_files, {})
     federation["spec"].setdefault("controller", {})["sourceRef"] = {"name": source["metadata"]["name"]}
     return source
 
 
 def _config_map(federation: dict[str, Any], data: dict[str, str], binary: dict[str, str]) -> dict[str, Any]:
+    """Return an immutable ConfigMap with these files, named after the federation and a digest of its content."""
     content = {field: files for field, files in zip(CONTENT_FIELDS, (data, binary), strict=True) if files}
     namespace_field = {key: value for key, value in federation["metadata"].items() if key == "namespace"}
     name = pinned_name(federation["metadata"]["name"], source_sha256(content))
@@ -166,7 +170,7 @@ def _config_map(federation: dict[str, Any], data: dict[str, str], binary: dict[s
     }
 
 
-def _pins(pinned: Pinned) -> dict[str, str]:
+def _requirement_files(pinned: Pinned) -> dict[str, str]:
     """Return the texts of the files that tell pods what to install, by their names."""
     files = {}
     if pinned.constraints:
@@ -177,11 +181,12 @@ def _pins(pinned: Pinned) -> dict[str, str]:
 
 
 def archive_of(project: Project) -> bytes:
+    """Return a ZIP archive with the project's selected and embedded files. Raises SubmissionError."""
     sent = project.selection.sent
     try:
-        total = sum(file.stat().st_size for file in sent.values())
-        if total > _MAX_UNCOMPRESSED_BYTES:
-            raise _too_large(project, size(total))
+        total_bytes = sum(file.stat().st_size for file in sent.values())
+        if total_bytes > _MAX_UNCOMPRESSED_BYTES:
+            raise _too_large_error(project, size(total_bytes))
         files = {name: file.read_bytes() for name, file in sent.items()}
     except OSError as error:
         raise SubmissionError(f"{error.filename} cannot be read: {error.strerror}") from error
@@ -197,7 +202,8 @@ def zipped(files: Mapping[str, bytes]) -> bytes:
     return content.getvalue()
 
 
-def _too_large(project: Project, total: str) -> NeedsImageError:
+def _too_large_error(project: Project, total: str) -> NeedsImageError:
+    """Return the error for files that are too large to send. It names the three largest."""
     sizes = sorted(((file.stat().st_size, name) for name, file in project.selection.sent.items()), reverse=True)
-    largest = ", ".join(f"{name} ({size(count)})" for count, name in sizes[:3])
+    largest = ", ".join(f"{name} ({size(file_bytes)})" for file_bytes, name in sizes[:3])
     return NeedsImageError(f"the files have {total}, and {size(MAX_BYTES)} can be sent; the largest are {largest}")

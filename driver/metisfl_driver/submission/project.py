@@ -47,11 +47,11 @@ class Project:
             learner_source = federation.spec.learner.source_ref
             controller_source = federation.spec.controller.source_ref
             embedded = contents.source(learner_source.name) if learner_source else {}
-            for_controller = contents.source(controller_source.name) if controller_source else {}
+            embedded_for_controller = contents.source(controller_source.name) if controller_source else {}
             selection = select(file.parent, include, _data_paths(federation))
             modules = _top_level_modules(selection) if _custom_modules(federation) else {}
             submitted_objects = {f"ConfigMap {source.name}" for source in (learner_source, controller_source) if source}
-            other_objects = [name for name in _objects(contents) if name not in submitted_objects]
+            other_objects = [name for name in _other_object_names(contents) if name not in submitted_objects]
         except SpecError as error:
             raise SubmissionError("\n".join(f"{file}: {problem}" for problem in error.problems)) from error
         except TextError as error:
@@ -64,7 +64,7 @@ class Project:
             selection.sent.pop(file.name, None)
             selection.left_out.pop(file.name, None)
 
-        modules |= embedded | for_controller
+        modules |= embedded | embedded_for_controller
         controller_needs_files = any(f"{module}.py" in modules for module in _custom_modules(federation))
 
         project = cls(
@@ -87,7 +87,8 @@ class Project:
         selection = select(folder, include, _data_paths(federation), records=False)
         # Federation files are not sent. They describe the other sites too, and any edit would count as changed code.
         for name, file in list(selection.sent.items()):
-            if file.suffix in (".yaml", ".yml") and name not in include and b"metisfl.dev/" in file.read_bytes():
+            is_unnamed_yaml = file.suffix in (".yaml", ".yml") and name not in include
+            if is_unnamed_yaml and b"metisfl.dev/" in file.read_bytes():
                 del selection.sent[name]
         return cls(folder, federation, selection, embedded, controller_files={}, other_objects=[])
 
@@ -123,20 +124,21 @@ class Project:
         spec = self.federation.spec
         module = spec.learner.entrypoint.partition(":")[0].replace(".", "/")
         for name in (f"{module}.py", f"{module}/__init__.py"):
-            if (why := self._why_not_sent(name)) and name not in self.embedded:
-                yield f"spec.learner.entrypoint: {name} is not sent ({why}); send it with --include {name}"
+            if (reason := self._why_not_sent(name)) and name not in self.embedded:
+                yield f"spec.learner.entrypoint: {name} is not sent ({reason}); send it with --include {name}"
 
         for argument in spec.learner.command or ():
             for group in spec.learner_groups:
                 is_provided = argument in self.embedded or _is_mounted(argument, group)
-                if group.pods and not is_provided and (problem := self._lack_of(argument, group)):
+                if group.pods and not is_provided and (problem := self._missing_path_text(argument, group)):
                     yield f"spec.learner.command of group {group.name} names {argument}, {problem}"
 
     def _missing_for_parameters(self) -> Iterator[str]:
+        """Describe the paths that parameters name, but that the learners' pods would lack."""
         spec = self.federation.spec
         for group in spec.learner_groups:
             for key, value in {**spec.learner.parameters, **group.parameters}.items():
-                if group.pods and not _is_mounted(value, group) and (problem := self._lack_of(value, group)):
+                if group.pods and not _is_mounted(value, group) and (problem := self._missing_path_text(value, group)):
                     yield f"parameter {key} of group {group.name} names {value}, {problem}"
 
     def _missing_for_controller(self) -> Iterator[str]:
@@ -158,27 +160,27 @@ class Project:
                 "spec.controller, or use from: Url"
             )
 
-    def _lack_of(self, value: str, group: PodOptions) -> str | None:
+    def _missing_path_text(self, value: str, group: PodOptions) -> str | None:
         """Return what the group's pods would lack of the path `value`, and what to do, or None if nothing is missing.
 
         The text is the second half of a sentence that names the path.
         """
         advice = f"mount a volume with it below {workspace.DIRECTORY}, or send it with --include"
-        if _is_path(value) and (why := self._why_not_sent(value)):
-            return f"which is not sent ({why}); {advice} {value}"
+        if _looks_like_path(value) and (reason := self._why_not_sent(value)):
+            return f"which is not sent ({reason}); {advice} {value}"
 
         # A learner that reads all files of a folder would train on some of them without an error.
         prefix = f"{posixpath.normpath(value)}/"
         sent_from_folder = [name for name in self.selection.sent if name.startswith(prefix)]
-        may_name_data = _is_path(value) or any(not name.endswith(".py") for name in sent_from_folder)
+        may_name_data = _looks_like_path(value) or any(not name.endswith(".py") for name in sent_from_folder)
         if not may_name_data:
             return None
-        for name, why in self.selection.left_out.items():
-            is_needed = name.startswith(prefix) and why is not Reason.NOT_NEEDED
+        for name, reason in self.selection.left_out.items():
+            is_needed = name.startswith(prefix) and reason is not Reason.NOT_NEEDED
             if is_needed and not _is_mounted(name, group):
                 # Keys and links are only sent if --include has their own paths.
-                to_include = name if why in (Reason.KEY, Reason.LINK) else value
-                return f"of which {name} is not sent ({why}); {advice} {to_include}"
+                to_include = name if reason in (Reason.KEY, Reason.LINK) else value
+                return f"of which {name} is not sent ({reason}); {advice} {to_include}"
         return None
 
     def _why_not_sent(self, path: str) -> Reason | None:
@@ -188,12 +190,13 @@ class Project:
             return None
         for left_out, reason in self.selection.left_out.items():
             is_inside_left_out = PurePosixPath(name).is_relative_to(left_out) and (self.folder / name).exists()
-            if is_inside_left_out or PurePosixPath(left_out).is_relative_to(name):
+            contains_left_out = PurePosixPath(left_out).is_relative_to(name)
+            if is_inside_left_out or contains_left_out:
                 return reason
         return None
 
 
-def _is_path(value: str) -> bool:
+def _looks_like_path(value: str) -> bool:
     return "/" in value or "." in value
 
 
@@ -209,16 +212,16 @@ def _data_paths(federation: Federation) -> list[str]:
     for group in spec.learner_groups:
         parameters = {**spec.learner.parameters, **group.parameters}
         data = parameters.get("data", "")
-        if _is_path(data):
+        if _looks_like_path(data):
             candidates.append(data)
 
     # Only a path below the pods' copy of the project can name one of the project's files.
     project_in_pods = PurePosixPath(workspace.DIRECTORY)
-    paths_in_pods = [_in_pods(candidate) for candidate in candidates]
+    paths_in_pods = [_path_in_pods(candidate) for candidate in candidates]
     return [str(path.relative_to(project_in_pods)) for path in paths_in_pods if project_in_pods in path.parents]
 
 
-def _in_pods(path: str) -> PurePosixPath:
+def _path_in_pods(path: str) -> PurePosixPath:
     """Return the absolute path that `path` has in a pod, whose working directory holds the project."""
     return PurePosixPath(posixpath.normpath(posixpath.join(workspace.DIRECTORY, path)))
 
@@ -236,10 +239,12 @@ def _top_level_modules(selection: Selection) -> dict[str, str]:
 
 
 def _is_mounted(path: str, pods: PodOptions) -> bool:
-    return any(_in_pods(path).is_relative_to(str(mount.get("mountPath"))) for mount in pods.volume_mounts)
+    """Return whether a path is on one of the volumes that these pods mount."""
+    return any(_path_in_pods(path).is_relative_to(str(mount.get("mountPath"))) for mount in pods.volume_mounts)
 
 
-def _objects(file: FederationFile) -> Iterable[str]:
+def _other_object_names(file: FederationFile) -> Iterable[str]:
+    """Return "KIND NAME" for each object in the file that is not a Federation."""
     return [
         f"{document.get('kind')} {(document.get('metadata') or {}).get('name')}"
         for document in parse_documents(file.text)

@@ -55,11 +55,12 @@ def submit(
         queue=queue,
     )
     with as_run_error():
-        found = request.project()
-        cluster = connect(context, namespace or found.federation.metadata.namespace)
-        submission = request.submission(found, cluster.namespace, cluster)
+        loaded_project = request.project()
+        cluster = connect(context, namespace or loaded_project.federation.metadata.namespace)
+        submission = request.submission(loaded_project, cluster.namespace, cluster)
         if progress:
             print("\n".join(submission.listing()))
         applied = send(cluster, submission)
     meta = applied["metadata"]
-    return SubmittedFederation(cluster, meta["name"], meta["uid"], applied.get("status", {}).get("completionTime"))
+    earlier_end = applied.get("status", {}).get("completionTime")
+    return SubmittedFederation(cluster, meta["name"], meta["uid"], earlier_end)

@@ -37,14 +37,14 @@ _MAX_LINES_OF_FIELD = 3
 
 _FIELD = re.compile(r"""(?:^|[{,])[ \t]*['"]?(\w[\w .-]{0,60})['"]? *[:=](?!=)""", re.MULTILINE)
 _XML_FIELD = re.compile(r"""<(\w[\w:.-]*)|\s([\w:.-]+)=['"]""")
-_OF_SETTINGS = (".yaml", ".yml", ".toml")
+_SETTINGS_SUFFIXES = (".yaml", ".yml", ".toml")
 _NUMBER = re.compile(r"[-+]?[\d.,:/-]*\d(e[-+]?\d+)?", re.IGNORECASE)
 _COMMENT = re.compile(r"\s*(#(?!\d)|--|//)")
 _SETTING = re.compile(r"\s*(\{[{%#]|[\w.\"'\[\]-]+ *([<>~!=]?=|[<>]|:( |$)))")
 """The beginning of a template's tag, an assignment or a requirement."""
 
 _SQL_ROWS = re.compile(r"\bINSERT\b[^;]{0,2000}?\bVALUES\s*\(\s*(NULL|N?['\"]|[-+.\d])|\bFROM\s+stdin\b", re.IGNORECASE)
-_NOT_PARSED = (ValueError, TypeError, SyntaxError, RecursionError, MemoryError, yaml.YAMLError, configparser.Error)
+_PARSE_ERRORS = (ValueError, TypeError, SyntaxError, RecursionError, MemoryError, yaml.YAMLError, configparser.Error)
 
 
 def looks_like_records(name: str, content: bytes) -> bool:
@@ -60,10 +60,10 @@ def looks_like_records(name: str, content: bytes) -> bool:
     if _SQL_ROWS.search(text):
         return True
 
-    with suppress(*_NOT_PARSED), warnings.catch_warnings(action="ignore"):
-        document = _parsed(text, suffix)
+    with suppress(*_PARSE_ERRORS), warnings.catch_warnings(action="ignore"):
+        document = _parse_document(text, suffix)
         if _has_structure(document):
-            return _document_is_table(document, lists_may_nest=suffix not in _OF_SETTINGS)
+            return _document_is_table(document, lists_may_nest=suffix not in _SETTINGS_SUFFIXES)
 
     # The file has no structure that a parser finds, so it is judged as text.
     if suffix == ".sql":
@@ -77,8 +77,8 @@ def _has_structure(document: Any) -> bool:
     return is_nested or isinstance(document, dict) or _is_column(document)
 
 
-def _parsed(text: str, suffix: str) -> Any:
-    """Parse a document in the format that its suffix suggests. Raises one of `_NOT_PARSED`."""
+def _parse_document(text: str, suffix: str) -> Any:
+    """Parse a document in the format that its suffix suggests. Raises one of `_PARSE_ERRORS`."""
     if suffix in (".yaml", ".yml"):
         documents = list(yaml.safe_load_all(text))
         return documents[0] if len(documents) == 1 else documents
@@ -96,9 +96,10 @@ def _parsed(text: str, suffix: str) -> Any:
 
 
 def _document_is_table(document: Any, *, lists_may_nest: bool = True) -> bool:
-    """Whether most of the document's values are in rows.
+    """Return whether most of a parsed document's values are in rows.
 
-    `lists_may_nest`: a row without named fields can hold lists and mappings. Settings describe layers in this form.
+    `lists_may_nest` says whether a row that is a list can itself hold lists and mappings. It is False for settings
+    files, which describe a model's layers in that form.
     """
     values_in_rows = 0
     other_values = 0
@@ -140,7 +141,8 @@ def _is_table_in_string(value: Any) -> bool:
 
 
 def _is_column(value: Any) -> bool:
-    return isinstance(value, list) and sum(type(each) in (int, float) for each in value) >= _MIN_IN_COLUMN
+    """Return whether a value is a list with enough numbers to count as a column of a table."""
+    return isinstance(value, list) and sum(type(item) in (int, float) for item in value) >= _MIN_IN_COLUMN
 
 
 def _are_rows(entries: list[Any], *, is_whole_file: bool) -> bool:
@@ -158,7 +160,8 @@ def _are_rows(entries: list[Any], *, is_whole_file: bool) -> bool:
         return True
 
     are_columns = len(fields_of_entries) >= 2 and all(fields == fields_of_entries[0] for fields in fields_of_entries)
-    return are_columns and sum(str(name).isdecimal() for name in occurrences) >= MIN_RECORDS
+    numbered_fields = sum(str(name).isdecimal() for name in occurrences)
+    return are_columns and numbered_fields >= MIN_RECORDS
 
 
 def _fields(entry: Any) -> set[Any]:
@@ -171,6 +174,7 @@ def _fields(entry: Any) -> set[Any]:
 
 
 def _entries(value: Any) -> list[Any]:
+    """Return the values of a mapping or the items of a list. Anything else has no entries."""
     if isinstance(value, dict):
         return list(value.values())
     return list(value) if _is_container(value) else []
@@ -196,10 +200,14 @@ def _fields_recur(text: str) -> bool:
 
 
 def _text_is_table(text: str, *, is_query: bool = False) -> bool:
-    """Whether most lines have the same number of cells."""
+    """Return whether most lines have the same number of cells, for one of the usual separators.
+
+    With `is_query`, the text is SQL, and only rows of values in brackets count.
+    """
     lines = [line for line in text.splitlines() if line.strip() and not _COMMENT.match(line)]
     if is_query:
         return _are_mostly_equal([_width_in_query(line) for line in lines])
+
     lines = [_without_setting(line) for line in lines]
     for separator in ",;\t|":
         with suppress(csv.Error):
@@ -251,14 +259,14 @@ def _code_has_table(source: str) -> bool:
     try:
         with warnings.catch_warnings(action="ignore"):
             tree = ast.parse(source)
-    except _NOT_PARSED:
+    except _PARSE_ERRORS:
         return False
     for node in ast.walk(tree):
         if isinstance(node, ast.Constant) and isinstance(node.value, str):
             if len(node.value.splitlines()) >= _MIN_IN_CODE and _text_is_table(node.value):
                 return True
         elif isinstance(node, ast.List | ast.Tuple) and len(node.elts) >= _MIN_IN_CODE:
-            with suppress(*_NOT_PARSED):
+            with suppress(*_PARSE_ERRORS):
                 if _document_is_table(ast.literal_eval(node)):
                     return True
     return False

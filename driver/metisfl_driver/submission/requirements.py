@@ -64,12 +64,12 @@ def pin(file: Path, index_url: str | None = None, *, default_image: bool = True)
     SubmissionError.
     """
     refuse_credentials("--index-url", index_url or "")
-    listed = RequirementsFile.read(file)
-    releases, warnings = _releases(file, listed)
+    requirements_file = RequirementsFile.read(file)
+    releases, warnings = _find_releases(file, requirements_file)
     versions = {name: release.version for name, release in releases.items()}
-    wanted = [requirement for requirement, _ in listed.wanted]
+    wanted = [requirement for requirement, _ in requirements_file.wanted]
     named_in_file = {str(canonicalize_name(requirement.name)) for requirement in wanted}
-    options = list(listed.options)
+    options = list(requirements_file.options)
     if index_url:
         options.append(f"--index-url {index_url}")  # For pip, the last of these options applies.
 
@@ -92,9 +92,9 @@ def pin(file: Path, index_url: str | None = None, *, default_image: bool = True)
     if default_image:
         not_dependencies.update(python_problems)
     return Pinned(
-        requirements=[*options, *_requirement_lines(listed, versions, named_in_file)],
+        requirements=[*options, *_requirement_lines(requirements_file, versions, named_in_file)],
         dependencies={name: version for name, version in sorted(versions.items()) if name not in not_dependencies},
-        constraints=[str(each) for each in listed.constraints],
+        constraints=[str(constraint) for constraint in requirements_file.constraints],
         warnings=[*warnings, *problems],
     )
 
@@ -103,13 +103,13 @@ def _check_builds(
     wanted: Iterable[Requirement], versions: Mapping[str, str], options: Sequence[str], *, default_image: bool
 ) -> tuple[list[str], list[str]]:
     """Return the problems and the warnings about builds that PyPI lacks. Another package index may have them."""
-    builds = list(learner_image.build_problems(filter(_applies, wanted), versions))
+    problems = list(learner_image.build_problems(filter(_applies, wanted), versions))
     has_other_index = any(_INDEX_OPTION.match(option) for option in options)
     if not has_other_index:
-        return builds, []
+        return problems, []
     if not default_image or any("cpu" in option for option in options):
         return [], []
-    return [], [f"unless your package index has other builds than PyPI: {problem}" for problem in builds]
+    return [], [f"unless your package index has other builds than PyPI: {problem}" for problem in problems]
 
 
 def _python_problems(releases: Mapping[str, _Release]) -> dict[str, str]:
@@ -131,29 +131,36 @@ def _requirement_lines(listed: RequirementsFile, versions: Mapping[str, str], na
         lines.append(f"-c {workspace.OWN_CONSTRAINTS}")
     lines += [_pinned_line(requirement, line, versions) for requirement, line in listed.wanted]
     # These are pinned like dependencies, so that an image that has them keeps its own versions.
-    lines += dict.fromkeys(str(each) for each in listed.of_extras if canonicalize_name(each.name) not in named)
+    lines += dict.fromkeys(str(needed) for needed in listed.of_extras if canonicalize_name(needed.name) not in named)
     return lines
 
 
-def _releases(file: Path, listed: RequirementsFile) -> tuple[dict[str, _Release], list[str]]:
-    """Return the releases of the requirements and their dependencies by name, and warnings."""
+def _find_releases(file: Path, listed: RequirementsFile) -> tuple[dict[str, _Release], list[str]]:
+    """Return the releases of the requirements and their dependencies by name, and a list of warnings.
+
+    Installed releases are used if they meet all requirements. Otherwise, pip is asked what it would install. Raises
+    SubmissionError.
+    """
     applicable = [requirement for requirement, _ in listed.wanted if _applies(requirement)]
     for requirement, constraint in product(applicable, filter(_applies, listed.constraints)):
         if _contradicts(requirement, constraint):
             raise SubmissionError(f"{file}: {requirement} contradicts the constraint {constraint}")
 
-    releases, all_installed = _installed([*applicable, *listed.of_extras], listed.constraints)
+    releases, all_installed = _installed_releases([*applicable, *listed.of_extras], listed.constraints)
     if all_installed:
         return releases, []
 
     try:
-        resolved, needed = _resolved(file, listed)
+        resolved, needed = _resolve_with_pip(file, listed)
     except SubmissionError as error:
         # Packages for the pods' platform or index may not exist for this machine.
-        if not all(_is_exact(each) or canonicalize_name(each.name) in releases for each in applicable):
+        all_have_versions = all(
+            _is_exact(wanted) or canonicalize_name(wanted.name) in releases for wanted in applicable
+        )
+        if not all_have_versions:
             raise SubmissionError(f"{error}; correct the file, install them, or give exact versions") from error
         return releases, [f"{error}; pods choose the versions of their dependencies"]
-    dependencies, _ = _installed(needed, listed.constraints)
+    dependencies, _ = _installed_releases(needed, listed.constraints)
     return releases | dependencies | resolved, []
 
 
@@ -161,16 +168,21 @@ def _contradicts(requirement: Requirement, constraint: Requirement) -> bool:
     """Whether the requirement names an exact version that the constraint excludes. Local builds are not compared."""
     if canonicalize_name(constraint.name) != canonicalize_name(requirement.name) or "+" in str(constraint):
         return False
-    exact = [each.version for each in requirement.specifier if each.operator == "==" and "*" not in each.version]
-    return not all(constraint.specifier.contains(_public(version), prereleases=True) for version in exact)
+    exact_versions = [
+        clause.version for clause in requirement.specifier if clause.operator == "==" and "*" not in clause.version
+    ]
+    return not all(
+        constraint.specifier.contains(_public_version(version), prereleases=True) for version in exact_versions
+    )
 
 
 def _applies(requirement: Requirement, extras: Iterable[str] = ()) -> bool:
+    """Return whether a requirement's marker holds on this machine, without an extra or with one of `extras`."""
     marker = requirement.marker
     return marker is None or any(marker.evaluate({"extra": extra}) for extra in ("", *extras))
 
 
-def _installed(
+def _installed_releases(
     requirements: Iterable[Requirement], constraints: Sequence[Requirement]
 ) -> tuple[dict[str, _Release], bool]:
     """The installed releases of the requirements and their dependencies, and whether all requirements are met."""
@@ -188,7 +200,7 @@ def _installed(
             all_met = False
             continue
 
-        limits = [each for each in constraints if canonicalize_name(each.name) == name and _applies(each)]
+        limits = [limit for limit in constraints if canonicalize_name(limit.name) == name and _applies(limit)]
         if is_named:
             limits.append(requirement)
         if not all(limit.specifier.contains(package.version, prereleases=True) for limit in limits):
@@ -199,31 +211,34 @@ def _installed(
         if name_with_extras not in seen:
             seen.add(name_with_extras)
             requires_python = package.metadata.get_all("Requires-Python") or [""]
-            releases[name] = _Release(_public(package.version), requires_python[0])
-            pending += [(each, False) for each in _needed(package.requires, requirement.extras)]
+            releases[name] = _Release(_public_version(package.version), requires_python[0])
+            pending += [
+                (dependency, False) for dependency in _applicable_requirements(package.requires, requirement.extras)
+            ]
     return releases, all_met
 
 
-def _needed(declared: Iterable[str] | None, extras: Iterable[str]) -> list[Requirement]:
-    return [each for each in map(Requirement, declared or ()) if _applies(each, extras)]
+def _applicable_requirements(declared: Iterable[str] | None, extras: Iterable[str]) -> list[Requirement]:
+    """Parse the requirements that a package declares, and return those that apply here with these extras."""
+    return [requirement for requirement in map(Requirement, declared or ()) if _applies(requirement, extras)]
 
 
-def _resolved(file: Path, listed: RequirementsFile) -> tuple[dict[str, _Release], list[Requirement]]:
+def _resolve_with_pip(file: Path, listed: RequirementsFile) -> tuple[dict[str, _Release], list[Requirement]]:
     """Return the releases that pip would install, by name, and their requirements. Nothing is installed."""
     releases = {}
     needed = []
     for package in _pip_report(file, listed):
         metadata = package["metadata"]
         name = str(canonicalize_name(metadata["name"]))
-        releases[name] = _Release(_public(metadata["version"]), metadata.get("requires_python", ""))
-        needed += _needed(metadata.get("requires_dist"), package.get("requested_extras", ()))
+        releases[name] = _Release(_public_version(metadata["version"]), metadata.get("requires_python", ""))
+        needed += _applicable_requirements(metadata.get("requires_dist"), package.get("requested_extras", ()))
     return releases, needed
 
 
 def _pip_report(file: Path, listed: RequirementsFile) -> list[dict[str, Any]]:
     """Return pip's description of each package that it would install. Raises SubmissionError."""
     requirements = [*listed.options, *(line for _, line in listed.wanted), *map(str, listed.of_extras)]
-    constraints = [str(each) for each in listed.constraints]
+    constraints = [str(constraint) for constraint in listed.constraints]
     try:
         command = [*workspace.pip(sys.executable), "install", "--dry-run", "--quiet", "--no-input", "--report", "-"]
         with TemporaryDirectory() as folder:
@@ -237,23 +252,25 @@ def _pip_report(file: Path, listed: RequirementsFile) -> list[dict[str, Any]]:
         if process.returncode == 0:
             packages: list[dict[str, Any]] = json.loads(process.stdout)["install"]
             return packages
-        why = process.stderr.strip().rpartition("\n")[2]
+        reason = process.stderr.strip().rpartition("\n")[2]  # the last line
     except (subprocess.TimeoutExpired, ModuleNotFoundError, ValueError, KeyError) as error:
-        why = str(error)
-    raise SubmissionError(f"{file}: some requirements are not installed here, and pip cannot resolve them ({why})")
+        reason = str(error)
+    raise SubmissionError(f"{file}: some requirements are not installed here, and pip cannot resolve them ({reason})")
 
 
-def _public(version: str) -> str:
+def _public_version(version: str) -> str:
     """Return the version without its local part, such as +cpu, which names a build for this machine."""
     return Version(version).public
 
 
 def _is_exact(requirement: Requirement) -> bool:
-    pins = (each for each in requirement.specifier if each.operator in ("==", "==="))
-    return bool(requirement.url) or any("*" not in each.version for each in pins)
+    """Return whether a requirement names one release: by a URL, or by a version without a wildcard."""
+    pins = (clause for clause in requirement.specifier if clause.operator in ("==", "==="))
+    return bool(requirement.url) or any("*" not in clause.version for clause in pins)
 
 
 def _pinned_line(requirement: Requirement, line: str, versions: Mapping[str, str]) -> str:
+    """Return a requirement's line with its exact version from `versions`. A line that is already exact is kept."""
     version = versions.get(canonicalize_name(requirement.name))
     if _is_exact(requirement):
         return line

@@ -44,23 +44,24 @@ class RequirementsFile:
     @classmethod
     def read(cls, file: Path) -> Self:
         """Read a file and those that it includes. Raises SubmissionError."""
-        listed = cls()
-        for where, line, constrains in _lines(file):
+        contents = cls()
+        for where, line, is_constraint in _lines(file):
             if (extras := _own_extras(line, file.parent)) is not None:
-                if not constrains:
-                    listed.of_extras += requirements_of_extras(extras, where)
+                if not is_constraint:
+                    contents.of_extras += requirements_of_extras(extras, where)
                 continue
             if _KEPT_OPTIONS.match(line):
-                listed.options.append(line)
-            elif constrains:
-                listed.constraints.append(_parsed(where, line))
+                contents.options.append(line)
+            elif is_constraint:
+                contents.constraints.append(_parse_requirement(where, line))
             else:
-                listed.wanted.append((_parsed(where, line), line))
+                contents.wanted.append((_parse_requirement(where, line), line))
             refuse_credentials(where, line)
-        return listed
+        return contents
 
 
 def refuse_credentials(where: str, text: str) -> None:
+    """Raise SubmissionError if `text` has a URL with credentials. `where` begins the message."""
     if _CREDENTIALS.search(text):
         raise SubmissionError(
             f"{where}: the URL contains credentials, which would be readable in a ConfigMap; write ${{NAME}} in their "
@@ -81,8 +82,8 @@ def _lines(file: Path, including: tuple[Path, ...] = (), constrains: bool = Fals
         raise SubmissionError(f"{file} cannot be read: {getattr(error, 'strerror', None) or error}") from error
 
     continued = ""  # The earlier lines that end with a backslash.
-    for number, written in enumerate(text.splitlines(), 1):
-        without_comment = re.sub(r"(^|\s)#.*", "", continued + written)
+    for number, raw_line in enumerate(text.splitlines(), 1):
+        without_comment = re.sub(r"(^|\s)#.*", "", continued + raw_line)
         line = " ".join(without_comment.split())
         if line.endswith("\\"):
             continued = line.removesuffix("\\") + " "
@@ -91,11 +92,11 @@ def _lines(file: Path, including: tuple[Path, ...] = (), constrains: bool = Fals
         if not line:
             continue
 
-        included = _INCLUDE.fullmatch(line)
-        if included is None:
+        include_match = _INCLUDE.fullmatch(line)
+        if include_match is None:
             yield f"{file}, line {number}", line, constrains
             continue
-        requirement_option, target = included.groups()
+        requirement_option, target = include_match.groups()
         if "://" in target:
             raise SubmissionError(f"{file}, line {number}: -r and -c cannot name a URL; download that file")
         path = file.parent / target.strip("\"'")
@@ -117,13 +118,15 @@ def _own_extras(line: str, folder: Path) -> list[str] | None:
 
 
 def _project_name(folder: Path) -> str | None:
+    """Return the project's name in the folder's pyproject.toml, or None if it cannot be read."""
     try:
         return str(tomllib.loads(read_text(folder / "pyproject.toml", _MAX_BYTES))["project"]["name"])
     except (OSError, TextError, ValueError, KeyError, TypeError):
         return None
 
 
-def _parsed(where: str, line: str) -> Requirement:
+def _parse_requirement(where: str, line: str) -> Requirement:
+    """Parse a line without its pip options. Raises SubmissionError if it is invalid, or pods cannot install it."""
     if _LOCATION.match(line):
         # pip freeze shows the packages of conda with the folders that they were built in.
         advice = "; if a package index has this package, write NAME==VERSION" if " @ file:" in line else ""

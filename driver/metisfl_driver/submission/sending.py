@@ -48,10 +48,12 @@ class Request:
         if queue is not None and not _QUEUE_NAME.fullmatch(queue):
             raise SubmissionError(f"{queue!r} is not the name of a queue; list them with: kubectl get localqueues")
 
-        if queue is None and cluster is not None and LABEL_QUEUE not in labels:
+        names_queue = queue is not None or LABEL_QUEUE in labels
+        if cluster is not None and not names_queue:
             # Otherwise, a change that is submitted without --queue would take the federation out of its queue.
             with suppress(ClusterError):
-                queue = federations.federation(cluster, meta["name"])["metadata"].get("labels", {}).get(LABEL_QUEUE)
+                existing = federations.federation(cluster, meta["name"])
+                queue = existing["metadata"].get("labels", {}).get(LABEL_QUEUE)
         if queue is not None:
             meta["labels"] = {**labels, LABEL_QUEUE: queue}
         return submission
@@ -91,14 +93,14 @@ def send(cluster: Cluster, submission: Submission) -> Json:
     # A dry run comes first, so that a Federation that is refused leaves no ConfigMap behind.
     federations.apply(cluster, submission.federation, dry_run=True)
     for config_map in submission.config_maps:
-        _apply(cluster, config_map)
+        _apply_config_map(cluster, config_map)
     applied = federations.apply(cluster, submission.federation)
 
     # The ConfigMaps can only name the Federation as their owner once it has a uid.
     meta = applied["metadata"]
     owner = {"apiVersion": applied["apiVersion"], "kind": applied["kind"], "name": meta["name"], "uid": meta["uid"]}
     for config_map in submission.config_maps:
-        _apply(cluster, {**config_map, "metadata": {**config_map["metadata"], "ownerReferences": [owner]}})
+        _apply_config_map(cluster, {**config_map, "metadata": {**config_map["metadata"], "ownerReferences": [owner]}})
     return applied
 
 
@@ -119,7 +121,7 @@ def _check_key_secret(cluster: Cluster, federation: Federation) -> None:
             ) from error
 
 
-def _apply(cluster: Cluster, config_map: Json) -> None:
+def _apply_config_map(cluster: Cluster, config_map: Json) -> None:
     name = config_map["metadata"]["name"]
     try:
         cluster.apply(f"/api/v1/namespaces/{cluster.namespace}/configmaps/{name}", config_map)

@@ -45,7 +45,7 @@ class SiteAddress:
                 raise RunFolderError("--listen and --endpoint are for sites, and no learner group has external: true")
             return self
 
-        stored = _stored(folder) if resume else SiteAddress()
+        stored = _read_stored_address(folder) if resume else SiteAddress()
         listen = self.listen or stored.listen
         endpoint = self.endpoint or stored.endpoint
         if listen is None:
@@ -53,9 +53,9 @@ class SiteAddress:
                 raise RunFolderError("--endpoint requires --listen, the address of this machine that it leads to")
             return self
 
-        host, port = _split("--listen", listen)
+        host, port = _host_and_port("--listen", listen)
         if endpoint is not None:
-            endpoint_host, endpoint_port = _split("--endpoint", endpoint)
+            endpoint_host, endpoint_port = _host_and_port("--endpoint", endpoint)
             if endpoint_host in _EVERYWHERE or not endpoint_port or not port:
                 raise RunFolderError("--endpoint needs a host that sites can reach, and both options a port above 0")
         elif host in _EVERYWHERE:
@@ -81,7 +81,7 @@ def from_this_machine(listen: str) -> str:
     return f"{_EVERYWHERE.get(host, host)}:{port}"
 
 
-def _stored(folder: RunFolder) -> SiteAddress:
+def _read_stored_address(folder: RunFolder) -> SiteAddress:
     """Read the address that the run had at its last start. Raises RunFolderError if its file is damaged."""
     file = folder.root / _FILE
     try:
@@ -97,11 +97,12 @@ def _stored(folder: RunFolder) -> SiteAddress:
         raise RunFolderError(f"{file} cannot be read; remove it, and give the address with --listen") from error
 
 
-def _split(option: str, address: str) -> tuple[str, int]:
-    found = _HOST_AND_PORT.fullmatch(address)
-    if found is None or int(found[2]) > 65_535:
+def _host_and_port(option: str, address: str) -> tuple[str, int]:
+    """Split the value of `option` into its host and its port. Raises RunFolderError if it is not HOST:PORT."""
+    match = _HOST_AND_PORT.fullmatch(address)
+    if match is None or int(match[2]) > 65_535:
         raise RunFolderError(f"{option} {address!r} is not HOST:PORT, such as 10.0.0.5:50051 or [fd00::5]:50051")
-    return found[1], int(found[2])
+    return match[1], int(match[2])
 
 
 def _host_of(address: str) -> str:
@@ -116,6 +117,10 @@ def _is_loopback(host: str) -> bool:
 
 
 def _check_free(host: str, port: int, *, is_kept: bool) -> None:
+    """Raise RunFolderError if the controller could not listen at this address.
+
+    `is_kept` means that the address comes from the run's last start, so that the sites' bundles already contain it.
+    """
     family = socket.AF_INET6 if host.startswith("[") else socket.AF_INET
     try:
         with socket.socket(family) as probe:
@@ -125,5 +130,5 @@ def _check_free(host: str, port: int, *, is_kept: bool) -> None:
         advice = "choose another address with --listen"
         if is_kept:
             advice = f"the sites' bundles lead there, so free it, or {advice} and send them the new bundles"
-        why = getattr(error, "strerror", None) or error
-        raise RunFolderError(f"cannot listen on {host}:{port}: {why}; {advice}") from error
+        reason = getattr(error, "strerror", None) or error
+        raise RunFolderError(f"cannot listen on {host}:{port}: {reason}; {advice}") from error

@@ -12,8 +12,10 @@ from metisfl_driver.local.folder.run_folder import RunFolder
 
 
 def write_bundles(federation: Federation, folder: RunFolder, uid: str, endpoint: str) -> dict[str, Path]:
-    """Write a bundle for each external group to the run's folder. Returns the files by group. `endpoint`: the
-    controller's address."""
+    """Write a bundle for each external group to the run's folder, and return the files by group.
+
+    `endpoint` is the address at which sites reach the controller.
+    """
     tls = federation.spec.security.tls
     files = {}
     for group in federation.spec.learner_groups:

@@ -58,39 +58,41 @@ class CertificateFolder:
         Raises PemError if the root is damaged, and OSError if files cannot be written.
         """
         groups = list(groups)
-        certificates = renewed(self._held(groups), federation, groups, lifetimes, now, server_names)
-        for folder, files in self._layout(certificates).items():
+        certificates = renewed(self._read_existing(groups), federation, groups, lifetimes, now, server_names)
+        for folder, files in self._files_by_folder(certificates).items():
             folder.mkdir(mode=0o700, parents=True, exist_ok=True)
             for name, content in files.items():
                 remove_left_overs(folder / name)
                 write_private(folder / name, content)
 
-    def _layout(self, certificates: CompleteCertificateSet) -> dict[Path, Mapping[str, bytes]]:
+    def _files_by_folder(self, certificates: CompleteCertificateSet) -> dict[Path, Mapping[str, bytes]]:
+        """Return the files to write for a set of certificates: for each folder, their contents by name."""
         ca = {CA_FILE: certificates.root.certificate}
         issuer = {ISSUER_CERTIFICATE_FILE: certificates.issuer.certificate, ISSUER_KEY_FILE: certificates.issuer.key}
         layout: dict[Path, Mapping[str, bytes]] = {
-            self.root / "root": _files(certificates.root),
-            self.controller: {**ca, **_files(certificates.server), **issuer},
+            self.root / "root": _pair_files(certificates.root),
+            self.controller: {**ca, **_pair_files(certificates.server), **issuer},
         }
         for group, bootstrap in certificates.bootstraps.items():
-            layout[self.learners(group)] = {**ca, **_files(bootstrap)}
+            layout[self.learners(group)] = {**ca, **_pair_files(bootstrap)}
         return layout
 
-    def _held(self, groups: Iterable[str]) -> CertificateSet:
-        bootstraps = {group: _read(self.learners(group)) for group in groups}
+    def _read_existing(self, groups: Iterable[str]) -> CertificateSet:
+        """Read the certificates that are already in the folder. Missing ones are None, or left out for groups."""
+        bootstraps = {group: _read_pair(self.learners(group)) for group in groups}
         return CertificateSet(
-            _read(self.root / "root"),
-            _read(self.controller, ISSUER_CERTIFICATE_FILE, ISSUER_KEY_FILE),
-            _read(self.controller),
-            {group: held for group, held in bootstraps.items() if held is not None},
+            _read_pair(self.root / "root"),
+            _read_pair(self.controller, ISSUER_CERTIFICATE_FILE, ISSUER_KEY_FILE),
+            _read_pair(self.controller),
+            {group: pair for group, pair in bootstraps.items() if pair is not None},
         )
 
 
-def _files(pair: KeyPair) -> dict[str, bytes]:
+def _pair_files(pair: KeyPair) -> dict[str, bytes]:
     return {CERTIFICATE_FILE: pair.certificate, KEY_FILE: pair.key}
 
 
-def _read(folder: Path, certificate: str = CERTIFICATE_FILE, key: str = KEY_FILE) -> KeyPair | None:
+def _read_pair(folder: Path, certificate: str = CERTIFICATE_FILE, key: str = KEY_FILE) -> KeyPair | None:
     try:
         return KeyPair((folder / certificate).read_bytes(), (folder / key).read_bytes())
     except FileNotFoundError:

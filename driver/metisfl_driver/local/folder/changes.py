@@ -59,9 +59,9 @@ def _differences(earlier: FederationSpec, current: FederationSpec) -> list[str]:
         if group.name not in earlier_groups and not group.external:
             changes.append(f"group {group.name} is added")
 
-    added_or_removed = tuple(f"learnerGroups.{name}." for name in earlier_groups ^ current_groups)
+    changed_group_prefixes = tuple(f"learnerGroups.{name}." for name in earlier_groups ^ current_groups)
     for path in before | after:
-        if path.startswith(added_or_removed):
+        if path.startswith(changed_group_prefixes):
             continue
         if _AFFECTS_ROUNDS.match(path) and before.get(path) != after.get(path):
             old = shown_value(path, before.get(path, "unset"))

@@ -43,18 +43,20 @@ def resumable_run(folder: RunFolder, federation: Federation, controlled: Federat
 
 
 def _check_more_to_do(folder: RunFolder, federation: Federation) -> None:
-    ended = f"{folder.root} contains a run that has ended"
+    """Raise RunFolderError unless the termination criteria of `federation` let the ended run continue."""
+    prefix = f"{folder.root} contains a run that has ended"
     try:
         ending = Ending.read(folder.summary)
     except (OSError, ValueError, KeyError) as error:
-        raise RunFolderError(f"{ended}, and {folder.summary.name} does not say how; {CHOOSE_ANOTHER}") from error
-    if edit := ending.obstacle(federation):
+        raise RunFolderError(f"{prefix}, and {folder.summary.name} does not say how; {CHOOSE_ANOTHER}") from error
+    if needed_edit := ending.obstacle(federation):
         raise RunFolderError(
-            f"{ended} ({ending.document.message}), so there is nothing to resume; to continue it, {edit}"
+            f"{prefix} ({ending.document.message}), so there is nothing to resume; to continue it, {needed_edit}"
         )
 
 
 def _check_fixed_fields(folder: RunFolder, federation: Federation, uid: str) -> None:
+    """Raise RunFolderError if `federation` changes a field that must stay the same when a run is resumed."""
     stored = stored_fields.in_history(folder.history, uid) or stored_fields.in_files(*folder.federation_files)
     try:
         check_resumed(stored, federation, has_model=folder.has_model())

@@ -34,9 +34,9 @@ class Ending:
             return None
         reason = self.document.reason
         rounds = self.document.committed_rounds
-        wanted = federation.spec.termination
+        new_termination = federation.spec.termination
         if reason == RunReason.STATISTICS_COLLECTED and federation.spec.kind.facts.has_rounds:
             reason = ""  # The table of a run without a model may change, so the run can go on to train.
-        if continues(reason, rounds, self.termination, wanted):
+        if continues(reason, rounds, self.termination, new_termination):
             return None
-        return how_to_continue(reason, rounds, wanted)
+        return how_to_continue(reason, rounds, new_termination)

@@ -39,34 +39,38 @@ class StoredPartitions:
         If there is no room for new learners, the data is divided anew, and the controller warns of that. With
         differential privacy, this raises PlanError instead.
         """
-        before = self._read(earlier_specs)
-        if before is None:
+        previous_plan = self._read_previous_plan(earlier_specs)
+        if previous_plan is None:
             return PartitionPlan.of(spec)
         if not self.file.exists():
-            write_text(self.root / EARLIER_PLAN, before.text())
-        fresh = PartitionPlan.of(spec)
-        kept = before.extended(spec.training_groups)
-        short = [
+            write_text(self.root / EARLIER_PLAN, previous_plan.text())
+
+        fresh_plan = PartitionPlan.of(spec)
+        extended_plan = previous_plan.extended(spec.training_groups)
+        groups_without_room = [
             group.name
             for group in spec.training_groups
-            if kept.room(group.name) < min(group.size, fresh.room(group.name))
+            if extended_plan.room(group.name) < min(group.size, fresh_plan.room(group.name))
         ]
+
         if spec.parent is not None:
             # A group's partitions follow from those of its aggregator.
-            problem = "" if fresh == before else "start the group with as many learners as before"
-        elif short:
+            problem = "" if fresh_plan == previous_plan else "start the group with as many learners as before"
+        elif groups_without_room:
+            name = groups_without_room[0]
             problem = (
-                f"no share is left for learner {kept.room(short[0])} of group '{short[0]}'. To add learners later, "
+                f"no share is left for learner {extended_plan.room(name)} of group '{name}'. To add learners later, "
                 "start a run with a larger learner.partitions"
             )
         else:
-            return kept
+            return extended_plan
+
         if problem and spec.differential_privacy is not None:
             raise PlanError(
                 "the data cannot be divided anew, because learners would get rows on which others have spent their "
                 f"privacy budget: {problem}"
             )
-        return fresh
+        return fresh_plan
 
     def current(self, spec: FederationSpec) -> PartitionPlan:
         """The plan that the run's controller uses."""
@@ -75,13 +79,18 @@ class StoredPartitions:
         return PartitionPlan.of(spec)
 
     def save(self, plan: PartitionPlan, spec: FederationSpec) -> None:
+        """Store the plan. The controller gets its own file only if the plan does not follow from `spec`."""
         write_text(self.file, plan.text())
         if plan == PartitionPlan.of(spec):
             self.for_controller.unlink(missing_ok=True)
         else:
             write_text(self.for_controller, json.dumps(plan.for_controller()))
 
-    def _read(self, earlier_specs: Iterable[Path]) -> PartitionPlan | None:
+    def _read_previous_plan(self, earlier_specs: Iterable[Path]) -> PartitionPlan | None:
+        """Return the plan of the run's last start, or None if it is not known. Raises PlanError.
+
+        If no plan is stored, it is derived from the first readable Federation file in `earlier_specs`.
+        """
         if self.file.exists():
             try:
                 return PartitionPlan.parse(self.file.read_text(encoding="utf-8", errors="replace"))

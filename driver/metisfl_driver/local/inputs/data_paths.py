@@ -14,31 +14,37 @@ _WithParameters = TypeVar("_WithParameters", LearnerSpec, LearnerGroup)
 
 # A plain word may be ordinary text that happens to be the name of a file.
 _PATH_LIKE = re.compile(r"[./\\ ]")
-_LONGEST = 1024
+_MAX_PATH_LENGTH = 1024
 
 
 def with_data_paths(federation: Federation, folder: Path) -> Federation:
-    """Replace parameters that name an existing path in `folder` by absolute paths, unless the working folder has the
-    same path.
+    """Return the federation with absolute paths in the parameters that name a file or folder in `folder`.
 
-    `folder`: the absolute folder of the Federation file. Only values with a dot, a slash or a space are considered.
+    `folder` is the absolute folder of the Federation file. Only values with a dot, a slash or a space are considered,
+    and a value is kept if it also names a path in the working folder.
     """
     spec = federation.spec
-    groups = [_located(group, folder) for group in spec.learner_groups]
-    located = spec.model_copy(update={"learner": _located(spec.learner, folder), "learner_groups": groups})
-    return federation.model_copy(update={"spec": located})
+    groups = [_with_absolute_paths(group, folder) for group in spec.learner_groups]
+    new_spec = spec.model_copy(update={"learner": _with_absolute_paths(spec.learner, folder), "learner_groups": groups})
+    return federation.model_copy(update={"spec": new_spec})
 
 
-def _located(part: _WithParameters, folder: Path) -> _WithParameters:
+def _with_absolute_paths(part: _WithParameters, folder: Path) -> _WithParameters:
     if not part.parameters:
         return part
-    parameters = {key: _absolute(value, folder) for key, value in part.parameters.items()}
+    parameters = {key: _absolute_if_in_folder(value, folder) for key, value in part.parameters.items()}
     return part.model_copy(update={"parameters": parameters})
 
 
-def _absolute(value: str, folder: Path) -> str:
-    # Unlike Path.exists, these functions accept any text. Most values are not paths.
-    beside = os.path.join(folder, value)  # noqa: PTH118
-    if not _PATH_LIKE.search(value) or os.path.exists(value) or not os.path.exists(beside):  # noqa: PTH110
+def _absolute_if_in_folder(value: str, folder: Path) -> str:
+    """Return `value` as an absolute path if it names a path in `folder` but none in the working folder.
+
+    Other values are returned unchanged.
+    """
+    if not _PATH_LIKE.search(value):
         return value
-    return beside if len(beside) <= _LONGEST else value
+    # Unlike Path.exists, these functions accept any text. Most values are not paths.
+    absolute = os.path.join(folder, value)  # noqa: PTH118
+    if os.path.exists(value) or not os.path.exists(absolute):  # noqa: PTH110
+        return value
+    return absolute if len(absolute) <= _MAX_PATH_LENGTH else value

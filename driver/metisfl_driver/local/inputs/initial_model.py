@@ -16,25 +16,26 @@ from metisfl_driver.local.folder.run_folder import RunFolder
 def with_initial_model(federation: Federation, folder: Path, runs: Path) -> Federation:
     """Return `federation` with the absolute path of its initial model, if it names a file or an earlier run.
 
-    `folder`: the folder of the Federation file. `runs`: the folder with the folders of earlier runs, NAME-TIME. Raises
-    SpecError.
+    `folder` is the folder of the Federation file. `runs` contains the folders of earlier runs, which are named
+    NAME-TIME. Raises SpecError.
     """
     initial = federation.spec.initial_model
     if initial.file is not None:
-        found = _beside(Path(initial.file), folder)
+        model_file = _find_file(Path(initial.file), folder)
     elif initial.federation is not None:
-        found = _last_model(initial.federation, runs)
+        model_file = _last_model(initial.federation, runs)
     else:
         return federation
-    located = InitialModelSpec(from_=InitialModelSource.FILE, file=str(found), sha256=initial.sha256)
-    spec = federation.spec.model_copy(update={"initial_model": located})
+    from_file = InitialModelSpec(from_=InitialModelSource.FILE, file=str(model_file), sha256=initial.sha256)
+    spec = federation.spec.model_copy(update={"initial_model": from_file})
     return federation.model_copy(update={"spec": spec})
 
 
-def _beside(file: Path, folder: Path) -> Path:
-    for found in (folder / file, file.absolute()):
-        if found.is_file():
-            return found
+def _find_file(file: Path, folder: Path) -> Path:
+    """Return the path of `file` in `folder`, or else in the working folder. Raises SpecError if neither has it."""
+    for candidate in (folder / file, file.absolute()):
+        if candidate.is_file():
+            return candidate
     raise SpecError([f"spec.initialModel.file: there is no file {folder / file}"])
 
 
@@ -49,7 +50,8 @@ def _last_model(federation: str, runs: Path) -> Path:
         raise SpecError(
             [f"spec.initialModel.federation: {runs.absolute()} has no finished run of federation '{federation}'"]
         )
-    model = max(models, key=lambda each: (_progress(each.parent), each.stat().st_mtime))
+
+    model = max(models, key=lambda file: (_progress(file.parent), file.stat().st_mtime))
     if _progress(model.parent) is _Progress.UNTRAINED:
         raise SpecError(
             [
@@ -67,6 +69,7 @@ class _Progress(IntEnum):
 
 
 def _progress(run: Path) -> _Progress:
+    """Return how far the run in a folder has come, according to its summary."""
     try:
         document = Ending.read(RunFolder(run).summary).document
     except (OSError, ValueError, KeyError):

@@ -64,7 +64,7 @@ def code_of(learner: type) -> LearnerCode:
             "uses a variable of this program that cannot be pickled: create that in the learner's constructor"
         ) from error
     name = learner.__name__ if learner.__name__.isascii() else "Learner"
-    return LearnerCode(f"{_MODULE}:{name}", {f"{_MODULE}.py": _loader(learner, name), _PICKLE: pickled})
+    return LearnerCode(f"{_MODULE}:{name}", {f"{_MODULE}.py": _loader_source(learner, name), _PICKLE: pickled})
 
 
 def learner_of_program(entrypoint: str) -> type | None:
@@ -75,9 +75,9 @@ def learner_of_program(entrypoint: str) -> type | None:
     module, _, name = entrypoint.partition(":")
     program = sys.modules["__main__"]
     file = getattr(program, "__file__", None)
-    found = getattr(program, name, None)
+    attribute = getattr(program, name, None)
     is_this_program = file and Path(file).stem == module
-    return found if is_this_program and isinstance(found, type) else None
+    return attribute if is_this_program and isinstance(attribute, type) else None
 
 
 def program_paths() -> list[Path]:
@@ -117,14 +117,15 @@ def _pickled(learner: type) -> bytes:
 
 def _is_global_of_program(value: type | FunctionType) -> bool:
     """Return whether a class or function is defined in `__main__`, and can be found there by its qualified name."""
-    found: object = sys.modules["__main__"]
+    resolved: object = sys.modules["__main__"]
     for name in value.__qualname__.split("."):
-        found = getattr(found, name, None)
-    return value.__module__ == "__main__" and found is value
+        resolved = getattr(resolved, name, None)
+    return value.__module__ == "__main__" and resolved is value
 
 
-def _loader(learner: type, name: str) -> str:
+def _loader_source(learner: type, name: str) -> str:
+    """Return the source of the module that unpickles the learner class, and provides it as `name`."""
     # Learners are forked from a process that has already imported the modules that this module imports.
-    bases = {base.__module__ for base in learner.__mro__} - {"builtins", "abc", "__main__"}
-    imports = "".join(f"import {module}\n" for module in sorted(bases))
+    base_modules = {base.__module__ for base in learner.__mro__} - {"builtins", "abc", "__main__"}
+    imports = "".join(f"import {module}\n" for module in sorted(base_modules))
     return _LOADER.format(imports=imports, name=name, file=_PICKLE)

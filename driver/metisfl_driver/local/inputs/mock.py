@@ -31,14 +31,14 @@ PREFIX = "mock-"
 _TABLES = "mock-data"
 _FEWEST_ROWS = 600
 _MOST_ROWS = 20_000
-_SPARE = 4
+_SPARE_ROWS_FACTOR = 4
 """With expressions, so many times more rows are drawn, because some are not valid and others are excluded."""
 
 _MAX_ANALYSIS_NAME = 63
 _FIRST_DATE = np.datetime64("2000-01-01")
 _DAYS = 10_000
 _ROWS_PER_FEATURE = 20
-_SHARED = 0.5
+_HIDDEN_WEIGHT = 0.5
 """The weight of one hidden value of each row in all of its columns, so that models have something to learn."""
 
 
@@ -53,15 +53,15 @@ def mocked(federation: Federation, root: Path) -> Federation:
     document = federation.model_dump(mode="json", by_alias=True, exclude_unset=True)
     metadata = document["metadata"]
     fields = document["spec"]
-    metadata["name"] = _marked(metadata["name"], MAX_NAME_LENGTH)
+    metadata["name"] = _with_mock_prefix(metadata["name"], MAX_NAME_LENGTH)
     metadata["annotations"] = {**(metadata.get("annotations") or {}), MOCK_ANNOTATION: NOTICE}
     # Nothing invented may arrive where real results are expected.
     for name in ("output", "tracking"):
         fields.pop(name, None)
     for analysis in fields.get("analyses") or ():
-        analysis["name"] = _marked(analysis["name"], _MAX_ANALYSIS_NAME)
+        analysis["name"] = _with_mock_prefix(analysis["name"], _MAX_ANALYSIS_NAME)
         if weights := analysis.get("weights"):
-            weights["from"] = _marked(weights["from"], _MAX_ANALYSIS_NAME)
+            weights["from"] = _with_mock_prefix(weights["from"], _MAX_ANALYSIS_NAME)
     _use_invented_tables(fields, root)
     _run_sites_here(fields["learnerGroups"], spec)
     return parse_federation(document)
@@ -70,8 +70,10 @@ def mocked(federation: Federation, root: Path) -> Federation:
 def _use_invented_tables(fields: dict[str, Any], root: Path) -> None:
     """Replace the parameters in a spec's `fields` that say where real tables are and how they are read."""
     for part in (fields.setdefault("learner", {}), *fields["learnerGroups"]):
-        given = part.get("parameters", {}).items()
-        part["parameters"] = {name: value for name, value in given if name != "data" and not name.startswith("table.")}
+        parameters = part.get("parameters", {}).items()
+        part["parameters"] = {
+            name: value for name, value in parameters if name != "data" and not name.startswith("table.")
+        }
     for group in fields["learnerGroups"]:
         group["parameters"]["data"] = str(root / _TABLES / f"{group['name']}.csv")
 
@@ -86,10 +88,10 @@ def _run_sites_here(groups: list[dict[str, Any]], spec: FederationSpec) -> None:
 
 
 def named_files(federation: Federation) -> list[str]:
-    """The parameters of a mock run that still name real files."""
-    of_groups = [group.parameters for group in federation.spec.learner_groups]
+    """Return the names of the parameters of a mock run whose values still name real files."""
+    group_parameters = [group.parameters for group in federation.spec.learner_groups]
     names = set()
-    for parameters in (federation.spec.learner.parameters, *of_groups):
+    for parameters in (federation.spec.learner.parameters, *group_parameters):
         for name, value in parameters.items():
             looks_like_path = "/" in value or "." in value
             if name != "data" and looks_like_path and os.path.exists(value):  # noqa: PTH110
@@ -118,21 +120,22 @@ def invented(spec: FederationSpec, seed: int) -> dict[str, list[Any]]:
     for analysis in spec.analyses or ():
         criteria += recipe.criteria_of(analysis.where)
     nodes = [node for expression in (*recipe.formulas.values(), *criteria) for node in expression.walk()]
-    kinds = _kinds(spec, recipe, nodes)
+    kinds = _number_kinds(spec, recipe, nodes)
     rows = _needed_rows(recipe)
     if nodes:
-        rows *= _SPARE
+        rows *= _SPARE_ROWS_FACTOR
 
     generator = np.random.default_rng(seed)
     hidden = generator.normal(size=rows)
     columns = {}
     for column in recipe.table.columns:
         # Mix the hidden value and the column's own noise into a standard normal value, and map that to (0, 1).
-        normal = _SHARED * hidden + (1 - _SHARED**2) ** 0.5 * generator.normal(size=rows)
-        uniform = np.array([NormalDist().cdf(each) for each in normal]).clip(1e-9, 1 - 1e-9)
-        columns[column.name] = _values(column, kinds.get(column.name), uniform)
+        noise_weight = (1 - _HIDDEN_WEIGHT**2) ** 0.5
+        normal = _HIDDEN_WEIGHT * hidden + noise_weight * generator.normal(size=rows)
+        uniform = np.array([NormalDist().cdf(value) for value in normal]).clip(1e-9, 1 - 1e-9)
+        columns[column.name] = _column_values(column, kinds.get(column.name), uniform)
 
-    valid = _valid(recipe, criteria, kinds, columns)
+    valid = _valid_rows(recipe, criteria, kinds, columns)
     if recipe.table.person:
         columns[recipe.table.person] = [f"mock-{seed}-{row}" for row in range(rows)]
     return {name: list(compress(values, valid)) for name, values in columns.items()}
@@ -147,18 +150,21 @@ def _needed_rows(recipe: Recipe) -> int:
     return min(_MOST_ROWS, max(_FEWEST_ROWS, for_models, for_counts))
 
 
-def _valid(
+def _valid_rows(
     recipe: Recipe, criteria: list[Node], kinds: dict[str | None, str], columns: dict[str, list[Any]]
 ) -> NDArray[np.bool_]:
     """Return a mask of the rows in which all expressions have a value, and all derived durations are positive."""
-    read = {column.name: _as_read(column, columns[column.name]) for column in recipe.table.columns}
-    evaluation = Evaluation(recipe, read, len(columns[recipe.table.columns[0].name]))
+    arrays = {column.name: _as_read(column, columns[column.name]) for column in recipe.table.columns}
+    row_count = len(columns[recipe.table.columns[0].name])
+    evaluation = Evaluation(recipe, arrays, row_count)
+
     valid = np.ones(evaluation.size, np.bool_)
     traces = [evaluation.trace(recipe.formulas, valid)]
     traces += [evaluation.select([criterion]).trace for criterion in criteria]
     for trace in traces:
         for rows in trace.faults.values():
             valid &= ~rows
+
     for name in recipe.formulas:
         if kinds.get(name) == "positive":
             valid &= ~(evaluation.column(name) <= 0)
@@ -169,17 +175,17 @@ def _as_read(column: ColumnSpec, values: list[Any]) -> NDArray[Any]:
     """Return the values as a learner reads them: categories as indices, and numbers and dates (in days) as floats."""
     if column.values is not None:
         indices = {value: index for index, value in enumerate(column.values)}
-        return np.array([indices[each] for each in values], np.int32)
+        return np.array([indices[value] for value in values], np.int32)
     return np.array(values, np.float64 if column.is_number else "datetime64[D]").astype(np.float64)
 
 
-def _kinds(spec: FederationSpec, recipe: Recipe, nodes: list[Node]) -> dict[str | None, str]:
+def _number_kinds(spec: FederationSpec, recipe: Recipe, nodes: list[Node]) -> dict[str | None, str]:
     """Return, by column, which numbers the study uses as durations ("positive"), counts or binary values.
 
     `nodes` are all parts of the study's expressions.
     """
     table = recipe.table
-    durations = [table.event and table.target]
+    durations = [table.event and table.target]  # With an event column, the target is the time until that event.
     counts = []
     binary = [table.event]
     for analysis in spec.analyses or ():
@@ -192,7 +198,7 @@ def _kinds(spec: FederationSpec, recipe: Recipe, nodes: list[Node]) -> dict[str 
 
     # A column that is used as a condition or compared with 0 and 1 is binary. Other constants make it a count.
     for node in nodes:
-        sources = [name for argument in node.arguments for name in _sources(argument)]
+        sources = [name for argument in node.arguments for name in _source_columns(argument)]
         constants = {*node.constants, *(value for argument in node.arguments for value in argument.constants)}
         if node.operation == "truth":
             binary += sources
@@ -206,39 +212,40 @@ def _kinds(spec: FederationSpec, recipe: Recipe, nodes: list[Node]) -> dict[str 
     for name, formula in reversed(recipe.formulas.items()):
         for names in (durations, counts, binary):
             if name in names:
-                names.extend(_sources(formula))
+                names.extend(_source_columns(formula))
     return dict.fromkeys(durations, "positive") | dict.fromkeys(counts, "count") | dict.fromkeys(binary, "binary")
 
 
-def _sources(node: Node) -> Iterator[str]:
+def _source_columns(node: Node) -> Iterator[str]:
     """Yield the names of the numeric columns whose values an expression can return unchanged."""
     if node.operation == "column" and node.type.kind is Kind.NUMBER:
         yield node.text
     elif node.operation in ("if", "min", "max", "same"):
-        for each in node.arguments:
-            yield from _sources(each)
+        for argument in node.arguments:
+            yield from _source_columns(argument)
 
 
-def _values(column: ColumnSpec, kind: str | None, uniform: NDArray[np.float64]) -> list[Any]:
-    """Turn numbers between 0 and 1 into values of the column. `kind` is its entry in the result of `_kinds`."""
+def _column_values(column: ColumnSpec, kind: str | None, uniform: NDArray[np.float64]) -> list[Any]:
+    """Turn numbers between 0 and 1 into values of the column. `kind` is its entry in the result of `_number_kinds`."""
     if column.values is not None:
         return [column.values[index] for index in (uniform * len(column.values)).astype(int)]
     if column.type is ColumnType.DATE:
         return [str(_FIRST_DATE + days) for days in (uniform * _DAYS).astype(int)]
     if kind == "binary":
-        return [int(each > 0.6) for each in uniform]
+        return [int(draw > 0.6) for draw in uniform]
     low, high = _range_of(column, kind)
     if kind == "count":
         lowest_count = np.ceil(low)
         possible_counts = np.floor(high) - lowest_count + 1
         return [int(count) for count in np.floor(lowest_count + uniform * possible_counts)]
-    return [float(each) for each in (low + uniform * (high - low)).clip(low, high)]
+    return [float(value) for value in (low + uniform * (high - low)).clip(low, high)]
 
 
 def _range_of(column: ColumnSpec, kind: str | None) -> tuple[float, float]:
     """Return the lowest and the highest value to invent for a numeric column."""
     width = 10 if kind == "count" else 100
-    high = float(column.max) if column.max is not None else max(0.0, float(column.min or 0)) + width
+    default_high = max(0.0, float(column.min or 0)) + width
+    high = default_high if column.max is None else float(column.max)
     if column.min is not None:
         low = float(column.min)
     elif high > 0:
@@ -256,5 +263,6 @@ def marked(document: FederationDocument) -> FederationDocument:
     return document.model_copy(update={"warnings": [warning, *document.warnings]})
 
 
-def _marked(name: str, most: int) -> str:
+def _with_mock_prefix(name: str, most: int) -> str:
+    """Return the name with the prefix of mock runs, shortened to a valid name of at most `most` characters."""
     return f"{PREFIX}{name}"[:most].rstrip("-.")

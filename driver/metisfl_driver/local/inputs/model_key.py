@@ -28,23 +28,24 @@ def key_file_of(spec: FederationSpec, folder: RunFolder, given: Path | None, *, 
         return None
     if spec.scheme is Scheme.CKKS and (problem := lacking("ckks", *CKKS)):
         raise RunFolderError(f"privacy.secureAggregation.type Ckks {problem}")
+
     file = folder.model_key if given is None else given
     if given is not None or file.exists():
         try:
             fingerprint = ModelKey.read(file).fingerprint
         except ModelKeyError as error:
             raise RunFolderError(str(error)) from None
-        if continues and (needed := _stored_key(folder)) not in (None, fingerprint):
+        if continues and (needed_fingerprint := _stored_key_fingerprint(folder)) not in (None, fingerprint):
             raise RunFolderError(
-                f"the run in {folder.root} needs the model key {needed}, and {file} is {fingerprint}; name the right "
-                "one with --key"
+                f"the run in {folder.root} needs the model key {needed_fingerprint}, and {file} is {fingerprint}; "
+                "name the right one with --key"
             )
     elif continues:
         raise RunFolderError(f"the models are encrypted, and there is no {file}; name their model key with --key")
     return file.absolute()
 
 
-def _stored_key(folder: RunFolder) -> str | None:
+def _stored_key_fingerprint(folder: RunFolder) -> str | None:
     """The fingerprint of the key that the folder's versions need; None if there is no encrypted version."""
     from metisfl.encryption.files import needed_key  # It imports NumPy, which would delay the start of each run.
 

@@ -78,7 +78,7 @@ class ForkServer:
         """Return a learner's exit code. It is None while the process runs, and negative if a signal ended it."""
         while self._read(0.0):
             pass
-        if pid not in self._ended and self._process.poll() is not None and not _runs(pid):
+        if pid not in self._ended and self._process.poll() is not None and not _is_running(pid):
             # Its exit code is no longer known.
             return -signal.SIGKILL
         return self._ended.get(pid)
@@ -107,7 +107,7 @@ class ForkServer:
         return bool(data)
 
 
-def _runs(pid: int) -> bool:
+def _is_running(pid: int) -> bool:
     try:
         os.kill(pid, 0)
     except ProcessLookupError:

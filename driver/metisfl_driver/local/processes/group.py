@@ -135,13 +135,15 @@ class ProcessGroup:
         self._watchdog.stdin.close()
         self._watchdog.wait()
         for process in self._started:
-            process.exit_code()
+            process.exit_code()  # This reaps the process.
         if self._fork_server is not None:
             self._fork_server.close()
 
     def prepare_to_fork(self, environment: Mapping[str, str], *, tables: bool = False) -> None:
-        """Start importing the learners' libraries, so that each learner starts quickly. `environment`: variables that
-        all learners have in common. `tables`: they read tables."""
+        """Start importing the learners' libraries, so that each learner starts quickly.
+
+        `environment` has the variables that all learners have in common. `tables` says whether they read tables.
+        """
         if self._watchdog is None:
             raise RuntimeError("processes are started inside the group's context")
         # On other systems, forking a process that has loaded libraries is not safe, and learners are started
@@ -160,6 +162,7 @@ class ProcessGroup:
         return process
 
     def _forked(self, launch: Launch, log: Path) -> RunningProcess | None:
+        """Let the fork server start the process. Returns None if it cannot, so that the caller starts it directly."""
         if not launch.forkable or self._fork_server is None or not self._fork_server.works:
             return None
         try:
@@ -185,7 +188,7 @@ class ProcessGroup:
 
 
 def last_lines(log: Path, count: int) -> list[str]:
-    """The end of a log, without trailing blank lines."""
+    """Return the last `count` lines of a log, without trailing blank lines. A missing log has none."""
     try:
         with log.open("rb") as file:
             file.seek(0, os.SEEK_END)

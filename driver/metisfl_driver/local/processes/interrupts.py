@@ -23,20 +23,20 @@ class Interrupts:
     def __init__(self) -> None:
         self.impatient = False
         self._raised = False
-        self._before: dict[int, Any] = {}
+        self._previous_handlers: dict[int, Any] = {}
 
     def __enter__(self) -> Self:
         if threading.current_thread() is not threading.main_thread():
             return self
         # Signals that the parent process has set to be ignored, as nohup does, stay ignored.
-        heeded = [number for number in _SIGNALS if signal.getsignal(number) != signal.SIG_IGN]
-        self._before = {number: signal.signal(number, self._receive) for number in heeded}
+        handled_signals = [number for number in _SIGNALS if signal.getsignal(number) != signal.SIG_IGN]
+        self._previous_handlers = {number: signal.signal(number, self._receive) for number in handled_signals}
         return self
 
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
-        for number, handler in self._before.items():
+        for number, handler in self._previous_handlers.items():
             signal.signal(number, handler)
 
     def _receive(self, number: int, frame: FrameType | None) -> None:

@@ -40,9 +40,9 @@ Verdict = Restart | Fatal | Abandon
 def decide_learner(exit_code: int, restarts: int) -> Restart | Fatal:
     """Decide about a learner that has exited before the end of the federation."""
     if exit_code > 0 and not LearnerExit(exit_code).temporary:
-        return Fatal(_why(exit_code, LearnerExit))
-    why = _why(exit_code, LearnerExit) if exit_code else LearnerExit.FINISHED.meaning
-    return _restart(why, restarts)
+        return Fatal(_exit_reason(exit_code, LearnerExit))
+    why = _exit_reason(exit_code, LearnerExit) if exit_code else LearnerExit.FINISHED.meaning
+    return _restart_or_give_up(why, restarts)
 
 
 def decide_evaluator(exit_code: int, restarts: int) -> Restart | Abandon:
@@ -56,17 +56,18 @@ def decide_controller(exit_code: int, restarts: int) -> Restart | Fatal:
 
     It is only restarted if a signal has killed it, and then continues from its last commit.
     """
-    why = _why(exit_code, ControllerExit)
-    return _restart(why, restarts) if exit_code < 0 else Fatal(why)
+    why = _exit_reason(exit_code, ControllerExit)
+    return _restart_or_give_up(why, restarts) if exit_code < 0 else Fatal(why)
 
 
-def _restart(why: str, restarts: int) -> Restart | Fatal:
+def _restart_or_give_up(why: str, restarts: int) -> Restart | Fatal:
     if restarts >= MAX_RESTARTS:
         return Fatal(f"{why}, after {restarts} restarts")
     return Restart(BACKOFF.delay(restarts), why)
 
 
-def _why(exit_code: int, statuses: type[ExitStatus]) -> str:
+def _exit_reason(exit_code: int, statuses: type[ExitStatus]) -> str:
+    """Describe why a process has ended. A negative `exit_code` is the number of the signal that killed it."""
     if exit_code >= 0:
         return f"{statuses(exit_code).meaning} (exit status {exit_code})"
     return f"it was killed by {signal_name(-exit_code)}"

@@ -16,7 +16,7 @@ Judge = Callable[[int, int], Verdict]
 
 
 class ProcessFailedError(Exception):
-    """A process has failed and is not restarted. `lines`: the last lines of its log."""
+    """A process has failed and is not restarted. `lines` has the last lines of its log."""
 
     def __init__(self, name: str, why: str, log: Path, lines: list[str]) -> None:
         super().__init__(f"{name} ended: {why}")
@@ -70,7 +70,7 @@ class Supervisor:
         return self._members[name].process.log
 
     def ended(self) -> list[str]:
-        """Processes that have exited and have not been handled yet."""
+        """Return the names of the processes that have exited, and are neither released nor waiting for a restart."""
         return [
             member.name
             for member in self._members.values()
@@ -108,6 +108,7 @@ class Supervisor:
         return [name for name, code in self.exit_codes(self._members).items() if code == exit_code]
 
     def _judge(self, member: Member, exit_code: int, now: float) -> None:
+        """Act on the verdict for a process that has exited: schedule its restart, give it up, or end the run."""
         verdict = member.judge(exit_code, member.restarts)
         if isinstance(verdict, Fatal):
             member.released = True

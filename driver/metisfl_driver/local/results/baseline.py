@@ -20,18 +20,18 @@ def trivial_baseline(record: RunRecord) -> TrivialBaseline | None:
     table = record.federation.spec.derived_table
     target = table.target_column if table else None
     if target is not None and target.values is None:
-        return _of_mean(record)
-    if baseline := _of_held_out_classes(record):
+        return _mean_baseline(record)
+    if baseline := _held_out_majority_baseline(record):
         return baseline
     if target is None or record.statistics is None:
         return None
     # A learner may predict something other than the target's classes, such as groups of them.
     if any(matrix.classes == target.values for matrix in record.document.partial_confusion_matrices):
-        return _of_training_classes(record.statistics, target)
+        return _training_majority_baseline(record.statistics, target)
     return None
 
 
-def _of_mean(record: RunRecord) -> TrivialBaseline | None:
+def _mean_baseline(record: RunRecord) -> TrivialBaseline | None:
     """Return the RMSE of always answering the mean. It follows from R² = 1 − MSE / variance."""
     pooled = {metric.name: metric.value for metric in record.result.metrics if metric.pooled}
     if "rmse" not in pooled or pooled.get("r2", 1) >= 1:
@@ -40,27 +40,33 @@ def _of_mean(record: RunRecord) -> TrivialBaseline | None:
     return TrivialBaseline(metric="rmse", value=rmse, method="always answering the mean")
 
 
-def _of_held_out_classes(record: RunRecord) -> TrivialBaseline | None:
+def _held_out_majority_baseline(record: RunRecord) -> TrivialBaseline | None:
+    """Return the accuracy of always answering the most frequent class of the learners' held-out examples.
+
+    This needs a confusion matrix without noise, and returns None if there is none.
+    """
     for matrix in record.document.confusion_matrices:
-        sizes = [sum(row) for row in matrix.counts]
-        if matrix.source == MetricSource.LEARNERS and matrix.error is None and any(sizes):
-            index = sizes.index(max(sizes))
-            name = repr(matrix.classes[index]) if matrix.classes else f"class {index}"
-            return TrivialBaseline(metric="accuracy", value=max(sizes) / sum(sizes), method=f"always answering {name}")
+        class_sizes = [sum(row) for row in matrix.counts]
+        is_exact = matrix.error is None
+        if matrix.source == MetricSource.LEARNERS and is_exact and any(class_sizes):
+            majority_index = class_sizes.index(max(class_sizes))
+            name = repr(matrix.classes[majority_index]) if matrix.classes else f"class {majority_index}"
+            accuracy = max(class_sizes) / sum(class_sizes)
+            return TrivialBaseline(metric="accuracy", value=accuracy, method=f"always answering {name}")
     return None
 
 
-def _of_training_classes(statistics: StatisticsDocument, target: ColumnSpec) -> TrivialBaseline | None:
+def _training_majority_baseline(statistics: StatisticsDocument, target: ColumnSpec) -> TrivialBaseline | None:
     """Return the share of the most frequent class among the training rows.
 
     This is for a confusion matrix with hidden cells, which the sizes of its classes could reveal.
     """
-    column = next((each for each in statistics.columns if each.name == target.name), None)
+    column = next((entry for entry in statistics.columns if entry.name == target.name), None)
     if column is None or not column.categories or statistics.count_error is not None:
         return None
-    largest = max(column.categories, key=lambda each: each.count)
+    largest = max(column.categories, key=lambda category: category.count)
     if len(largest.values) > 1 or largest.includes_missing:
         return None
-    share = largest.count / sum(each.count for each in column.categories)
+    share = largest.count / sum(category.count for category in column.categories)
     method = f"always answering {largest.values[0]!r}, on the training rows"
     return TrivialBaseline(metric="accuracy", value=share, method=method)

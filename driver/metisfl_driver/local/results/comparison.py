@@ -31,7 +31,7 @@ def compare(names: Sequence[str], records: Sequence[RunRecord]) -> Comparison:
     settings = _differing_settings(records)
     curves = _by_name([_curves(record) for record in records], missing=[])
     totals = _by_name([_totals(record) for record in records], missing=_NONE)
-    metrics = _by_name([_metrics(record) for record in records], missing=_NONE)
+    metrics = _by_name([_metric_cells(record) for record in records], missing=_NONE)
     return Comparison(runs=list(names), settings=settings, results=totals | metrics, curves=curves)
 
 
@@ -57,6 +57,7 @@ def _by_name(runs: Sequence[Mapping[str, T]], missing: T) -> dict[str, list[T]]:
 
 
 def _differing_settings(records: Sequence[RunRecord]) -> dict[str, list[str]]:
+    """Return each run's value for the fields of spec in which the runs differ, by the field's path."""
     fields = _by_name([flat_fields(record.federation.spec) for record in records], missing=_NONE)
     settings = {}
     for path, values in sorted(fields.items()):
@@ -88,45 +89,48 @@ def _totals(record: RunRecord) -> dict[str, str]:
     return totals
 
 
-def _metrics(record: RunRecord) -> dict[str, str]:
+def _metric_cells(record: RunRecord) -> dict[str, str]:
     """Return the result's metrics. Means and pooled metrics of the same name cannot be compared, so both get a row."""
-    last = record.document.global_model
+    last_model = record.document.global_model
     cells = {}
     for name, metric in by_shown_name(record.result).items():
         kind = "pooled" if metric.pooled else "mean over sites"
-        of_version = "" if last is None or metric.version == last.version else f" (version {metric.version})"
-        cells[f"{name} ({kind})"] = number(metric.value) + of_version
+        version_remark = (
+            "" if last_model is None or metric.version == last_model.version else f" (version {metric.version})"
+        )
+        cells[f"{name} ({kind})"] = number(metric.value) + version_remark
     return cells
 
 
 def _curves(record: RunRecord) -> dict[str, list[Point]]:
     """Return each metric's values over the rounds, with the time and the traffic that the run had used by then."""
-    spent = _spent_until_each_round(record)
-    pooled = {metric.name for metric in record.document.metrics if metric.pooled}
-    pooled |= {f"evaluators_{metric.name}" for metric in record.document.evaluator_metrics if metric.pooled}
+    usage = _usage_by_round(record)
+    pooled_names = {metric.name for metric in record.document.metrics if metric.pooled}
+    pooled_names |= {f"evaluators_{metric.name}" for metric in record.document.evaluator_metrics if metric.pooled}
+
     curves = {}
     for name, values in metrics_by_round(record).items():
         points = []
         for round_number, value in sorted(values.items()):
-            if round_number in spent:
-                seconds, traffic = spent[round_number]
-                points.append(Point(round=round_number, seconds=seconds, bytes=traffic, value=value))
-        title = f"{name} (pooled)" if name in pooled else name
+            if round_number in usage:
+                seconds, traffic_bytes = usage[round_number]
+                points.append(Point(round=round_number, seconds=seconds, bytes=traffic_bytes, value=value))
+        title = f"{name} (pooled)" if name in pooled_names else name
         curves[title] = points
     return curves
 
 
-def _spent_until_each_round(record: RunRecord) -> dict[int, tuple[float, int]]:
+def _usage_by_round(record: RunRecord) -> dict[int, tuple[float, int]]:
     """Return the seconds and the bytes that the run had used at the end of each round, from round 0."""
     start = record.document.start_time
-    spent = {0: (0.0, 0)}
-    traffic = 0
+    usage = {0: (0.0, 0)}
+    traffic_bytes = 0
     for entry in record.rounds:
-        traffic += entry.bytes_sent + entry.bytes_received
+        traffic_bytes += entry.bytes_sent + entry.bytes_received
         # Rounds from an archive ended before this run began.
         seconds = max(0.0, (entry.ended_at - start).total_seconds()) if start else 0.0
-        spent[entry.number] = (seconds, traffic)
-    return spent
+        usage[entry.number] = (seconds, traffic_bytes)
+    return usage
 
 
 def _printable(text: str) -> str:

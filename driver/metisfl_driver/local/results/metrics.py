@@ -19,8 +19,8 @@ def metrics_by_round(record: RunRecord) -> dict[str, dict[int, float]]:
     """
     documents: list[RoundDocument | ModelDocument] = [*record.rounds, *record.models]
     latest = record.document
-    held_out = _by_version([*(entry.metrics for entry in documents), latest.metrics])
-    evaluators = _by_version([*(entry.evaluator_metrics for entry in documents), latest.evaluator_metrics])
+    held_out = _name_version_value([*(entry.metrics for entry in documents), latest.metrics])
+    evaluators = _name_version_value([*(entry.evaluator_metrics for entry in documents), latest.evaluator_metrics])
     training = (
         (name.removeprefix("train_"), entry.number, value)
         for entry in record.rounds
@@ -31,18 +31,20 @@ def metrics_by_round(record: RunRecord) -> dict[str, dict[int, float]]:
 
 def by_shown_name(document: FederationDocument) -> dict[str, MetricValue]:
     """The metrics of learners and then those of evaluators, by their names in a summary."""
-    own = {metric.name: metric for metric in document.metrics}
-    return own | {evaluators_name(metric.name): metric for metric in document.evaluator_metrics}
+    learner_metrics = {metric.name: metric for metric in document.metrics}
+    return learner_metrics | {evaluators_name(metric.name): metric for metric in document.evaluator_metrics}
 
 
-def _by_version(lists: Iterable[Iterable[MetricValue]]) -> Iterator[tuple[str, int, float]]:
+def _name_version_value(lists: Iterable[Iterable[MetricValue]]) -> Iterator[tuple[str, int, float]]:
+    """Flatten lists of metrics to one tuple of name, model version and value for each metric."""
     return ((metric.name, metric.version, metric.value) for metric in chain.from_iterable(lists))
 
 
 def _columns(prefix: str, values: Iterable[tuple[str, int, float]]) -> dict[str, dict[int, float]]:
     """Group finite values by name and round, with losses last. If a round has several values, the last one counts."""
-    found: dict[str, dict[int, float]] = {}
+    by_name: dict[str, dict[int, float]] = {}
     for name, number, value in values:
         if math.isfinite(value):
-            found.setdefault(name, {})[number] = value
-    return {prefix + name: found[name] for name in sorted(found, key=lambda name: ("loss" in name, name))}
+            by_name.setdefault(name, {})[number] = value
+    names_with_losses_last = sorted(by_name, key=lambda name: ("loss" in name, name))
+    return {prefix + name: by_name[name] for name in names_with_losses_last}

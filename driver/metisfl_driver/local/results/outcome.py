@@ -160,8 +160,8 @@ def _ending_line(outcome: Outcome) -> str:
         line += f" after {plural(outcome.rounds, outcome.unit)}"
     seconds = outcome.seconds if outcome.training_seconds is None else outcome.training_seconds
     line += f" in {duration(timedelta(seconds=seconds))}"
-    if why := ": ".join(filter(None, [outcome.reason, outcome.message])):
-        line += f" ({why})"
+    if explanation := ": ".join(filter(None, [outcome.reason, outcome.message])):
+        line += f" ({explanation})"
     return line
 
 
@@ -174,7 +174,7 @@ def _ending_word(outcome: Outcome) -> str:
 
 
 def _file_lines(outcome: Outcome, folder: RunFolder) -> list[str]:
-    """Say where the run's files are."""
+    """Return the lines that say where the run's files are."""
     files = {
         **_model_files(outcome),
         "results": (outcome.results, ""),
@@ -196,7 +196,7 @@ def _file_lines(outcome: Outcome, folder: RunFolder) -> list[str]:
 
 
 def _next_steps(outcome: Outcome, folder: RunFolder, resume_command: str) -> list[str]:
-    """Name the commands that complete what the run has left undone."""
+    """Return lines with the commands that complete what the run has left undone."""
     lines = []
     if outcome.final and any(warning.reason == WarningReason.TRACKING_FAILED for warning in outcome.warnings):
         lines.append(f"send the missing metrics with: metisfl track {shlex.quote(shown_path(folder.root))}")
@@ -208,7 +208,10 @@ def _next_steps(outcome: Outcome, folder: RunFolder, resume_command: str) -> lis
 
 
 def _metric_lines(outcome: Outcome) -> list[str]:
-    """The metrics of the run's result, which is the best version if one is kept, and then the trivial baseline."""
+    """Return a line for each metric of the run's result, and one for the trivial baseline.
+
+    The result is the best version if one is kept, and otherwise the last one.
+    """
     texts = {}
     # Sites keep personal tensors only for the last version, so no file would have the metrics of the best one.
     if not outcome.has_personal_tensors:
@@ -259,7 +262,7 @@ def _model_files(outcome: Outcome) -> dict[str, tuple[Path | None, str]]:
 
 
 def _personal_lines(folder: RunFolder) -> list[str]:
-    """Say where the models are that the metrics belong to."""
+    """Return lines that say where the sites' complete models are, which include their personal tensors."""
     lines = ["the global model lacks the sites' personal tensors; the metrics are those of their complete models:"]
     files = folder.personal_models()
     lines += [f"  {shown_path(file)}" for file in files[:_SHOWN_FILES]]
@@ -282,6 +285,6 @@ def shown_path(path: Path) -> str:
 
 
 def folder_argument(path: Path) -> str:
-    """A folder as the argument of a command. The slash keeps it from being taken for a Federation in a cluster."""
+    """Return a folder as the argument of a command, with a slash so that it is not taken for a Federation's name."""
     shown = shown_path(path)
     return shown if "/" in shown else f"./{shown}"

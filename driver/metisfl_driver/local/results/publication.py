@@ -19,7 +19,7 @@ def publication_of_run(record: RunRecord) -> Publication:
     expected = [entry.name for entry in record.federation.spec.analyses or ()]
     publication = publication_of(record.analyses, record.statistics, expected)
     reasons = (WarningReason.MOCK_RUN, WarningReason.STATISTICS_INCOMPLETE, WarningReason.DISCLOSURE_NOT_CHECKED)
-    warnings = [f"{each.reason}: {each.message}." for each in record.warnings if each.reason in reasons]
+    warnings = [f"{warning.reason}: {warning.message}." for warning in record.warnings if warning.reason in reasons]
     return publication.model_copy(update={"notes": [*warnings, *publication.notes]})
 
 
@@ -28,11 +28,14 @@ def check_folder(publication: Publication, folder: Path) -> None:
 
     These could be overwritten, or be passed on together with the publication.
     """
-    own = set()
+    own_file_names = set()
     if (folder / PAGE).exists():
-        own = {*publication_files(publication), *(file.name for file in _earlier_tables(publication, folder))}
+        own_file_names = {
+            *publication_files(publication),
+            *(file.name for file in _earlier_tables(publication, folder)),
+        }
     for file in sorted(folder.glob("*")):
-        if file.suffix in (".json", ".csv", ".html") and file.name not in own:
+        if file.suffix in (".json", ".csv", ".html") and file.name not in own_file_names:
             raise ValueError(f"{file} is not part of this publication; choose an empty or new folder with --output")
 
 
@@ -51,5 +54,6 @@ def _earlier_tables(publication: Publication, folder: Path) -> list[Path]:
 
 
 def _is_marked_as_rounded(table: Path) -> bool:
+    """Return whether the header of a CSV file has the column that marks a published table."""
     header = table.read_bytes().partition(b"\n")[0]
     return f',"{ROUNDED_MARK}"'.encode() in header

@@ -117,10 +117,10 @@ def read_record(summary: Path) -> RunRecord:
 
 def installed_versions() -> dict[str, str]:
     """Versions of the packages that affect results and speed."""
-    found = {"metisfl": metisfl.__version__, "Python": platform.python_version()}
+    versions = {"metisfl": metisfl.__version__, "Python": platform.python_version()}
     for package in _REPORTED_PACKAGES:
         try:
-            found[package] = version(package)
+            versions[package] = version(package)
         except PackageNotFoundError:
             continue
-    return found
+    return versions

@@ -24,10 +24,10 @@ def render(record: RunRecord) -> str:
     """The page for one run."""
     document = record.document
     federation = record.federation
-    as_run = {"yaml": redacted(record.federation_yaml), "shape": shape(federation, record.simulated_clients)}
+    run_settings = {"yaml": redacted(record.federation_yaml), "shape": shape(federation, record.simulated_clients)}
     return report_page(
         ChangesDocument(
-            settings=settings_document(federation).model_copy(update=as_run),
+            settings=settings_document(federation).model_copy(update=run_settings),
             federation=head(document),
             learners=document.learners,
             evaluators=document.evaluators,
