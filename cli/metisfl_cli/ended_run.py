@@ -25,30 +25,32 @@ async def send_run(folder: Path, record: RunRecord, spec: MlflowSpec | TensorBoa
     document = record.document
     federation = record.federation
     version = document.global_model.version if document.global_model else None
-    published = version if document.state is FederationState.COMPLETE else None
+    published_version = version if document.state is FederationState.COMPLETE else None
     ended_at = (document.completion_time or record.created_at).timestamp()
     started_at = document.start_time.timestamp() if document.start_time else ended_at
-    outcome = Outcome(document.state, document.reason, document.message, ended_at, published)
+    outcome = Outcome(document.state, document.reason, document.message, ended_at, published_version)
+
     points = _all_points(folder, document.committed_rounds, private=document.privacy is not None)
     tracker = tracker_of(spec, federation.metadata.name, document.uid, folder)
     try:
-        known = await tracker.open(federation.spec, started_at)
-        before = len(known)
-        await write_missing(tracker, points, known)
+        known_points = await tracker.open(federation.spec, started_at)
+        known_before = len(known_points)
+        await write_missing(tracker, points, known_points)
         await tracker.end(outcome, document.best)
     finally:
         await tracker.close()
-    return len(known) - before
+    return len(known_points) - known_before
 
 
 def _all_points(folder: Path, last_version: int, *, private: bool) -> list[Point]:
-    below = dict.fromkeys(MetricSource, last_version + 1)
+    """Read all metric points up to `last_version` from a run's history. `private` adds those of the privacy spent."""
+    version_limits = dict.fromkeys(MetricSource, last_version + 1)
     points = []
     try:
         with closing(temporary_copy(folder)) as database:
             reader = PointReader(PrivacyTable(database) if private else None)
-            while more := reader.read(HistoryReader(database), below, ended=True):
-                points += more
+            while batch := reader.read(HistoryReader(database), version_limits, ended=True):
+                points += batch
     except sqlite3.Error as error:
         raise TrackingError(f"{folder / HISTORY} cannot be read: {error}") from error
     return points

@@ -23,16 +23,16 @@ class LazyGroup(click.Group):
         return sorted({*super().list_commands(context), *self._table})
 
     def get_command(self, context: click.Context, name: str) -> click.Command | None:
-        own = super().get_command(context, name)
-        if own is not None or name not in self._table:
-            return own
+        registered = super().get_command(context, name)
+        if registered is not None or name not in self._table:
+            return registered
         try:
             command: click.Command = resolve_name(f"metisfl_cli.commands.{self._table[name]}:{name}")
         except ImportError as error:
             if error.name in UNIX_MODULES and on_windows():
-                raise click.ClickException(f"`{self._path} {name}` {NEEDS_UNIX}") from error
+                raise click.ClickException(f"`{self._command_path} {name}` {NEEDS_UNIX}") from error
             raise click.ClickException(
-                f"`{self._path} {name}` needs {error.name}, which is not installed; {how_to_install('local')}"
+                f"`{self._command_path} {name}` needs {error.name}, which is not installed; {how_to_install('local')}"
             ) from error
         return command
 
@@ -42,11 +42,11 @@ class LazyGroup(click.Group):
 
     def format_commands(self, context: click.Context, formatter: click.HelpFormatter) -> None:
         for heading, names in self.sections(context).items():
-            if rows := list(self._rows(context, names)):
+            if rows := list(self._help_rows(context, names)):
                 with formatter.section(heading):
                     formatter.write_dl(rows)
 
-    def _rows(self, context: click.Context, names: Iterable[str]) -> Iterator[tuple[str, str]]:
+    def _help_rows(self, context: click.Context, names: Iterable[str]) -> Iterator[tuple[str, str]]:
         """Yield the name and the short help of each command, except those whose packages are not installed."""
         for name in names:
             try:
@@ -57,5 +57,5 @@ class LazyGroup(click.Group):
                 yield name, command.get_short_help_str(60)
 
     @property
-    def _path(self) -> str:
+    def _command_path(self) -> str:
         return "metisfl" if self.name == "main" else f"metisfl {self.name}"

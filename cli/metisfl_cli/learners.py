@@ -73,7 +73,7 @@ def read_federation(context: click.Context, file: Path, overrides: Iterable[str]
         folders.insert(0, folder.source)
     if arguments := definition.federation.spec.learner.command:
         os.environ.update(Command(arguments, folders[0].absolute()).local_variables(os.environ))
-    _import_from(folders, definition.federation.spec.learner.entrypoint)
+    _add_import_folders(folders, definition.federation.spec.learner.entrypoint)
     return definition.federation
 
 
@@ -92,14 +92,16 @@ def federation_of(entrypoint: str, overrides: Iterable[str] = ()) -> Federation:
         federation = FederationFile(json.dumps(document)).federation(overrides)
     except SpecError as error:
         raise click.UsageError(str(error)) from error
-    _import_from([Path.cwd()], entrypoint)
+    _add_import_folders([Path.cwd()], entrypoint)
     return federation
 
 
 @contextmanager
 def failures_shown() -> Iterator[None]:
-    """Convert errors of the learner's code to click.ClickException, and print their traceback, starting with that
-    code. Also print each of the learner's warnings once."""
+    """Convert errors of the learner's code to click.ClickException, and print their tracebacks.
+
+    A traceback starts at the user's code. Each warning that the learner logs in the block is printed once.
+    """
     log = logging.getLogger(metisfl_learner.__name__)
     handler = _EachMessageOnce()
     log.addHandler(handler)
@@ -114,7 +116,7 @@ def failures_shown() -> Iterator[None]:
             raise click.Abort from error
         # The advice belongs at the very end, and not also below the traceback.
         notes = vars(error.origin).pop("__notes__", ())
-        click.echo(_traceback(error.origin), err=True, nl=False)
+        click.echo(_user_traceback(error.origin), err=True, nl=False)
         raise click.ClickException("\n  ".join([str(error), *notes])) from error
     finally:
         log.removeHandler(handler)
@@ -135,16 +137,18 @@ class _EachMessageOnce(logging.Handler):
             click.echo(line, err=True)
 
 
-def _traceback(error: BaseException) -> str:
+def _user_traceback(error: BaseException) -> str:
     """Return the traceback from the user's code on. It is empty if the error is in a table or only in our code."""
     if isinstance(error, TableError):
         return ""
+    skipped_paths = (*_PACKAGES, *INTERMEDIARIES)
     start = error.__traceback__
-    while start and start.tb_frame.f_code.co_filename.startswith((*_PACKAGES, *INTERMEDIARIES)):
+    while start and start.tb_frame.f_code.co_filename.startswith(skipped_paths):
         start = start.tb_next
     return "".join(traceback.format_exception(type(error), error, start)) if start else ""
 
 
-def _import_from(folders: list[Path], entrypoint: str) -> None:
+def _add_import_folders(folders: list[Path], entrypoint: str) -> None:
+    """Let this process import from `folders`, ahead of installed packages."""
     sys.path[:0] = map(str, folders)
     put_standard_library_first(entrypoint)

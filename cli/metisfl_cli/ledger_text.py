@@ -18,25 +18,26 @@ _QUESTION_CHARACTERS = 100
 def ledger_lines(entries: Iterable[Entry]) -> Iterator[str]:
     """Yield one line for each ledger entry, and a last one with the totals."""
     counts: Counter[str] = Counter()
-    sent = 0
+    sent_bytes = 0
     for entry in entries:
         counts[entry["kind"]] += 1
-        sent += entry.get("bytes", 0)
-        action, details = _described(entry)
+        sent_bytes += entry.get("bytes", 0)
+        action, details = _action_and_details(entry)
         # Terms contain the controller's text, which must not control the terminal.
         text = printable(", ".join(filter(None, details)))
-        time = entry["time"][:19].replace("T", " ")
+        time = entry["time"][: len("YYYY-MM-DDTHH:MM:SS")].replace("T", " ")
         yield f"  {time}Z  {action:<18} {text}".rstrip()
+
     uploads = sum(counts[kind] for kind in _UPLOADS)
     work = f"{plural(counts['training'], 'training')}, {plural(counts['evaluating'], 'evaluation')}"
-    yield f"  {work}, {plural(uploads, 'upload')}, {size(sent)} sent"
+    yield f"  {work}, {plural(uploads, 'upload')}, {size(sent_bytes)} sent"
 
 
-def _described(entry: Entry) -> tuple[str, list[str]]:
-    """Return what happened, and its details. Some details may be empty."""
+def _action_and_details(entry: Entry) -> tuple[str, list[str]]:
+    """Return a phrase for what a ledger entry records, and a list of its details. Some details may be empty."""
     match kind := entry["kind"]:
         case "terms":
-            return "joined", _terms(entry)
+            return "joined", _terms_details(entry)
         case "training":
             return "asked to train", _fields(entry, "round", "epochs", "steps", "batchSize", "learningRate")
         case "evaluating":
@@ -44,7 +45,7 @@ def _described(entry: Entry) -> tuple[str, list[str]]:
         case "merging":
             return "asked to merge", [*_fields(entry, "round"), plural(entry["updates"], "update")]
         case "charge":
-            return "spent privacy", _charge(entry)
+            return "spent privacy", _charge_details(entry)
         case "usage" if entry["observed"]:
             return "trained", [plural(entry["examples"], "different example"), *_fields(entry, "smallestStep")]
         case "usage":
@@ -61,7 +62,7 @@ def _described(entry: Entry) -> tuple[str, list[str]]:
             return "sent sizes", [*sizes, _listed("names of", entry.get("inputNames", []), "kind")]
         case "evaluation":
             sums = _listed("sums for", entry.get("sums", []), "name")
-            return "sent metrics", [*_fields(entry, "examples"), *_metrics(entry), sums]
+            return "sent metrics", [*_fields(entry, "examples"), *_metric_details(entry), sums]
         case "leave":
             return "left", [entry.get("reason", "").lower(), entry["message"]]
         case "code":
@@ -69,18 +70,19 @@ def _described(entry: Entry) -> tuple[str, list[str]]:
         case "published":
             return "stored the model", _fields(entry, "version", "file", "sha256")
         case _ if kind in _UPLOADS:
-            return f"sent {kind}", _upload(entry)
+            return f"sent {kind}", _upload_details(entry)
         case _:
             names = [name for name in entry if name not in ("time", "kind", "taskId")]
             return f"sent {kind}", _fields(entry, *names)
 
 
-def _terms(entry: Entry) -> list[str]:
+def _terms_details(entry: Entry) -> list[str]:
+    """Return the details of a "terms" entry: what the site has joined, and how its updates are protected."""
     protection = _fields(entry, "encryption", "secureAggregation", "differentialPrivacy") or ["updates in the clear"]
     return [*_fields(_without_overridden(entry), *_TERMS), *protection, entry.get("confinement", "")]
 
 
-def _charge(entry: Entry) -> list[str]:
+def _charge_details(entry: Entry) -> list[str]:
     details = [
         *_fields(entry, "purpose", "steps"),
         f"noise {number(entry['noiseMultiplier'])}",
@@ -92,13 +94,13 @@ def _charge(entry: Entry) -> list[str]:
     return details
 
 
-def _upload(entry: Entry) -> list[str]:
+def _upload_details(entry: Entry) -> list[str]:
     details = []
     if entry["initial"] and entry["kind"] == "model":
         details.append("initial model")
     details += [name for name in ("merged", "encrypted") if entry.get(name)]
     details += [size(entry["bytes"]), f"sha256 {entry['sha256'][:12]}"]
-    return [*details, *_fields(entry, "examples"), *_metrics(entry)]
+    return [*details, *_fields(entry, "examples"), *_metric_details(entry)]
 
 
 def _shortened(question: str) -> str:
@@ -107,11 +109,13 @@ def _shortened(question: str) -> str:
 
 def _without_overridden(terms: Entry) -> Entry:
     """Return the terms without the federation's parameters that the site's own have replaced."""
-    given = terms.get("parameters")
-    if not isinstance(given, dict):
+    federation_parameters = terms.get("parameters")
+    if not isinstance(federation_parameters, dict):
         return terms
-    used = {name: value for name, value in given.items() if name not in terms.get("ownParameters", {})}
-    return {name: value for name, value in (terms | {"parameters": used}).items() if value != {}}
+    used_parameters = {
+        name: value for name, value in federation_parameters.items() if name not in terms.get("ownParameters", {})
+    }
+    return {name: value for name, value in (terms | {"parameters": used_parameters}).items() if value != {}}
 
 
 def _fields(entry: Entry, *names: str) -> list[str]:
@@ -133,7 +137,8 @@ def _listed(label: str, items: list[Entry] | str, key: str) -> str:
     return f"{label} {items}" if items else ""
 
 
-def _metrics(entry: Entry) -> Iterator[str]:
+def _metric_details(entry: Entry) -> Iterator[str]:
+    """Yield "name value" for each metric in a ledger entry."""
     for field, prefix in (("metrics", ""), ("metricsForMeans", ""), ("localBaseline", "baseline ")):
         metrics = entry.get(field, [])
         if isinstance(metrics, str):  # too long, so only the digest was recorded

@@ -79,18 +79,22 @@ class Source:
         if (identity := RunIdentity.of(root)) is None:
             raise OfferError(f"{root} is not the folder of a run; name the --output of `metisfl run`")
         # If the user's own federation.yaml is in this folder, the run's copy has another name. Look for that first.
-        as_run = RunFolder(root, root / "federation.yaml")
-        federation = load_federation(as_run.federation if as_run.federation.exists() else RunFolder(root).federation)
+        run_folder = RunFolder(root, root / "federation.yaml")
+        federation = load_federation(
+            run_folder.federation if run_folder.federation.exists() else RunFolder(root).federation
+        )
         try:
-            if as_run.has_ended():
+            if run_folder.has_ended():
                 raise OfferError(f"the run in {root} has ended; start a new one, or continue it with --resume")
         except RunFolderError as error:
             raise OfferError(str(error)) from error
 
-        bundle_files = {name: as_run.bundle(name) for name in _external(federation)}
+        bundle_files = {name: run_folder.bundle(name) for name in _external_group_names(federation)}
         if not all(file.exists() for file in bundle_files.values()):
             raise OfferError(f"the run in {root} has not written its bundles yet; wait until it has started")
-        embedded = {file.name: file.read_text(encoding="utf-8") for file in as_run.source.glob("*") if file.is_file()}
+        embedded = {
+            file.name: file.read_text(encoding="utf-8") for file in run_folder.source.glob("*") if file.is_file()
+        }
         bundles = {name: read_bundle(file) for name, file in bundle_files.items()}
         return cls(federation, identity.uid, bundles, embedded)
 
@@ -110,10 +114,16 @@ class Source:
         config_map = {}
         if (reference := federation.spec.learner.source_ref) is not None:
             config_map = cluster.get(f"/api/v1/namespaces/{cluster.namespace}/configmaps/{reference.name}")
-        archive = config_map.get("binaryData", {}).get(workspace.ARCHIVE)
-        bundles = {group: bundle_of(cluster, name, group, endpoint) for group in _external(federation)}
-        embedded = {} if archive else config_map.get("data", {})
-        return cls(federation, identity(cluster, resource), bundles, embedded, archive and base64.b64decode(archive))
+        encoded_archive = config_map.get("binaryData", {}).get(workspace.ARCHIVE)
+        bundles = {group: bundle_of(cluster, name, group, endpoint) for group in _external_group_names(federation)}
+        embedded = {} if encoded_archive else config_map.get("data", {})
+        return cls(
+            federation=federation,
+            uid=identity(cluster, resource),
+            bundles=bundles,
+            embedded=embedded,
+            submitted=encoded_archive and base64.b64decode(encoded_archive),
+        )
 
 
 @dataclass(frozen=True)
@@ -132,7 +142,8 @@ class Code:
         Raises OfferError, SubmissionError and OSError.
         """
         spec = source.federation.spec
-        if spec.analyses and not (spec.custom_analyses or folder or include):
+        has_own_code = spec.custom_analyses or folder or include
+        if spec.analyses and not has_own_code:
             return cls(archive=zipped({}), requirements=[], left_out={})
 
         left_out: dict[str, str] = {}
@@ -185,9 +196,9 @@ def _requirements(folder: Path, files: Mapping[str, bytes]) -> list[str]:
     file = folder / workspace.REQUIREMENTS
     if file.name not in files or not file.is_file():
         return []
-    listed = RequirementsFile.read(file)
-    wanted = [requirement for requirement, _ in listed.wanted]
-    return [str(requirement) for requirement in (*wanted, *listed.of_extras)]
+    requirements_file = RequirementsFile.read(file)
+    wanted = [requirement for requirement, _ in requirements_file.wanted]
+    return [str(requirement) for requirement in (*wanted, *requirements_file.of_extras)]
 
 
 def check_can_be_offered(federation: Federation) -> None:
@@ -239,9 +250,9 @@ def offered_to(study: str, inbox: str, sites: Sequence[str]) -> tuple[str, list[
     `study` is a run's folder, or a name or an id in the inbox. Raises OfferError.
     """
     run = RunIdentity.of(Path(study))
-    wanted = study if run is None else study_id(run.federation, run.uid)
-    ids_by_site = {site: Inbox(inbox, site).ids(wanted) for site in sites}
-    ids = sorted({each for site_ids in ids_by_site.values() for each in site_ids})
+    name_or_id = study if run is None else study_id(run.federation, run.uid)
+    ids_by_site = {site: Inbox(inbox, site).ids(name_or_id) for site in sites}
+    ids = sorted({offered_id for site_ids in ids_by_site.values() for offered_id in site_ids})
     if not ids:
         raise OfferError(f"the inbox lists no study {study}; if release 0.3.0 has offered it, first offer it again")
     if len(ids) > 1:
@@ -250,8 +261,9 @@ def offered_to(study: str, inbox: str, sites: Sequence[str]) -> tuple[str, list[
 
 
 def _is_unnamed_table(name: str, content: bytes, include: Sequence[str]) -> bool:
+    """Return whether a file looks like rows of a table, and is neither Python code nor named with --include."""
     return name not in include and not name.endswith(".py") and looks_like_records(name, content)
 
 
-def _external(federation: Federation) -> list[str]:
+def _external_group_names(federation: Federation) -> list[str]:
     return [group.name for group in federation.spec.learner_groups if group.external]

@@ -18,17 +18,18 @@ def parameters_option(command: F) -> F:
         "-p",
         metavar="KEY=VALUE",
         multiple=True,
-        callback=_parsed,
+        callback=_parse_parameters,
         help="Parameter for your learner. Overrides the federation's parameter of that name. Can be repeated.",
     )(command)
 
 
-def _parsed(context: click.Context, option: click.Parameter, texts: tuple[str, ...]) -> dict[str, str]:
+def _parse_parameters(context: click.Context, option: click.Parameter, texts: tuple[str, ...]) -> dict[str, str]:
+    """Convert the KEY=VALUE texts of the option to a dictionary. This is a Click callback."""
     del context, option
-    found = {}
+    parameters = {}
     for text in texts:
         key, separator, value = text.partition("=")
         if not key or not separator:
             raise click.UsageError(f"--parameters {text}: expected KEY=VALUE, such as data=/data/train.parquet")
-        found[key] = value
-    return found
+        parameters[key] = value
+    return parameters

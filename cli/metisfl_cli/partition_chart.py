@@ -12,7 +12,7 @@ import numpy as np
 from metisfl_learner.compat.members import documented
 from metisfl_learner.learner import Learner
 
-_BAR = 24
+_BAR_WIDTH = 24
 _MAX_CLASSES = 80
 _HEIGHTS = "▁▂▃▄▅▆▇█"
 
@@ -29,6 +29,7 @@ class DataShare:
 
     @classmethod
     def of(cls, name: str, learner: Learner) -> DataShare:
+        """Count a learner's examples. Classes are only counted if it has one label for each training example."""
         labels = np.asarray(documented(learner).train_labels())
         classes = {}
         if labels.shape == (learner.train_examples,):
@@ -51,20 +52,25 @@ def drawn(shares: Sequence[DataShare]) -> Iterator[str]:
 
     heading = f"{'learner':<{name_width}}  {'examples':>8}  {'held out':>8}"
     if classes:
-        heading += f"  {'':<{_BAR}}  {_names(classes)}"
+        heading += f"  {'':<{_BAR_WIDTH}}  {_classes_heading(classes)}"
     yield heading.rstrip()
 
     for share in shares:
-        bar = "█" * math.ceil(_BAR * share.train / most_examples)
-        columns = "".join(_column(share.classes.get(label, 0), largest_class) for label in classes)
-        yield f"{share.learner:<{name_width}}  {share.train:>8}  {share.test:>8}  {bar:<{_BAR}}  {columns}".rstrip()
+        bar = "█" * math.ceil(_BAR_WIDTH * share.train / most_examples)
+        columns = "".join(_column_character(share.classes.get(label, 0), largest_class) for label in classes)
+        sizes = f"{share.train:>8}  {share.test:>8}"
+        yield f"{share.learner:<{name_width}}  {sizes}  {bar:<{_BAR_WIDTH}}  {columns}".rstrip()
 
 
-def _column(count: int, highest: int) -> str:
-    return _HEIGHTS[math.ceil(len(_HEIGHTS) * count / highest) - 1] if count else "·"
+def _column_character(count: int, highest: int) -> str:
+    """Return a block character whose height shows `count` relative to `highest`, or a dot for zero."""
+    if not count:
+        return "·"
+    height = math.ceil(len(_HEIGHTS) * count / highest)
+    return _HEIGHTS[height - 1]
 
 
-def _names(classes: Sequence[Any]) -> str:
+def _classes_heading(classes: Sequence[Any]) -> str:
     """Return the heading of the class columns: all names if each is one character, or else the first and the last."""
     names = [str(label) for label in classes]
     if all(len(name) == 1 for name in names):

@@ -19,6 +19,7 @@ def replace_unsupported_characters() -> None:
 
 
 def _replace(error: UnicodeError) -> tuple[str, int]:
+    """Return an ASCII substitute for the characters that cannot be encoded, and the position at which to continue."""
     if not isinstance(error, UnicodeEncodeError):
         raise error
     unsupported = error.object[error.start : error.end]

@@ -60,6 +60,7 @@ def export(name: str, output: Path | None, namespace: str | None, kube_context: 
         raise click.ClickException(f"the archive arrived damaged: {error}; try again") from error
     except OSError as error:
         raise click.ClickException(f"{target} cannot be written: {error.strerror or error}") from error
+
     click.echo(f"{target}: {manifest.content} of {name}, {size(target.stat().st_size)}, sha256 {sha256}")
     if encrypted:
         click.echo("its models are encrypted, and it does not contain the model key: keep that, too", err=True)
@@ -119,29 +120,33 @@ def restore(
         raise click.ClickException(f"{archive} cannot be restored: {error}") from error
     except OSError as error:
         raise click.ClickException(f"{archive} cannot be read: {error.strerror or error}") from error
-    length = archive.stat().st_size
+
+    archive_bytes = archive.stat().st_size
     with connected_cluster(kube_context, namespace) as cluster:
         from metisfl_driver.cluster.federations import retry
         from metisfl_driver.cluster.install import default_image
         from metisfl_driver.cluster.restoring import Archive, Claim, lost_claim, restore
 
-        needed = f"{math.ceil(3 * length / 2**30)}Gi"
+        needed_gibibytes = math.ceil(3 * archive_bytes / 2**30)
+        default_size = f"{needed_gibibytes}Gi"
         lost = lost_claim(cluster, manifest.federation)
         if lost is not None and claim in (None, lost.name):
-            enough = max(needed, lost.size, key=quantity_bytes)
-            wanted = Claim(lost.name, size or enough, storage_class or lost.storage_class)
+            size_for_lost = max(default_size, lost.size, key=quantity_bytes)
+            new_claim = Claim(lost.name, size or size_for_lost, storage_class or lost.storage_class)
         else:
-            wanted = Claim(claim or f"{manifest.federation}-restored", size or needed, storage_class)
-        verified = Archive(path=archive, bytes=length, sha256=sha256, manifest=manifest)
+            new_claim = Claim(claim or f"{manifest.federation}-restored", size or default_size, storage_class)
+
+        verified = Archive(path=archive, bytes=archive_bytes, sha256=sha256, manifest=manifest)
         try:
-            cleanup_advice = restore(cluster, verified, wanted, image or default_image("controller"), timeout)
+            cleanup_advice = restore(cluster, verified, new_claim, image or default_image("controller"), timeout)
         except OSError as error:
             raise click.ClickException(f"{archive} cannot be read: {error.strerror or error}") from error
+
         if cleanup_advice:
             click.echo(cleanup_advice, err=True)
-        click.echo(f"{wanted.name} in {cluster.location}: {manifest.content} of {manifest.federation}")
-        if lost is not None and wanted.name == lost.name:
+        click.echo(f"{new_claim.name} in {cluster.location}: {manifest.content} of {manifest.federation}")
+        if lost is not None and new_claim.name == lost.name:
             retry(cluster, manifest.federation)
             click.echo(f"{manifest.federation}: continues from it")
         else:
-            click.echo(f"to continue from it, set spec.controller.storage.existingClaim: {wanted.name}")
+            click.echo(f"to continue from it, set spec.controller.storage.existingClaim: {new_claim.name}")

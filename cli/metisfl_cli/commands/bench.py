@@ -8,7 +8,7 @@ from metisfl.host.extras import LOCAL
 from metisfl_cli.extras import require
 
 
-def _benchmarks() -> click.Group:
+def _import_benchmarks() -> click.Group:
     # The container images do not include the benchmarks.
     require("local", "metisfl_bench", *LOCAL)
     from metisfl_bench.commands import benchmarks
@@ -17,13 +17,13 @@ def _benchmarks() -> click.Group:
 
 
 class _Benchmarks(click.Group):
-    """Imports the benchmarks when somebody asks for them."""
+    """A command group that imports the benchmarks only when one of its commands is listed or run."""
 
     def list_commands(self, context: click.Context) -> list[str]:
-        return _benchmarks().list_commands(context)
+        return _import_benchmarks().list_commands(context)
 
     def get_command(self, context: click.Context, name: str) -> click.Command | None:
-        return _benchmarks().get_command(context, name)
+        return _import_benchmarks().get_command(context, name)
 
 
 @click.group(cls=_Benchmarks)

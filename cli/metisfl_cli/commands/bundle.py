@@ -48,25 +48,27 @@ def bundle(
     from metisfl_driver.bundle import bundle_yaml, write_bundle
 
     if run := local_run(name, namespace, kube_context):
-        made = _of_run(run, group, endpoint)
+        site_bundle = _bundle_of_run(run, group, endpoint)
         encrypted = run.federation.spec.scheme.facts.encrypted
     else:
         with connected_cluster(kube_context, namespace) as cluster:
             from metisfl_driver.cluster.federations import encrypts_models
 
             encrypted = encrypts_models(cluster, name)
-            made = _of_federation(cluster, name, group, endpoint)
+            site_bundle = _bundle_of_federation(cluster, name, group, endpoint)
+
     if str(output) == "-":
-        click.echo(bundle_yaml(made), nl=False)
+        click.echo(bundle_yaml(site_bundle), nl=False)
         return
     try:
-        write_bundle(output, made)
+        write_bundle(output, site_bundle)
     except OSError as error:
         raise click.ClickException(f"{output} cannot be written: {error.strerror or error}") from error
-    click.echo(_summary(made, output, encrypted))
+    click.echo(_summary(site_bundle, output, encrypted))
 
 
-def _of_federation(cluster: Cluster, name: str, group: str | None, endpoint: str | None) -> Bundle:
+def _bundle_of_federation(cluster: Cluster, name: str, group: str | None, endpoint: str | None) -> Bundle:
+    """Create the bundle for a Federation in a cluster. Invalid values raise click.UsageError."""
     from pydantic import ValidationError
 
     from metisfl_driver.cluster.bundles import bundle_of
@@ -81,22 +83,28 @@ def _of_federation(cluster: Cluster, name: str, group: str | None, endpoint: str
         raise click.UsageError(f"the bundle cannot be created: {'; '.join(problems)}") from error
 
 
-def _of_run(run: LocalRun, group: str | None, endpoint: str | None) -> Bundle:
+def _bundle_of_run(run: LocalRun, group: str | None, endpoint: str | None) -> Bundle:
+    """Read the bundle that a local run has written for `group`, or for its only external group."""
     from metisfl_driver.bundle import BundleError, read_bundle
 
     if endpoint:
         raise click.UsageError("the address of a local run is set with `metisfl run --endpoint`")
-    groups = [each.name for each in run.federation.spec.learner_groups if each.external]
-    chosen = [name for name in groups if group in (None, name)]
-    if len(chosen) != 1:
-        raise click.UsageError(f"choose an external group with --group; the run has: {', '.join(groups) or 'none'}")
+    external_groups = [
+        learner_group.name for learner_group in run.federation.spec.learner_groups if learner_group.external
+    ]
+    matching_groups = [name for name in external_groups if group in (None, name)]
+    if len(matching_groups) != 1:
+        raise click.UsageError(
+            f"choose an external group with --group; the run has: {', '.join(external_groups) or 'none'}"
+        )
     try:
-        return read_bundle(run.folder.bundle(chosen[0]))
+        return read_bundle(run.folder.bundle(matching_groups[0]))
     except (BundleError, OSError) as error:
-        raise click.ClickException(f"the run has no usable bundle of {chosen[0]}: {error}") from error
+        raise click.ClickException(f"the run has no usable bundle of {matching_groups[0]}: {error}") from error
 
 
 def _summary(made: Bundle, output: Path, encrypted: bool) -> str:
+    """Return the text that describes a written bundle, and tells the site how to join with it."""
     spec = made.spec
     lines = [
         f"{output}: {spec.group} of {spec.federation}, at most {spec.max_learners} learners, "
@@ -107,8 +115,9 @@ def _summary(made: Bundle, output: Path, encrypted: bool) -> str:
     else:
         from metisfl.tls.pem import read_certificates
 
-        until = read_certificates(spec.tls.certificate.encode())[0].not_valid_after_utc
-        lines.append(f"new learners can enrol with it until {until:%Y-%m-%d %H:%M} UTC")
+        expiry = read_certificates(spec.tls.certificate.encode())[0].not_valid_after_utc
+        lines.append(f"new learners can enrol with it until {expiry:%Y-%m-%d %H:%M} UTC")
+
     command = f"metisfl join {output.name}"
     if encrypted:
         lines.append("models are encrypted; the site gets the model key from another site, as bundles never contain it")

@@ -80,10 +80,10 @@ def check(
     learners = [chosen_learner(federation, learner)] if learner else first_learners(federation)
 
     failed = _try_learners(federation, learners, parameters)
-    tried = set(map(group_name, learners))
-    untried = [group.name for group in federation.spec.learner_groups if group.name not in tried]
-    if untried and not learner:
-        click.echo(f"not tried, because they have no learners on this machine: {', '.join(untried)}")
+    tried_groups = set(map(group_name, learners))
+    untried_groups = [group.name for group in federation.spec.learner_groups if group.name not in tried_groups]
+    if untried_groups and not learner:
+        click.echo(f"not tried, because they have no learners on this machine: {', '.join(untried_groups)}")
     if failed:
         raise click.ClickException(f"the check failed for {', '.join(failed)}")
 

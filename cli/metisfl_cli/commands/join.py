@@ -250,7 +250,7 @@ def join(**arguments: Any) -> None:
     if options.confine or options.confinement:
         confinement = _confinement(options, policy)
         parameters = confinement.parameters
-        inside = _confine(confinement, options, bundle, state_dir, policy)
+        inside = _start_confined(confinement, options, bundle, state_dir, policy)
     else:
         parameters = _with_allowed_columns(options.parameters, policy, options.copy_columns)
         inside = None
@@ -265,7 +265,10 @@ def join(**arguments: Any) -> None:
     )
     variables = _site_variables(bundle, site) | record_variables | _option_variables(options)
     if options.aggregate is not None and not options.decline:
-        sys.exit(_aggregate(site, options.aggregate, options.others or 0, options.listen, variables))
+        exit_status = _run_aggregator(
+            site, learners=options.aggregate, others=options.others or 0, listen=options.listen, variables=variables
+        )
+        sys.exit(exit_status)
     if inside is not None:
         variables = inside.variables(variables)
     # The learner replaces this process, so signals, output and exit status are its own.
@@ -430,24 +433,26 @@ def _confinement(options: _Options, policy: PolicySpec | None) -> Confinement:
     hidden = [options.file.absolute()]
     if options.confinement is None:
         _check_current_folder(options.readable)
-        of_service = Confinement()
+        from_service = Confinement()
         hidden.append(SITES.absolute())
     else:
-        of_service = Confinement.model_validate_json(options.confinement.read_bytes())
+        from_service = Confinement.model_validate_json(options.confinement.read_bytes())
 
-    writable = list(of_service.writable)
-    log = os.environ.get(LearnerVariable.TERMINATION_LOG)
-    if log and Path(log).is_file():
-        writable.append(Path(log))
+    writable = list(from_service.writable)
+    termination_log = os.environ.get(LearnerVariable.TERMINATION_LOG)
+    if termination_log and Path(termination_log).is_file():
+        writable.append(Path(termination_log))
 
     return Confinement(
-        code=of_service.code,
-        readable=[*of_service.readable, *_readable_paths(options)],
+        code=from_service.code,
+        readable=[*from_service.readable, *_readable_paths(options)],
         writable=writable,
-        hidden=[*of_service.hidden, *hidden],
-        accepted_gaps=[*of_service.accepted_gaps, *map(Gap, options.accepted_gaps)],
-        variables=[*of_service.variables, *options.passed_on],
-        parameters=_with_allowed_columns({**of_service.parameters, **options.parameters}, policy, options.copy_columns),
+        hidden=[*from_service.hidden, *hidden],
+        accepted_gaps=[*from_service.accepted_gaps, *map(Gap, options.accepted_gaps)],
+        variables=[*from_service.variables, *options.passed_on],
+        parameters=_with_allowed_columns(
+            {**from_service.parameters, **options.parameters}, policy, options.copy_columns
+        ),
     )
 
 
@@ -469,7 +474,7 @@ def _readable_paths(options: _Options) -> list[Path]:
     return [Path.cwd(), *(Path(path).absolute() for path in paths if path)]
 
 
-def _confine(
+def _start_confined(
     confinement: Confinement, options: _Options, bundle: Bundle, state_dir: Path, policy: PolicySpec | None
 ) -> Inside:
     """Start the confined process. This function returns only in that process."""
@@ -480,11 +485,12 @@ def _confine(
     if policy is None and os.environ.get(LearnerVariable.POLICY):
         raise click.UsageError(f"with --confine, give the policy with --policy instead of {LearnerVariable.POLICY}")
     record = None
-    records = records_folder(os.environ, state_dir)
-    if records is not None:
-        confinement = confinement.model_copy(update={"hidden": [*confinement.hidden, records]})
+    records_dir = records_folder(os.environ, state_dir)
+    if records_dir is not None:
+        confinement = confinement.model_copy(update={"hidden": [*confinement.hidden, records_dir]})
         if policy is not None:
-            record = Record(records, policy.dataset)
+            record = Record(records_dir, policy.dataset)
+
     output = None if options.output is None else options.output.absolute()
     try:
         return confine(confinement, bundle.spec.endpoint, state_dir, record, output, is_script=bool(options.command))
@@ -522,7 +528,7 @@ def _prepare_record(policy: PolicySpec, state_dir: Path) -> dict[str, str]:
     return {LearnerVariable.BUDGET_DIR: str(folder)}
 
 
-def _aggregate(site: Site, learners: int, others: int, listen: str | None, variables: Mapping[str, str]) -> int:
+def _run_aggregator(site: Site, learners: int, others: int, listen: str | None, variables: Mapping[str, str]) -> int:
     """Run an aggregator with its learners until the federation ends, and return the exit status."""
     from rich.console import Console
 
@@ -578,7 +584,12 @@ def _record_outcome(file: Path, outcome: Outcome) -> None:
 
 
 def _warn_if_others_can_read(file: Path, bundle: Bundle) -> None:
+    """Warn if the user's bundle file holds a private key, and other users have access to it."""
     status = file.stat()
+    if bundle.spec.tls is None:
+        return
     # A file that belongs to another user, as in a pod, was provided with these permissions.
-    if bundle.spec.tls is not None and status.st_uid == os.getuid() and status.st_mode & 0o077:
+    is_own_file = status.st_uid == os.getuid()
+    permissions_of_others = status.st_mode & 0o077
+    if is_own_file and permissions_of_others:
         click.echo(f"{file}: others can read this file, and it holds a key: chmod 600 {file}", err=True)

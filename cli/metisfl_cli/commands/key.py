@@ -21,13 +21,15 @@ def key_option(help: str, *, required: bool = False) -> Callable[[_Command], _Co
     The file is checked before the command runs.
     """
 
-    def checked(_context: click.Context, _option: click.Parameter, file: Path | None) -> Path | None:
+    def check_file(_context: click.Context, _option: click.Parameter, file: Path | None) -> Path | None:
         if file is not None:
             read_key(file)
         return file
 
     path = click.Path(path_type=Path)
-    return click.option("--key", "key_file", metavar="FILE", type=path, required=required, callback=checked, help=help)
+    return click.option(
+        "--key", "key_file", metavar="FILE", type=path, required=required, callback=check_file, help=help
+    )
 
 
 def read_key(file: Path) -> ModelKey:

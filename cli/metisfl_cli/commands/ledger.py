@@ -52,7 +52,7 @@ def ledger(state_dir: Path | None, as_json: bool, only_left: bool) -> None:
                 _show_entries(file, as_json=as_json)
             if only_left or not as_json:
                 folder = state_dir if state_dir is not None and state_dir.is_dir() else file.parent
-                _show_left(folder, as_json=as_json, asked=only_left)
+                _show_remaining_limits(folder, as_json=as_json, asked=only_left)
     except BrokenPipeError:
         raise
     except (LedgerError, RecordError, OSError) as error:
@@ -69,7 +69,7 @@ def _show_entries(file: Path, *, as_json: bool) -> None:
         click.echo(line)
 
 
-def _show_left(state_dir: Path, *, as_json: bool, asked: bool) -> None:
+def _show_remaining_limits(state_dir: Path, *, as_json: bool, asked: bool) -> None:
     """Print what is left of a policy's limits. A missing record is only mentioned if the user has `asked` for it."""
     from metisfl.sites.record import Link
     from metisfl.sites.row_history import notice_lines
@@ -83,5 +83,5 @@ def _show_left(state_dir: Path, *, as_json: bool, asked: bool) -> None:
     elif as_json:
         click.echo(json.dumps({"stateDir": str(state_dir), **left_of(link)}))
     else:
-        similar = [f"    {'similar rows':<12} {line}" for line in notice_lines(link.record)]
-        click.echo("\n".join([*left_lines(left_of(link)), *similar]))
+        similar_rows_lines = [f"    {'similar rows':<12} {line}" for line in notice_lines(link.record)]
+        click.echo("\n".join([*left_lines(left_of(link)), *similar_rows_lines]))

@@ -82,7 +82,7 @@ def get(
     from metisfl.encryption.files import is_encrypted
     from metisfl.host.downloads import DownloadError
 
-    key = None if key_file is None else _key_for(output, key_file)
+    key = None if key_file is None else _read_key_unless_target(output, key_file)
     try:
         if run := local_run(name, namespace, kube_context):
             from metisfl_cli.run_folders.files import save_model
@@ -103,7 +103,7 @@ def get(
     if encrypted:
         command = shlex.join(["metisfl", "model", "decrypt", str(output), "--key", "FILE"])
         click.echo(f"the model is encrypted; to read it, run: {command}", err=True)
-    elif key is not None and version == 0 and model_version != 0:
+    elif key is not None and version == 0 and model_version != 0:  # Version 0 arrived without being asked for.
         click.echo("this is version 0, the initial model, which is not encrypted", err=True)
 
 
@@ -134,7 +134,7 @@ def decrypt(file: Path, key_file: Path, output: Path | None) -> None:
 
     target = output or file.with_name(f"{file.stem}.decrypted{file.suffix}")
     try:
-        decrypt_file(file, target, _key_for(target, key_file))
+        decrypt_file(file, target, _read_key_unless_target(target, key_file))
     except EncryptionError as error:
         raise click.ClickException(str(error)) from error
     except OSError as error:
@@ -142,7 +142,7 @@ def decrypt(file: Path, key_file: Path, output: Path | None) -> None:
     click.echo(f"{target}: {size(target.stat().st_size)}")
 
 
-def _key_for(target: Path, key_file: Path) -> ModelKey:
+def _read_key_unless_target(target: Path, key_file: Path) -> ModelKey:
     """Read the model key, after checking that writing to `target` would not overwrite it. Raises click.UsageError."""
     if target.exists() and target.samefile(key_file):
         raise click.UsageError(f"{target} is the model key; choose another file with -o")

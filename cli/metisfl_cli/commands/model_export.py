@@ -92,12 +92,12 @@ def export(
             "model.load_state_dict(safetensors.torch.load_file(MODEL))"
         )
 
-    chosen = chosen_learner(federation, learner)
+    terms = chosen_learner(federation, learner)
     try:
         if output.exists() and any(output.iterdir()):
             raise click.UsageError(f"{output} is not empty; choose an empty or new folder with --output")
         model = chosen_file(model, version)
-        trained = read_model(model)
+        weights = read_model(model)
         preparation = read_preparation(model)
         with model.open("rb") as opened:
             if is_of_mock_run(opened):
@@ -108,13 +108,13 @@ def export(
         raise click.UsageError(str(error)) from error
 
     click.echo("\n".join(version_lines(model)))
-    _warn_of_other_parameters(chosen, parameters, RunFolder(model.parent).summary)
-    click.echo(f"creating {federation.spec.learner.entrypoint} as {chosen.learner_id}", err=True)
+    _warn_of_other_parameters(terms, parameters, RunFolder(model.parent).summary)
+    click.echo(f"creating {federation.spec.learner.entrypoint} as {terms.learner_id}", err=True)
     try:
-        with _written_whole(output) as unfinished, failures_shown():
-            export_model(trial.prepare(federation, chosen, parameters), trained, unfinished, merge=merge)
+        with _staging_folder(output) as staging, failures_shown():
+            export_model(trial.prepare(federation, terms, parameters), weights, staging, merge=merge)
             if preparation:
-                _write_preparation(preparation, unfinished)
+                _write_preparation(preparation, staging)
     except OSError as error:
         raise click.ClickException(f"{output} cannot be written: {error.strerror or error}") from error
     except click.ClickException as error:
@@ -128,7 +128,7 @@ def export(
     for written in sorted(filter(Path.is_file, output.rglob("*"))):
         click.echo(f"{written}: {size(written.stat().st_size)}")
     if preparation:
-        click.echo(_how_to_predict(output, preparation, {**chosen.parameters, **parameters}))
+        click.echo(_how_to_predict(output, preparation, {**terms.parameters, **parameters}))
     elif federation.spec.table is not None:
         click.echo(
             f"warning: {model} does not say how the table was prepared, so the export does not either; export a file "
@@ -138,7 +138,7 @@ def export(
 
 
 @contextmanager
-def _written_whole(output: Path) -> Iterator[Path]:
+def _staging_folder(output: Path) -> Iterator[Path]:
     """Yield a temporary folder, whose files are only moved to `output` if the block succeeds."""
     output.mkdir(parents=True, exist_ok=True)
     with TemporaryDirectory(dir=output, prefix=".unfinished-") as unfinished:
@@ -158,12 +158,15 @@ def _has_other_columns(preparation: str, declared: TableSpec | None) -> bool:
     """Whether the model was trained with another target or other columns than the `declared` ones."""
     from metisfl.tables.preparation import Preparation
 
-    trained = Preparation.model_validate_json(preparation).table
-    return declared is None or trained.target != declared.target or trained.columns != declared.columns
+    trained_table = Preparation.model_validate_json(preparation).table
+    return declared is None or trained_table.target != declared.target or trained_table.columns != declared.columns
 
 
 def _how_to_predict(output: Path, preparation: str, parameters: dict[str, str]) -> str:
-    """Return instructions for predicting from a table. Their indented lines are a program."""
+    """Return instructions for predicting from a table with the exported model.
+
+    The indented lines of the text form a Python program.
+    """
     from metisfl.tables.preparation import Preparation
     from metisfl_learner.tables.options import PREFIX
 
@@ -206,10 +209,12 @@ def _warn_of_other_parameters(chosen: Terms, given: dict[str, str], summary: Pat
         federation = read_record(summary).federation
     except RecordError:  # the model is not in the folder of a run
         return
-    by_learner = {learner.learner_id: learner.parameters for learner in learners_of(federation)}
-    of_run = by_learner.get(chosen.learner_id, federation.spec.learner.parameters)
-    differing = {name for name, _ in of_run.items() ^ chosen.parameters.items()}
-    names = sorted(differing - given.keys())
+    parameters_by_learner = {learner.learner_id: learner.parameters for learner in learners_of(federation)}
+    run_parameters = parameters_by_learner.get(chosen.learner_id, federation.spec.learner.parameters)
+
+    # The symmetric difference has the parameters that only one side sets, or that have different values.
+    differing_names = {name for name, _ in run_parameters.items() ^ chosen.parameters.items()}
+    names = sorted(differing_names - given.keys())
     if names:
         click.echo(
             f"warning: the run had other values of the parameters {', '.join(names)}; if the model depends on them, "

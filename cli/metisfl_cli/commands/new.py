@@ -97,12 +97,18 @@ def _print_next_steps(template: Template, framework: str, folder: Path) -> None:
 def _chosen_template(
     framework: str, data: Sequence[Path], target: str | None, task: str | None, parameters: dict[str, str]
 ) -> Template:
+    """Return the template for the kind of `data`: tables, folders of images, or none.
+
+    Raises click.UsageError if the options do not fit together.
+    """
     if data and framework != "torch":
         raise click.UsageError("--data writes a project for PyTorch; omit --data or --framework")
     if len(set(data)) < len(data):
         raise click.UsageError("--data names the same path twice; give it once, and the learners divide it")
+
     tables = [path for path in data if not path.is_dir()]
-    if 0 < len(tables) < len(data):
+    mixes_tables_and_folders = 0 < len(tables) < len(data)
+    if mixes_tables_and_folders:
         raise click.UsageError("--data must name only tables, or only folders of images")
     if tables:
         return for_table(tables, target, task, parameters)

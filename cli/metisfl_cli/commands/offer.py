@@ -41,7 +41,8 @@ def one_line_errors() -> Iterator[None]:
         raise click.ClickException(escaped(f"{error.filename or 'a file'}: {error.strerror or error}")) from error
 
 
-def _new_key(context: click.Context, _: click.Parameter, file: Path | None) -> None:
+def _create_key_and_exit(context: click.Context, _: click.Parameter, file: Path | None) -> None:
+    """Create a signing key and end the command, if --new-key is given. This is a Click callback."""
     if file is not None:
         from metisfl_site.offers.format.keys import fingerprint, new_signing_key
 
@@ -77,7 +78,7 @@ def _new_key(context: click.Context, _: click.Parameter, file: Path | None) -> N
     type=_FILE,
     is_eager=True,
     expose_value=False,
-    callback=_new_key,
+    callback=_create_key_and_exit,
     help="Only create a signing key, as FILE and FILE.pub.",
 )
 def offer(
@@ -128,21 +129,21 @@ def offer(
             return
 
         try:
-            source = _source(study, endpoint, namespace, kube_context)
-            offered = Code.of(source, code, include)
+            source = _find_source(study, endpoint, namespace, kube_context)
+            offered_code = Code.of(source, code, include)
         except (SpecError, BundleError, SubmissionError, UnicodeError) as error:
             raise OfferError(f"{study} cannot be offered: {error}") from error
 
-        offers = make_offers(source, offered, list(cards), now, now + timedelta(days))
+        offers = make_offers(source, offered_code, list(cards), now, now + timedelta(days))
         if not offers:
             groups = ", ".join(source.bundles) or "none"
-            known = ", ".join(cards) or "none"
-            raise OfferError(f"no external group ({groups}) has the name of a site in {sites} ({known})")
-        sealed = {each.site: seal(each, key, cards[each.site].key) for each in offers}
+            site_names = ", ".join(cards) or "none"
+            raise OfferError(f"no external group ({groups}) has the name of a site in {sites} ({site_names})")
+        sealed = {site_offer.site: seal(site_offer, key, cards[site_offer.site].key) for site_offer in offers}
         if max(map(len, sealed.values())) > MAX_BYTES:
             raise OfferError(f"the offer cannot be sent: {TOO_LARGE}")
 
-        _list_code(source, offered)
+        _list_code(source, offered_code)
         _send_all(offers, sealed, datasets_of(cards, sites), to, dry_run=dry_run)
     for group in sorted(source.bundles.keys() - cards.keys()):
         click.echo(f"warning: {group} gets no offer, because {sites} has no file of such a site", err=True)
@@ -154,46 +155,52 @@ def _send_all(
     """Put each offer into the inbox. `sealed` has the encrypted offers, and `datasets` the data sets, by site."""
     if "://" not in to and not dry_run:
         Path(to).mkdir(parents=True, exist_ok=True)
-    for each in offers:
-        _send(each, sealed[each.site], to, dry_run=dry_run)
-        if each.terms.dataset not in datasets[each.site]:
-            click.echo(f"warning: the file of {each.site} lists no data set {each.terms.dataset}", err=True)
+    for site_offer in offers:
+        _send(site_offer, sealed[site_offer.site], to, dry_run=dry_run)
+        if site_offer.terms.dataset not in datasets[site_offer.site]:
+            click.echo(f"warning: the file of {site_offer.site} lists no data set {site_offer.terms.dataset}", err=True)
     if not dry_run:
-        _read_back(offers[0].study_id, sealed, to)
+        _check_still_in_inbox(offers[0].study_id, sealed, to)
 
 
 def _send(offer: Offer, sealed: bytes, to: str, *, dry_run: bool) -> None:
+    """Put one encrypted offer into its site's inbox, and warn if that has another study of the same name."""
     from metisfl_site.offers.format.inbox import Inbox
 
-    what = f"{offer.terms.study} as {offer.short_digest}, until {offer.expires:%Y-%m-%d}"
+    description = f"{offer.terms.study} as {offer.short_digest}, until {offer.expires:%Y-%m-%d}"
     inbox = Inbox(to, offer.site)
     if dry_run:
-        click.echo(f"{offer.site}: would offer {what}")
+        click.echo(f"{offer.site}: would offer {description}")
         return
     inbox.put(offer.study_id, sealed)
-    click.echo(f"{offer.site}: offered {what}")
-    others = [study_id for study_id in inbox.ids(offer.terms.study) if study_id != offer.study_id]
-    if others:
+    click.echo(f"{offer.site}: offered {description}")
+    other_study_ids = [study_id for study_id in inbox.ids(offer.terms.study) if study_id != offer.study_id]
+    if other_study_ids:
         click.echo(
-            f"warning: {offer.site} was offered another run with this name ({others[-1]}), and calls this one "
+            f"warning: {offer.site} was offered another run with this name ({other_study_ids[-1]}), and calls this one "
             f"{offer.study_id}; a site of release 0.3.0 replaces that run with this one",
             err=True,
         )
 
 
-def _read_back(study_id: str, sent: dict[str, bytes], to: str, *, withdraws: bool = False) -> None:
+def _check_still_in_inbox(study_id: str, sent: dict[str, bytes], to: str, *, withdraws: bool = False) -> None:
     """Raise OfferError unless the inbox still has what was `sent` to each site."""
     from metisfl_site.offers import OfferError
     from metisfl_site.offers.format.inbox import Inbox
 
     if "://" in to:  # A command that has read the index before this one wrote it needs a moment to replace it.
         time.sleep(_SETTLING_SECONDS)
-    lost = [site for site, sealed in sent.items() if not Inbox(to, site).has(study_id, sealed, withdraws=withdraws)]
-    if lost:
-        raise OfferError(f"another command has overwritten {study_id} for {', '.join(lost)}; run this one again")
+    overwritten_sites = [
+        site for site, sealed in sent.items() if not Inbox(to, site).has(study_id, sealed, withdraws=withdraws)
+    ]
+    if overwritten_sites:
+        raise OfferError(
+            f"another command has overwritten {study_id} for {', '.join(overwritten_sites)}; run this one again"
+        )
 
 
 def _withdraw(study: str, cards: dict[str, SiteCard], key: Ed25519PrivateKey, to: str, *, dry_run: bool) -> None:
+    """Replace the offer of `study` with a signed withdrawal in the inbox of each site that has it."""
     from datetime import UTC, datetime
 
     from metisfl_cli.offer_making import offered_to
@@ -201,22 +208,24 @@ def _withdraw(study: str, cards: dict[str, SiteCard], key: Ed25519PrivateKey, to
     from metisfl_site.offers.format.offer import Withdrawal, seal
 
     study_id, sites = offered_to(study, to, list(cards))
-    sent = {}
+    sealed_withdrawals = {}
     for site in sites:
         if not dry_run:
             withdrawal = Withdrawal(withdrawn=study_id, site=site, issued=datetime.now(UTC))
-            sent[site] = seal(withdrawal, key, cards[site].key)
-            Inbox(to, site).put(study_id, sent[site], withdraws=True)
+            sealed_withdrawals[site] = seal(withdrawal, key, cards[site].key)
+            Inbox(to, site).put(study_id, sealed_withdrawals[site], withdraws=True)
         click.echo(f"{site}: {'would withdraw' if dry_run else 'withdrew'} {study_id}")
-    _read_back(study_id, sent, to, withdraws=True)
-    others = [site for site in cards if site not in sites]
-    if others:
-        why = "their part of the inbox does not list it, or may not be read"
-        click.echo(f"warning: it is not withdrawn from {', '.join(others)}: {why}", err=True)
+    _check_still_in_inbox(study_id, sealed_withdrawals, to, withdraws=True)
+
+    other_sites = [site for site in cards if site not in sites]
+    if other_sites:
+        reason = "their part of the inbox does not list it, or may not be read"
+        click.echo(f"warning: it is not withdrawn from {', '.join(other_sites)}: {reason}", err=True)
     click.echo("sites keep the files that they have fetched; one of release 0.3.0 does not understand a withdrawal")
 
 
-def _source(study: str, endpoint: str | None, namespace: str | None, kube_context: str | None) -> Source:
+def _find_source(study: str, endpoint: str | None, namespace: str | None, kube_context: str | None) -> Source:
+    """Read the federation to offer. `study` is the folder of a local run, or the name of a Federation."""
     from pydantic import ValidationError
 
     from metisfl_cli.offer_making import Source

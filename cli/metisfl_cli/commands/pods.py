@@ -128,8 +128,8 @@ def retry(name: str, namespace: str | None, kube_context: str | None) -> None:
         from metisfl_driver.cluster.federations import retry as request_retry
         from metisfl_driver.cluster.formatting import state_loss
 
-        before = request_retry(cluster, name)
-    if state_loss(before):
+        before_retry = request_retry(cluster, name)
+    if state_loss(before_retry):
         click.echo(f"{name}: continues with what its volume claim holds, or else from the beginning")
     else:
         click.echo(f"{name}: continues from its last version")

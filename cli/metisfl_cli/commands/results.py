@@ -16,8 +16,8 @@ if TYPE_CHECKING:
     from metisfl_driver.local.results.record import RunRecord
 
 
-class _Found(NamedTuple):
-    """The results so far, and the names of all analyses."""
+class _Results(NamedTuple):
+    """The results that exist so far. `expected` has the names of all analyses, including those without a result."""
 
     document: AnalysesDocument
     expected: list[str]
@@ -65,30 +65,30 @@ def results(
     publication_folder = Path("publication")
     names_cluster = namespace is not None or kube_context is not None
     if names_cluster or not _looks_like_path(name):
-        found = _of_federation(name, namespace, kube_context, with_statistics=publication)
+        available = _results_of_federation(name, namespace, kube_context, with_statistics=publication)
     elif path.is_dir():
-        found = _of_run(path)
+        available = _results_of_run(path)
         publication_folder = path / "publication"
     else:
-        found = _of_file(path, with_statistics=publication)
+        available = _results_of_file(path, with_statistics=publication)
 
-    document = found.document
-    missing = [analysis for analysis in found.expected if analysis not in document.root]
+    document = available.document
+    missing = [analysis for analysis in available.expected if analysis not in document.root]
     if missing:
         click.echo(printable(f"warning: these analyses have no result: {', '.join(missing)}"), err=True)
-    has_results = document.root or (publication and found.statistics)
+    has_results = document.root or (publication and available.statistics)
     if not has_results:
-        why = "" if found.expected else ": spec.analyses is not set"
-        raise click.ClickException(f"{name} has no results{why}")
+        explanation = "" if available.expected else ": spec.analyses is not set"
+        raise click.ClickException(f"{name} has no results{explanation}")
 
     if publication:
-        _publish(found, output or publication_folder, as_json=as_json)
+        _publish(available, output or publication_folder, as_json=as_json)
         return
     _show(document, as_json=as_json)
-    if not as_json and not any(getattr(each, "for_publication", False) for each in document.root.values()):
+    if not as_json and not any(getattr(result, "for_publication", False) for result in document.root.values()):
         click.echo(f"\n{FOR_THE_TEAM}", err=True)
     if output is not None:
-        _write(lambda: write_files(document.root, output), output)
+        _write_and_report(lambda: write_files(document.root, output), output)
 
 
 def _looks_like_path(name: str) -> bool:
@@ -101,7 +101,8 @@ def _show(document: AnalysesDocument, *, as_json: bool) -> None:
     click.echo(document.to_json(indent=2) if as_json else "\n".join(analyses_lines(document.root)).rstrip())
 
 
-def _publish(found: _Found, folder: Path, *, as_json: bool) -> None:
+def _publish(found: _Results, folder: Path, *, as_json: bool) -> None:
+    """Round the results for publication, write them to `folder`, and print them."""
     from metisfl.display.formatting import printable
     from metisfl.publication import publication_of
     from metisfl_driver.local.results.publication import check_folder, publication_of_run, write_publication
@@ -115,13 +116,19 @@ def _publish(found: _Found, folder: Path, *, as_json: bool) -> None:
         check_folder(publication, folder)
         return write_publication(publication, folder)
 
-    _write(write, folder)
+    _write_and_report(write, folder)
     _show(publication.analyses, as_json=as_json)
     for note in (*publication.similar_rows, *publication.notes):
         click.echo(printable(note), err=True)
 
 
-def _of_federation(name: str, namespace: str | None, kube_context: str | None, *, with_statistics: bool) -> _Found:
+def _results_of_federation(
+    name: str, namespace: str | None, kube_context: str | None, *, with_statistics: bool
+) -> _Results:
+    """Fetch the results from a Federation's controller.
+
+    With `with_statistics`, a federation without analyses returns its statistics instead.
+    """
     from metisfl.api.analyses import AnalysesDocument
 
     with connected_cluster(kube_context, namespace) as cluster:
@@ -130,27 +137,29 @@ def _of_federation(name: str, namespace: str | None, kube_context: str | None, *
 
         expected = [entry["name"] for entry in with_controller(cluster, name)["spec"].get("analyses", ())]
         if expected:
-            return _Found(analyses(cluster, name), expected)
-        return _Found(AnalysesDocument({}), [], statistics(cluster, name) if with_statistics else None)
+            return _Results(analyses(cluster, name), expected)
+        return _Results(AnalysesDocument({}), [], statistics(cluster, name) if with_statistics else None)
 
 
-def _of_run(folder: Path) -> _Found:
+def _results_of_run(folder: Path) -> _Results:
+    """Read the results from a run's summary, or from its results file if it has no summary."""
     from metisfl.api.analyses import AnalysesDocument
     from metisfl_driver.local.folder.run_folder import RunFolder
     from metisfl_driver.local.results.record import RecordError, read_record
 
     run = RunFolder(folder)
     if run.results.exists() and not run.summary.exists():
-        return _of_file(run.results)
+        return _results_of_file(run.results)
     try:
         record = read_record(run.summary)
     except RecordError as error:
         raise click.ClickException(f"{error}; while a run continues, its web page shows the results") from error
     expected = [entry.name for entry in record.federation.spec.analyses or ()]
-    return _Found(record.analyses or AnalysesDocument({}), expected, record.statistics, record)
+    return _Results(record.analyses or AnalysesDocument({}), expected, record.statistics, record)
 
 
-def _of_file(file: Path, *, with_statistics: bool = False) -> _Found:
+def _results_of_file(file: Path, *, with_statistics: bool = False) -> _Results:
+    """Read the results from a JSON file or an archive. Only an archive can also provide statistics."""
     from codecs import BOM_UTF8
 
     from metisfl.api.analyses import AnalysesDocument
@@ -159,9 +168,9 @@ def _of_file(file: Path, *, with_statistics: bool = False) -> _Found:
 
     try:
         if file.suffix.lower() == ".json":
-            return _Found(AnalysesDocument.model_validate_json(file.read_bytes().removeprefix(BOM_UTF8)), [])
+            return _Results(AnalysesDocument.model_validate_json(file.read_bytes().removeprefix(BOM_UTF8)), [])
         document, expected = read_results(file)
-        return _Found(document, expected, read_statistics(file) if with_statistics else None)
+        return _Results(document, expected, read_statistics(file) if with_statistics else None)
     except OSError as error:
         raise click.ClickException(f"{file} cannot be read: {error.strerror or error}") from error
     except ArchiveError as error:
@@ -170,7 +179,8 @@ def _of_file(file: Path, *, with_statistics: bool = False) -> _Found:
         raise click.ClickException(f"{file} is damaged, or has no results of this or an earlier release") from error
 
 
-def _write(write: Callable[[], list[Path]], folder: Path) -> None:
+def _write_and_report(write: Callable[[], list[Path]], folder: Path) -> None:
+    """Call `write`, and print the names of the files that it returns. Its errors become click.ClickException."""
     try:
         files = write()
     except OSError as error:

@@ -125,7 +125,7 @@ def run(
 
     from metisfl.host.disks import DiskError
 
-    with _without_pydantic_plugins(), _without_collections():
+    with _without_pydantic_plugins(), _without_garbage_collection():
         from metisfl_driver.display.choice import display_for
         from metisfl_driver.local.definition import Definition, DefinitionError
     from metisfl_driver.local.folder.address import SiteAddress
@@ -136,12 +136,14 @@ def run(
         definition = Definition.read(file, overrides)
         for problem in definition.objections:
             click.echo(f"{file}: warning, this does not work as intended in a cluster: {problem}", err=True)
-        named = definition.as_mock(Path.cwd()) if mock else definition
-        folder = RunFolder((output or named.new_output()).absolute(), given=definition.file)
+
+        definition_for_folder = definition.as_mock(Path.cwd()) if mock else definition
+        folder = RunFolder((output or definition_for_folder.new_output()).absolute(), given=definition.file)
         resume_command = _resume_command(file, overrides, folder, key_file, mock=mock)
         if mock:
             definition = definition.as_mock(folder.root)
             _announce_mock(definition.federation)
+
         outcome = definition.run(
             folder,
             display_for(console, quiet=no_progress),
@@ -159,6 +161,7 @@ def run(
         raise DiskFailed(f"{error}{hint}") from error
     except OSError as error:
         raise click.ClickException(f"the run cannot continue: {error}") from error
+
     _print_result(console, folder, outcome, resume_command)
     if as_json:
         click.echo(json.dumps(outcome.as_json()))
@@ -182,19 +185,22 @@ def _without_pydantic_plugins() -> Iterator[None]:
     The environment is restored afterwards, because the learners' code may use plugins.
     """
     variable = "PYDANTIC_DISABLE_PLUGINS"
-    before = os.environ.get(variable)
+    previous_value = os.environ.get(variable)
     os.environ[variable] = "__all__"
     try:
         yield
     finally:
         del os.environ[variable]
-        if before is not None:
-            os.environ[variable] = before
+        if previous_value is not None:
+            os.environ[variable] = previous_value
 
 
 @contextmanager
-def _without_collections() -> Iterator[None]:
-    """Suspend garbage collection for imports, which hardly create garbage, and let later ones ignore the modules."""
+def _without_garbage_collection() -> Iterator[None]:
+    """Suspend garbage collection in the block, and exclude all objects that exist at its end from later collections.
+
+    This speeds up imports, which create many objects but hardly any garbage.
+    """
     gc.disable()
     try:
         yield
@@ -206,6 +212,7 @@ def _without_collections() -> Iterator[None]:
 def _resume_command(
     file: Path, overrides: tuple[str, ...], folder: RunFolder, key_file: Path | None, *, mock: bool
 ) -> str:
+    """Return the `metisfl run --resume` command line that continues this run with the same options."""
     from metisfl_driver.local.results.outcome import shown_path
 
     command = ["metisfl", "run", str(file)]

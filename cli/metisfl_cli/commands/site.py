@@ -33,7 +33,7 @@ def site() -> None:
 
 
 def _in_folder(command: Callable[..., None]) -> Callable[..., None]:
-    """Adds --dir, and passes the site's folder as the first argument."""
+    """Decorate a command so that it has the option --dir, and gets that SiteFolder as its first argument."""
 
     @click.option(
         "--dir",
@@ -128,21 +128,23 @@ def init(
     if folder.settings_file.exists():
         raise OfferError(f"{folder.settings_file} exists; edit it, or choose another folder with --dir")
     try:
-        rules = read_policy(policy) if policy else PolicySpec()
+        site_policy = read_policy(policy) if policy else PolicySpec()
         coordinator_key = read_text(coordinator)
     except SpecError as error:
         raise OfferError(f"{policy}: {error}") from error
     except TextError as error:
         raise OfferError(f"{coordinator}: {error}") from error
 
-    limits = rules.model_dump(mode="json", by_alias=True, exclude_unset=True)
-    paths = dict(map(_dataset, datasets))
+    policy_document = site_policy.model_dump(mode="json", by_alias=True, exclude_unset=True)
+    dataset_paths = dict(map(_parse_dataset_option, datasets))
     spec = {
         "inbox": inbox if "://" in inbox else str(Path(inbox).absolute()),
         "coordinator": coordinator_key,
         "approval": "EachStudy",
         "maxRunning": 2,
-        "datasets": {key: {"parameters": {"data": path}, "policy": limits} for key, path in paths.items()},
+        "datasets": {
+            key: {"parameters": {"data": path}, "policy": policy_document} for key, path in dataset_paths.items()
+        },
     }
     gaps = _gaps_to_accept(accepted_gaps) if confine else []
     if confine:
@@ -160,12 +162,12 @@ def init(
 
     click.echo(f"{folder.settings_file}: the site's data sets and their policies")
     click.echo(f"{file}: send it to the coordinator; its fingerprint is {fingerprint}")
-    trusted = keys.fingerprint(keys.coordinator_key(coordinator_key))
-    click.echo(f"ask the coordinator whether the fingerprint of their key is {trusted}")
+    coordinator_fingerprint = keys.fingerprint(keys.coordinator_key(coordinator_key))
+    click.echo(f"ask the coordinator whether the fingerprint of their key is {coordinator_fingerprint}")
     if confine:
         acceptance = ", which site.yaml accepts:" if gaps else ""
         click.echo(f"studies are {confining.applied(settings)}{acceptance}")
-        _print(f"  {gap.explanation}" for gap in gaps)
+        _print_escaped(f"  {gap.explanation}" for gap in gaps)
     _warn_unless_confined(settings)
 
 
@@ -177,8 +179,8 @@ def _gaps_to_accept(named: tuple[str, ...]) -> list[Gap]:
     """
     from metisfl_site.offers import OfferError, confining
 
-    of_machine = confining.gaps() - {Gap.SCRIPT_NETWORK}
-    gaps = in_order(of_machine | set(map(Gap, named)))
+    machine_gaps = confining.gaps() - {Gap.SCRIPT_NETWORK}
+    gaps = in_order(machine_gaps | set(map(Gap, named)))
     if Gap.FILES in gaps and Gap.FILES not in named:
         raise OfferError(
             f"this machine cannot confine studies, because of the gap {Gap.FILES.explanation}. To run studies "
@@ -187,7 +189,8 @@ def _gaps_to_accept(named: tuple[str, ...]) -> list[Gap]:
     return gaps
 
 
-def _dataset(option: str) -> tuple[str, str]:
+def _parse_dataset_option(option: str) -> tuple[str, str]:
+    """Split a NAME=PATH value of --dataset into the name and the absolute path, which must exist."""
     name, _, path = option.partition("=")
     if not path or not Path(path).expanduser().exists():
         raise click.UsageError(f"--dataset {option}: expected NAME=PATH, with a file or folder that exists")
@@ -206,7 +209,7 @@ def describe(folder: SiteFolder) -> None:
     from metisfl_site.offers import description
 
     settings = folder.settings()
-    described = description.describe(folder, settings, lambda line: _print([line], err=True))
+    described = description.describe(folder, settings, lambda line: _print_escaped([line], err=True))
     file = folder.root / f"{settings.metadata.name}{description.SUFFIX}"
     write_text(file, yaml_text(described.model_dump(mode="json", by_alias=True, exclude_defaults=True)))
     click.echo(f"{file}: read it, and then send it to the coordinator; nothing has been sent")
@@ -264,12 +267,12 @@ def list_studies(folder: SiteFolder) -> None:
     from metisfl_site.offers.serving.problems import Problems
     from metisfl_site.offers.studies import labels
 
-    settings = _fetched(folder)
+    settings = _fetch_offers(folder)
     inbox = settings.spec.inbox
     studies, problems = folder.studies()
     now = datetime.now(UTC)
     served = folder.is_served()
-    _print(problems, err=True)
+    _print_escaped(problems, err=True)
 
     names = labels(studies)
     rows = [("STUDY", "STATE", "DATA SET", "")]
@@ -278,11 +281,13 @@ def list_studies(folder: SiteFolder) -> None:
         remark = study.remark(now, served=served)
         rows.append((names[study.key], state, study.offer.terms.dataset, remark))
     if studies:
-        _print(in_columns(rows))
+        _print_escaped(in_columns(rows))
     else:
-        _print([f"no study has been offered in {redacted(inbox)}; if you expect one, check that address"])
+        _print_escaped([f"no study has been offered in {redacted(inbox)}; if you expect one, check that address"])
     if served:
-        _print((f"warning: the service has a problem with {line}" for line in Problems(folder).lines()), err=True)
+        _print_escaped(
+            (f"warning: the service has a problem with {line}" for line in Problems(folder).lines()), err=True
+        )
     _warn_unless_confined(settings)
     _warn_unless_served(folder)
 
@@ -301,11 +306,11 @@ def show(folder: SiteFolder, study: str, whole: bool, html: Path | None) -> None
     from metisfl_site.offers.text.pages import study_page
     from metisfl_site.offers.text.reading import Reading
 
-    reading = Reading.of(folder, _fetched(folder), folder.find(study))
+    reading = Reading.of(folder, _fetch_offers(folder), folder.find(study))
     if html is None:
-        _print(reading.lines(folder, whole=whole))
+        _print_escaped(reading.lines(folder, whole=whole))
     else:
-        _write(html, study_page(reading, datetime.now(UTC)))
+        _write_page(html, study_page(reading, datetime.now(UTC)))
 
 
 @site.command(short_help="Let a study run.")
@@ -327,32 +332,33 @@ def approve(folder: SiteFolder, study: str, digest: str, allow_similar_rows: boo
     from metisfl_site.offers.studies import Decider
 
     settings = folder.settings()
-    found = folder.find(study, digest)
-    conflicts = review.conflicts(folder, settings, found.offer, started=found.has_started)
-    conflicts += [each.detail for each in review.unbound_columns(folder, settings, found.offer)]
+    offered_study = folder.find(study, digest)
+    conflicts = review.conflicts(folder, settings, offered_study.offer, started=offered_study.has_started)
+    conflicts += [problem.detail for problem in review.unbound_columns(folder, settings, offered_study.offer)]
     if conflicts:
         raise OfferError(f"{study} conflicts with the site's policy: {'; '.join(conflicts)}")
 
-    lacking = review.lacking_data(folder, settings, found.offer)
-    preview = row_sets.preview(folder, settings, found.offer)
+    data_problems = review.lacking_data(folder, settings, offered_study.offer)
+    preview = row_sets.preview(folder, settings, offered_study.offer)
     if preview.refused:
         if not allow_similar_rows:
             raise OfferError(f"{'; '.join(preview.lines())}. To approve it with an exception, add {row_sets.OPTION}")
         # Check the digest first, so that a wrong one grants no exception.
-        found.decided("approve", digest, Decider(), datetime.now(UTC))
-        row_sets.allow(folder, found.offer, preview.exception)
+        offered_study.decided("approve", digest, Decider(), datetime.now(UTC))
+        row_sets.allow(folder, offered_study.offer, preview.exception)
 
-    _decide(folder, found, "approve", by, digest)
+    _decide(folder, offered_study, "approve", by, digest)
     if preview.doubt:
-        _print([f"warning: {preview.doubt}; it has no exception"], err=True)
-    _print((f"warning: the study may fail: {each.detail}" for each in lacking), err=True)
+        _print_escaped([f"warning: {preview.doubt}; it has no exception"], err=True)
+    _print_escaped((f"warning: the study may fail: {problem.detail}" for problem in data_problems), err=True)
     _warn_unless_served(folder)
 
 
-def _add_command(name: str, text: str) -> None:
+def _add_decision_command(name: str, text: str) -> None:
     """Add a command that records one kind of decision about a study. `text` is its help."""
+    first_sentence = text.partition(". ")[0] + "."
 
-    @site.command(name=name, help=text, short_help=text.partition(". ")[0] + ".")
+    @site.command(name=name, help=text, short_help=first_sentence)
     @click.argument("study")
     @_by_option
     @_in_folder
@@ -360,18 +366,18 @@ def _add_command(name: str, text: str) -> None:
         # An invalid site.yaml must not keep a study from being stopped.
         if name == "resume" or not folder.names():
             folder.settings()
-        found = folder.find(study)
-        _decide(folder, found, name, by)
+        offered_study = folder.find(study)
+        _decide(folder, offered_study, name, by)
         if name in ("leave", "revoke"):
-            _follow_code(folder, found, by, revokes=name == "revoke")
+            _handle_studies_with_same_code(folder, offered_study, by, revokes=name == "revoke")
         _warn_unless_served(folder)
 
 
-_add_command("decline", "Take no part in a study. The coordinator is told, and no code runs.")
-_add_command("pause", "Stop a study's learner for now. The other sites may have to wait for it.")
-_add_command("resume", "Continue a study. It may have been paused, or have failed.")
-_add_command("leave", "Stop taking part in a study. What the site has sent remains in the model.")
-_add_command(
+_add_decision_command("decline", "Take no part in a study. The coordinator is told, and no code runs.")
+_add_decision_command("pause", "Stop a study's learner for now. The other sites may have to wait for it.")
+_add_decision_command("resume", "Continue a study. It may have been paused, or have failed.")
+_add_decision_command("leave", "Stop taking part in a study. What the site has sent remains in the model.")
+_add_decision_command(
     "revoke",
     "Take an approval back. The study stops, and so do those that were approved automatically for its code. The code "
     "is no longer known, also if the study has ended.",
@@ -383,18 +389,18 @@ def _decide(folder: SiteFolder, study: Study, command: str, by: str, digest: str
     from metisfl_site.offers import OfferError
     from metisfl_site.offers.studies import Decider, labels
 
-    decided = folder.decide(study.key, command, digest, Decider(account=_account(), name=by))
+    decided = folder.decide(study.key, command, digest, Decider(account=_account_name(), name=by))
     studies, _ = folder.studies()
     click.echo(f"{labels(studies)[study.key]}: {decided.state(datetime.now(UTC))}")
     try:
         folder.record(study.key)
     except (OfferError, OSError) as error:
-        _print(
+        _print_escaped(
             [f"warning: this holds, but no learner of the study starts until it is in the journal: {error}"], err=True
         )
 
 
-def _account() -> str:
+def _account_name() -> str:
     """Return the name of the user's account, with the person behind it if they have used sudo."""
     import os
     import pwd
@@ -407,7 +413,7 @@ def _account() -> str:
     return account if person == account else f"{person}, as {account}"
 
 
-def _follow_code(folder: SiteFolder, study: Study, by: str, *, revokes: bool) -> None:
+def _handle_studies_with_same_code(folder: SiteFolder, study: Study, by: str, *, revokes: bool) -> None:
     """Warn of other approved studies with the same code. With `revokes`, revoke those approved automatically."""
     from contextlib import suppress
 
@@ -449,10 +455,10 @@ def report(folder: SiteFolder, first: datetime | None, last: datetime | None, ht
     period = Period(first.date() if first else None, last.date() if last else None)
     account = Account.of(folder, folder.settings(), period)
     if html is None:
-        _print(account.lines())
+        _print_escaped(account.lines())
     else:
-        _write(html, report_page(account))
-        _print((f"warning: {problem}" for problem in account.problems), err=True)
+        _write_page(html, report_page(account))
+        _print_escaped((f"warning: {problem}" for problem in account.problems), err=True)
 
 
 @site.command(short_help="Remove the files of studies that are over.")
@@ -477,8 +483,10 @@ def clean(folder: SiteFolder, studies: tuple[str, ...], models: bool, dry_run: b
         chosen = [folder.find(name) for name in studies]
         for study in chosen:
             if not cleaning.is_over(study, now, served=served):
-                why = "; ".join(filter(None, [study.state(now, served=served), study.remark(now, served=served)]))
-                raise OfferError(f"{study.id} has not run, or is not over ({why})")
+                state = study.state(now, served=served)
+                remark = study.remark(now, served=served)
+                explanation = "; ".join(filter(None, [state, remark]))
+                raise OfferError(f"{study.id} has not run, or is not over ({explanation})")
     else:
         chosen, _ = folder.studies()
 
@@ -494,22 +502,22 @@ def clean(folder: SiteFolder, studies: tuple[str, ...], models: bool, dry_run: b
             cleaning.remove(folder, study, paths)
         place = folder.workplace(study.key)
         names = listed(str(path.relative_to(place)) for path in paths)
-        _print([f"{place}: {'would remove' if dry_run else 'removed'} {names}"])
+        _print_escaped([f"{place}: {'would remove' if dry_run else 'removed'} {names}"])
     if not has_found_files:
         click.echo("there is nothing to remove")
 
 
-def _write(file: Path, text: str) -> None:
+def _write_page(file: Path, text: str) -> None:
     from metisfl.host.files import write_text
 
     write_text(file, text)
     click.echo(f"wrote {file}")
 
 
-def _fetched(folder: SiteFolder) -> Site:
+def _fetch_offers(folder: SiteFolder) -> Site:
     """Fetch new offers and print the problems with them. Returns the site's settings."""
     settings = folder.settings()
-    _print(folder.fetch(settings, set()), err=True)
+    _print_escaped(folder.fetch(settings, set()), err=True)
     return settings
 
 
@@ -527,7 +535,8 @@ def _warn_unless_served(folder: SiteFolder) -> None:
         click.echo("warning: no study runs until you start `metisfl site serve`", err=True)
 
 
-def _print(lines: Iterable[str], *, err: bool = False) -> None:
+def _print_escaped(lines: Iterable[str], *, err: bool = False) -> None:
+    """Print lines with their control characters escaped, so that they cannot control the terminal."""
     from metisfl_site.offers.text.summary import escaped
 
     for line in lines:

@@ -28,8 +28,9 @@ def statistics(name: str, namespace: str | None, kube_context: str | None, as_js
     from metisfl_driver.display.analyses import FOR_THE_TEAM
     from metisfl_driver.display.statistics import statistics_lines
 
-    if namespace is None and kube_context is None and ("/" in name or Path(name).is_dir()):
-        document = _of_run(Path(name))
+    names_cluster = namespace is not None or kube_context is not None
+    if not names_cluster and ("/" in name or Path(name).is_dir()):
+        document = _statistics_of_run(Path(name))
     else:
         with connected_cluster(kube_context, namespace) as cluster:
             from metisfl_driver.cluster.controller import fetch_statistics
@@ -42,7 +43,8 @@ def statistics(name: str, namespace: str | None, kube_context: str | None, as_js
         click.echo(f"\n{FOR_THE_TEAM}", err=True)
 
 
-def _of_run(folder: Path) -> StatisticsDocument:
+def _statistics_of_run(folder: Path) -> StatisticsDocument:
+    """Read the statistics from a run's summary, and print a warning if they come from a mock run."""
     from metisfl.api.warnings import WarningReason
     from metisfl_driver.local.folder.run_folder import RunFolder
     from metisfl_driver.local.results.record import RunRecord
@@ -55,11 +57,12 @@ def _of_run(folder: Path) -> StatisticsDocument:
         raise click.ClickException(f"{summary} cannot be read: {error.strerror}; {advice}") from error
     except ValueError as error:
         raise click.ClickException(f"{summary} is not the summary of a run") from error
-    if (found := record.statistics) is None:
+
+    if (document := record.statistics) is None:
         raise click.ClickException(
             f"the run in {folder} has no statistics: spec.table is not set, or the run ended before it had them"
         )
     for warning in record.warnings:
         if warning.reason == WarningReason.MOCK_RUN:
             click.echo(f"warning: {warning}", err=True)
-    return found
+    return document

@@ -42,7 +42,7 @@ def status(
     if name and everywhere:
         raise click.UsageError("NAME cannot be combined with --all-namespaces: use -n to select its namespace")
     if name and (run := local_run(name, namespace, kube_context)):
-        click.echo("\n".join(_of_run(run, as_json, sites)))
+        click.echo("\n".join(_run_status_lines(run, as_json, sites)))
         return
     from datetime import UTC, datetime
 
@@ -51,34 +51,36 @@ def status(
         from metisfl_driver.cluster.formatting import details, table
 
         if name and sites:
-            lines = _sites(cluster, name, as_json)
+            lines = _cluster_site_lines(cluster, name, as_json)
         elif name:
-            found = federation(cluster, name)
-            lines = [json.dumps(found)] if as_json else details(found)
+            resource = federation(cluster, name)
+            lines = [json.dumps(resource)] if as_json else details(resource)
         else:
-            listed = federations(cluster, everywhere)
+            resources = federations(cluster, everywhere)
             if as_json:
-                lines = [json.dumps(listed)]
-            elif listed:
-                lines = table(listed, datetime.now(UTC), everywhere)
+                lines = [json.dumps(resources)]
+            elif resources:
+                lines = table(resources, datetime.now(UTC), everywhere)
             else:
                 lines = [f"no Federations in {'any namespace' if everywhere else cluster.location}"]
     click.echo("\n".join(lines))
 
 
-def _of_run(run: LocalRun, as_json: bool, sites: bool) -> list[str]:
+def _run_status_lines(run: LocalRun, as_json: bool, sites: bool) -> list[str]:
+    """Return the output of `metisfl status` for a local run. With `sites`, it shows each learner's metrics."""
     from metisfl_cli.run_folders.status import details, site_evaluations, status_of
     from metisfl_driver.cluster.sites import site_results
 
     if not sites:
         return [json.dumps(status_of(run).as_json())] if as_json else details(run, status_of(run))
-    document, found = site_evaluations(run)
+    document, evaluations = site_evaluations(run)
     if as_json:
-        return [json.dumps([evaluation.model_dump(mode="json", by_alias=True) for evaluation in found])]
-    return site_results(document, found)
+        return [json.dumps([evaluation.model_dump(mode="json", by_alias=True) for evaluation in evaluations])]
+    return site_results(document, evaluations)
 
 
-def _sites(cluster: Cluster, name: str, as_json: bool) -> list[str]:
+def _cluster_site_lines(cluster: Cluster, name: str, as_json: bool) -> list[str]:
+    """Return the output of `metisfl status --sites` for a Federation in a cluster."""
     from metisfl.api.changes import evaluated_version
     from metisfl_driver.cluster.controller import evaluations, progress
     from metisfl_driver.cluster.sites import site_results, site_states
@@ -86,10 +88,10 @@ def _sites(cluster: Cluster, name: str, as_json: bool) -> list[str]:
 
     with_controller(cluster, name)
     document = progress(cluster, name)
-    found = evaluations(cluster, name, evaluated_version(document), 1)
+    site_evaluations = evaluations(cluster, name, evaluated_version(document), 1)
     if as_json:
-        return [json.dumps([evaluation.model_dump(mode="json", by_alias=True) for evaluation in found])]
-    return [*site_results(document, found), *site_states(document)]
+        return [json.dumps([evaluation.model_dump(mode="json", by_alias=True) for evaluation in site_evaluations])]
+    return [*site_results(document, site_evaluations), *site_states(document)]
 
 
 @click.command(short_help="Explain why a federation does not run.")
@@ -115,11 +117,12 @@ def describe(name: str, namespace: str | None, kube_context: str | None) -> None
     with connected_cluster(kube_context, namespace) as cluster:
         from metisfl_driver.cluster.diagnosis import diagnosis
 
-        lines = diagnosis(_findings(cluster, name), datetime.now(UTC))
+        lines = diagnosis(_collect_findings(cluster, name), datetime.now(UTC))
     click.echo("\n".join(lines))
 
 
-def _findings(cluster: Cluster, name: str) -> Findings:
+def _collect_findings(cluster: Cluster, name: str) -> Findings:
+    """Read the objects that `metisfl describe` needs. Parts that cannot be read are listed in the field `unread`."""
     from metisfl_driver.cluster.access import ClusterError
     from metisfl_driver.cluster.controller import progress
     from metisfl_driver.cluster.diagnosis import Findings
@@ -128,23 +131,23 @@ def _findings(cluster: Cluster, name: str) -> Findings:
 
     unread: list[str] = []
 
-    def tried(what: str, read: Callable[[], T], otherwise: T) -> T:
+    def read_or_default(what: str, read: Callable[[], T], otherwise: T) -> T:
         try:
             return read()
         except ClusterError as error:
             unread.append(f"{what}: {error}")
             return otherwise
 
-    found = federation(cluster, name)
-    nothing: list[dict[str, Any]] = []
+    resource = federation(cluster, name)
+    no_objects: list[dict[str, Any]] = []
     document = None
-    if holds(found, "ControllerAvailable"):
-        document = tried("controller", lambda: progress(cluster, name), None)
+    if holds(resource, "ControllerAvailable"):
+        document = read_or_default("controller", lambda: progress(cluster, name), None)
     return Findings(
-        federation=found,
-        pods=tried("pods", lambda: pods(cluster, name), nothing),
-        events=tried("events", lambda: events(cluster, name), nothing),
+        federation=resource,
+        pods=read_or_default("pods", lambda: pods(cluster, name), no_objects),
+        events=read_or_default("events", lambda: events(cluster, name), no_objects),
         document=document,
         unread=unread,
-        groups=tried("groups", lambda: groups(cluster, found), nothing),
+        groups=read_or_default("groups", lambda: groups(cluster, resource), no_objects),
     )

@@ -98,13 +98,14 @@ def _print_listing(submission: Submission) -> None:
 
 
 def _next_step(applied: dict[str, Any], watches: bool) -> str:
+    """Return a line that says what to do after submitting. It is empty if the command goes on to watch the run."""
     from metisfl_driver.cluster.formatting import has_rounds, holds
 
-    name = f"{applied['metadata']['name']} -n {applied['metadata']['namespace']}"
+    name_arguments = f"{applied['metadata']['name']} -n {applied['metadata']['namespace']}"
     if holds(applied, "Failed"):
-        return f"it has failed before; continue it with: metisfl retry {name}\n"
+        return f"it has failed before; continue it with: metisfl retry {name_arguments}\n"
     if holds(applied, "Complete"):
-        more = ", and only continues if termination now allows more rounds; to train from the beginning"
-        advice = more if has_rounds(applied) else "; to repeat it"
-        return f"it was complete{advice}, first run: kubectl delete mfed {name}\n"
-    return "" if watches else f"follow it with: metisfl watch {name}\n"
+        advice_with_rounds = ", and only continues if termination now allows more rounds; to train from the beginning"
+        advice = advice_with_rounds if has_rounds(applied) else "; to repeat it"
+        return f"it was complete{advice}, first run: kubectl delete mfed {name_arguments}\n"
+    return "" if watches else f"follow it with: metisfl watch {name_arguments}\n"

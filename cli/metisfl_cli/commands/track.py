@@ -38,6 +38,7 @@ def track(run: Path, mlflow: str | None) -> None:
         raise click.UsageError(str(error)) from error
     if not record.final:
         raise click.UsageError(f"the run in {run} has not ended; continue it with `metisfl run --resume`")
+
     tracking = record.federation.spec.tracking or TrackingSpec()
     try:
         experiment = tracking.mlflow.experiment if tracking.mlflow else None
@@ -46,13 +47,14 @@ def track(run: Path, mlflow: str | None) -> None:
         raise click.UsageError("--mlflow needs a URL such as http://localhost:5000, without credentials") from error
     if not trackers:
         raise click.UsageError(f"the run in {run} has no spec.tracking; name a server with --mlflow")
+
     problems = []
     for tracker in trackers:
         name = "MLflow" if isinstance(tracker, MlflowSpec) else "TensorBoard"
         click.echo(f"sending to {name}", err=True)
         try:
-            added = asyncio.run(send_run(run, record, tracker))
-            click.echo(f"{name}: points added: {added}")
+            added_points = asyncio.run(send_run(run, record, tracker))
+            click.echo(f"{name}: points added: {added_points}")
         except TrackingError as error:
             problems.append(f"{name}: {error}")
     if problems:

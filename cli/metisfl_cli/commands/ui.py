@@ -52,6 +52,7 @@ def ui(name: str, namespace: str | None, kube_context: str | None, port: int, op
 
 
 def _show_page_of(run: LocalRun, opens: bool) -> None:
+    """Print the address of a local run's live page, or of its report if the run has ended. `opens` also opens it."""
     from metisfl.api.access import page_address
     from metisfl.api.client import read_token
     from metisfl_driver.local.browser import open_page

@@ -34,6 +34,7 @@ def validate(context: click.Context, files: tuple[Path, ...]) -> None:
 
 
 def _validate(path: Path) -> int:
+    """Check one Federation file, print the result, and return the exit status for it."""
     from metisfl.display.formatting import shape
     from metisfl.spec import FederationFile, SpecError
     from metisfl.spec.loading import federation_file

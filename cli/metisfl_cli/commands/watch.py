@@ -58,10 +58,10 @@ def follow(cluster: Cluster, name: str) -> int:
     with closing(display_for(Console())) as display:
         watch = Watch(ClusterSource(cluster, name), display)
         try:
-            found = watch.run()
+            resource = watch.run()
         except SpecError as error:
             raise click.ClickException(f"Federation '{name}' is not valid: {error}") from error
         except KeyboardInterrupt:
             return 130
-    click.echo("\n".join([main_condition(found), *watch.remaining_warnings(found)]))
-    return 1 if holds(found, "Failed") else 0
+    click.echo("\n".join([main_condition(resource), *watch.remaining_warnings(resource)]))
+    return 1 if holds(resource, "Failed") else 0

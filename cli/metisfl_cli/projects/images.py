@@ -36,41 +36,43 @@ def classes_in(folders: Sequence[Path]) -> list[str]:
     """Return the sorted classes of all sites together, and print what each folder has and what is skipped."""
     classes: set[str] = set()
     for folder in folders:
-        if not (found := _classes_of_site(folder)):
-            raise _without_classes(folder)
-        classes.update(found)
+        if not (site_classes := _classes_of_site(folder)):
+            raise _no_classes_error(folder)
+        classes.update(site_classes)
     if len(classes) < 2:
-        raise _without_classes(folders[0])
+        raise _no_classes_error(folders[0])
     return sorted(classes)
 
 
 def _classes_of_site(folder: Path) -> list[str]:
+    """Return the classes in one site's folder, and print how many images it has and what is skipped."""
     if lacking("images", "PIL"):  # The command says how to install it, and the learner checks the folder.
-        return [each.name for each in _subfolders(folder)]
+        return [child.name for child in _subfolders(folder)]
     from metisfl_learner.images import describe_files, images_by_class
 
     try:
-        by_class, skipped = images_by_class(folder)
+        images_of_class, skipped = images_by_class(folder)
     except ValueError as error:
         raise click.UsageError(f"{error}. You can repeat --data for each site") from error
     except OSError as error:
         raise click.UsageError(f"{error.filename} cannot be read: {error.strerror}") from error
-    click.echo(f"{folder}: {plural(sum(map(len, by_class.values())), 'image')}")
+    click.echo(f"{folder}: {plural(sum(map(len, images_of_class.values())), 'image')}")
     if skipped:
         reason = "Pillow cannot read them, or they are not in the folder of a class"
         click.echo(f"Note: skipped {describe_files(skipped)}: {reason}", err=True)
 
-    with_images = {images[0].relative_to(folder).parts[0] for images in by_class.values()}
+    with_images = {images[0].relative_to(folder).parts[0] for images in images_of_class.values()}
     empty = [subfolder.name for subfolder in _subfolders(folder) if subfolder.name not in with_images]
     if empty:
         click.echo(f"Note: these folders have no image that Pillow can read: {listed(empty)}", err=True)
-    return list(by_class)
+    return list(images_of_class)
 
 
-def _without_classes(folder: Path) -> click.UsageError:
+def _no_classes_error(folder: Path) -> click.UsageError:
     example = folder / "cat" / "1.jpg"
     return click.UsageError(f"{folder} must have one subfolder for each class, with images as in {example}")
 
 
 def _subfolders(folder: Path) -> list[Path]:
-    return sorted(each for each in folder.glob("[!.]*") if each.is_dir() and each.name != "__MACOSX")
+    """Return the sorted subfolders, except for hidden ones and the __MACOSX folder of ZIP archives."""
+    return sorted(child for child in folder.glob("[!.]*") if child.is_dir() and child.name != "__MACOSX")

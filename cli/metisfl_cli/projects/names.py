@@ -21,7 +21,9 @@ def plain_name(text: str, max_length: int) -> str:
 
 def site_names(paths: Sequence[Path]) -> list[str]:
     """Return a different name for each site: that of its file, or else that of its folder, or else a number."""
-    for texts in ([path.stem for path in paths], [path.parent.name for path in paths]):
+    file_names = [path.stem for path in paths]
+    folder_names = [path.parent.name for path in paths]
+    for texts in (file_names, folder_names):
         names = [plain_name(text, _MAX_GROUP_NAME) for text in texts]
         if all(names) and len(set(names)) == len(names):
             return names

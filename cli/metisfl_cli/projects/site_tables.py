@@ -27,19 +27,24 @@ def draft_for_sites(
     This prints notes on what the user should check. `target_type` is None if the target's values decide it.
     """
     types = {comparable(target): target_type} if target and target_type else {}
-    drafts, notes = _drafts(files, target, types, parameters)
+    drafts, notes = _draft_each_file(files, target, types, parameters)
     if disputed := _disputed_types(list(drafts.values())):
-        drafts, notes = _drafts(files, target, types | disputed, parameters)
+        drafts, notes = _draft_each_file(files, target, types | disputed, parameters)
+
     for note, noted_files in notes.items():
         show_note(note if len(noted_files) == len(files) else f"{listed(map(str, noted_files))}: {note}")
-    merged = _merged(drafts)
+
+    merged = _merge_drafts(drafts)
     check_draft(merged, listed(map(str, files)))
     return merged
 
 
 def check_rows(files: Sequence[Path], drafted: Json, parameters: Mapping[str, str]) -> Json:
-    """Reads the files as the learners will, so that no project is written whose table they refuse. Returns the
-    declaration, without `person` if a file cannot provide it."""
+    """Read the files as the learners will, and return the declaration that they accept.
+
+    This keeps `metisfl new` from writing a project whose table the learners refuse. If a file cannot provide the column
+    `person`, the declaration is returned without that field.
+    """
     from metisfl_learner.tables.digests import row_digests
     from metisfl_learner.tables.errors import TableError
     from metisfl_learner.tables.options import FileOptions
@@ -60,7 +65,7 @@ def check_rows(files: Sequence[Path], drafted: Json, parameters: Mapping[str, st
     return drafted
 
 
-def _drafts(
+def _draft_each_file(
     files: Sequence[Path], target: str | None, types: Mapping[str, ColumnType], parameters: Mapping[str, str]
 ) -> tuple[dict[Path, Json], dict[str, list[Path]]]:
     """Draft a declaration for each file. Returns the drafts by file, and for each note the files that caused it."""
@@ -87,14 +92,14 @@ def _disputed_types(drafts: Sequence[Json]) -> dict[str, ColumnType]:
     return types
 
 
-def _merged(drafts: Mapping[Path, Json]) -> Json:
+def _merge_drafts(drafts: Mapping[Path, Json]) -> Json:
     """Return one declaration with the columns that all drafts have. Prints a note for each other column."""
     columns = []
-    for of_sites in _columns_by_name(list(drafts.values())).values():
-        if len(of_sites) == len(drafts):
-            columns.append(_merged_column(of_sites))
+    for site_columns in _columns_by_name(list(drafts.values())).values():
+        if len(site_columns) == len(drafts):
+            columns.append(_merged_column(site_columns))
         else:
-            show_note(f"column '{of_sites[0]['name']}' is left out, because not all files have it in a usable form")
+            show_note(f"column '{site_columns[0]['name']}' is left out, because not all files have it in a usable form")
 
     merged: Json = {"columns": columns}
     for drafted in drafts.values():
@@ -114,9 +119,10 @@ def _merged_column(of_sites: Sequence[Json]) -> Json:
 
     values = list(first["values"])
     for column in others:
-        find = finder(values)
-        new_values = [value for value in column["values"] if find(value) is None]
-        if values and new_values and new_values == column["values"]:
+        find_known = finder(values)
+        new_values = [value for value in column["values"] if find_known(value) is None]
+        has_only_new_values = new_values == column["values"]
+        if values and new_values and has_only_new_values:
             show_note(
                 f"column '{first['name']}' has {listed(values)} in one file, and {listed(new_values)} in another. "
                 "If they mean the same, declare one spelling, and map the others with the site's parameter table.values"
@@ -128,11 +134,12 @@ def _merged_column(of_sites: Sequence[Json]) -> Json:
 
 
 def _columns_by_name(drafts: Sequence[Json]) -> dict[str, list[Json]]:
-    found: dict[str, list[Json]] = {}
+    """Group the columns of all drafts by their normalised names."""
+    by_name: dict[str, list[Json]] = {}
     for drafted in drafts:
         for column in drafted["columns"]:
-            found.setdefault(comparable(column["name"]), []).append(column)
-    return found
+            by_name.setdefault(comparable(column["name"]), []).append(column)
+    return by_name
 
 
 def _all_values(columns: Sequence[Json]) -> list[str]:

@@ -48,7 +48,7 @@ class Template:
         placeholders = re.compile("|".join(map(re.escape, replacements)))
         texts = {}
         for file in sorted((_TEMPLATES / self.folder).glob("*.*")):
-            texts[file.name] = placeholders.sub(lambda found: replacements[found[0]], file.read_text(encoding="utf-8"))
+            texts[file.name] = placeholders.sub(lambda match: replacements[match[0]], file.read_text(encoding="utf-8"))
         return texts
 
 
@@ -59,11 +59,14 @@ def for_framework(framework: str) -> Template:
 
 def for_images(folders: Sequence[Path]) -> Template:
     """Return the template for images. `folders` has one for each site, or a single one that is divided."""
-    used = [folder_of_classes(folder) for folder in folders]
-    classes = classes_in(used)
+    class_folders = [folder_of_classes(folder) for folder in folders]
+    classes = classes_in(class_folders)
     click.echo(f"classes: {listed(classes)}")
-    lines = "".join(f"    {quoted(name)},\n" for name in classes)
-    replacements = {"CLASSES = []": f"CLASSES = [\n{lines}]", **_sites(site_names(folders), used, {})}
+    class_lines = "".join(f"    {quoted(name)},\n" for name in classes)
+    replacements = {
+        "CLASSES = []": f"CLASSES = [\n{class_lines}]",
+        **_group_replacements(site_names(folders), class_folders, {}),
+    }
     return Template(
         folder="images",
         extra="images",
@@ -89,10 +92,11 @@ def for_table(files: Sequence[Path], target: str | None, task: str | None, param
         raise click.UsageError(f"name the column to predict with --target; {files[0].name} has {listed(columns, 30)}")
     drafted = check_rows(files, drafted, parameters)
     _show_task(columns[drafted["target"]], is_chosen=task is not None)
+
     replacements = {
         "parameters={}": f"parameters={quoted(parameters)}",
         "  table: TABLE": table_yaml(drafted),
-        **_sites(site_names(files), files, parameters),
+        **_group_replacements(site_names(files), files, parameters),
     }
     commands = ("python predict.py trained TABLE --output predictions.csv", _EXPORT_BEST)
     return Template(
@@ -101,10 +105,15 @@ def for_table(files: Sequence[Path], target: str | None, task: str | None, param
 
 
 def _show_task(target: Mapping[str, Any], *, is_chosen: bool) -> None:
+    """Print whether the `target` column is classified or regressed.
+
+    Unless the user has chosen the task (`is_chosen`), also say how to select the other one where that could fit.
+    """
     classes = target.get("values")
     if classes:
         line = f"task: classification of '{target['name']}'"
-        if not is_chosen and len(classes) > 2 and all(value.lstrip("-").isdecimal() for value in classes):
+        could_be_amounts = len(classes) > 2 and all(value.lstrip("-").isdecimal() for value in classes)
+        if could_be_amounts and not is_chosen:
             line += "; if its values are amounts, use --task regression"
         click.echo(f"{line}\nclasses: {listed(classes)}")
     else:
@@ -114,14 +123,17 @@ def _show_task(target: Mapping[str, Any], *, is_chosen: bool) -> None:
         click.echo(line)
 
 
-def _sites(names: Sequence[str], paths: Sequence[Path], parameters: Mapping[str, str]) -> dict[str, str]:
+def _group_replacements(names: Sequence[str], paths: Sequence[Path], parameters: Mapping[str, str]) -> dict[str, str]:
     """Return the template's replacements that define the learner groups and give them their data."""
     if len(paths) == 1:
-        common = {"data": str(paths[0]), **parameters}
-        groups = ["    # Three learners divide the data among them.", "    - name: site", "      replicas: 3"]
+        common_parameters = {"data": str(paths[0]), **parameters}
+        group_lines = ["    # Three learners divide the data among them.", "    - name: site", "      replicas: 3"]
     else:
-        common = dict(parameters)
-        groups = ["    # Each site trains on all of its own data."]
+        common_parameters = dict(parameters)
+        group_lines = ["    # Each site trains on all of its own data."]
         for name, path in zip(names, paths, strict=True):
-            groups += [f"    - name: {quoted(name)}", f"      parameters: {quoted({'data': str(path)})}"]
-    return {"PARAMETERS": quoted(common), "learnerGroups: GROUPS": "\n".join(["learnerGroups:", *groups])}
+            group_lines += [f"    - name: {quoted(name)}", f"      parameters: {quoted({'data': str(path)})}"]
+    return {
+        "PARAMETERS": quoted(common_parameters),
+        "learnerGroups: GROUPS": "\n".join(["learnerGroups:", *group_lines]),
+    }

@@ -25,7 +25,9 @@ def local_run(name: str, namespace: str | None, kube_context: str | None) -> Loc
     click.ClickException.
     """
     path = Path(name)
-    if namespace or kube_context or not (path.is_dir() or "/" in name):
+    if namespace or kube_context:
+        return None
+    if not path.is_dir() and "/" not in name:
         return None
     from metisfl_cli.run_folders.local_run import LocalRun
     from metisfl_driver.local.folder.marker import RunIdentity
@@ -44,6 +46,10 @@ def local_run(name: str, namespace: str | None, kube_context: str | None) -> Loc
 
 
 def _is_in_cluster(name: str) -> bool:
+    """Return whether the current cluster has a Federation of this name, and tell the user which of the two is used.
+
+    The caller has found a run's folder of the same name. Raises click.ClickException if the cluster cannot tell.
+    """
     if lacking("cluster", "kubernetes"):
         return False
     from metisfl_driver.cluster.access import ClusterError, NoKubeconfigError, RefusedError, connect

@@ -25,24 +25,27 @@ def save_model(run: LocalRun, version: Version | None, target: Path, key: ModelK
     """
     with run.store() as store:
         outcome = store.snapshot().outcome
-        stored = {each.version: each for each in store.history.stored()}
+        stored = {entry.version: entry for entry in store.history.stored()}
         if not stored:
             raise click.ClickException(f"the run in {run} has no model; see `metisfl describe {run}`")
+
         if version == "best":
             if (best := store.best()) is None:
                 raise click.ClickException("there is no best version: spec.evaluation.best must name a reported metric")
             version = best.version
         elif version is None:
-            published = outcome.published_version if outcome is not None else None
-            version = max(stored) if published is None else published
+            published_version = outcome.published_version if outcome is not None else None
+            version = max(stored) if published_version is None else published_version
         if version not in stored:
             raise click.ClickException(f"version {version} is not stored; there are {', '.join(map(str, stored))}")
+
         content = store.published(stored[version])
         with (
             content.open("rb") if isinstance(content, Path) else content as file,
-            decrypting(target, key, version) as arriving,
+            decrypting(target, key, version) as destination,
         ):
-            save(iter(partial(file.read, PIECE_BYTES), b""), arriving, stored[version].published.sha256)
+            pieces = iter(partial(file.read, PIECE_BYTES), b"")
+            save(pieces, destination, stored[version].published.sha256)
     return version
 
 

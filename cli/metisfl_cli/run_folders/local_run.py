@@ -94,6 +94,7 @@ class LocalRun:
             raise click.ClickException(f"the run in {self}: {error}") from error
 
     def _copy_state(self, target: Path, *, running: bool) -> None:
+        """Copy the run's history database into `target`, and link its model files there."""
         if not self.folder.history.exists():
             return
         (target / MODELS).mkdir()

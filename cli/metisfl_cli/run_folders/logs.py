@@ -31,7 +31,7 @@ def read_log(run: LocalRun, learner: str | None, follow: bool, tail: int) -> Ite
     with logs[name].open(encoding="utf-8", errors="replace") as file:
         yield from deque(file, maxlen=tail)
         while follow:
-            follow = run.is_running
+            follow = run.is_running  # After the run has ended, the file is read one more time.
             time.sleep(_POLL_SECONDS)
             yield file.read()
 

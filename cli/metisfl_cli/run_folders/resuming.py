@@ -32,7 +32,7 @@ def resume_run(run: LocalRun, overrides: Sequence[str] = ()) -> int:
         return 0
     require("local", *LOCAL)
     try:
-        origin = _origin(run)
+        origin = _read_origin(run)
         with chdir(origin.directory):
             definition = Definition.stored_in(run.folder, origin.project, overrides)
             outcome = definition.run(
@@ -53,21 +53,26 @@ def resume_run(run: LocalRun, overrides: Sequence[str] = ()) -> int:
     return outcome.exit_code
 
 
-def _origin(run: LocalRun) -> Origin:
+def _read_origin(run: LocalRun) -> Origin:
     """Return how the run was started, and note if its Federation file has changed since. Raises RunFolderError."""
-    options = f"--output {run} --resume"
+    resume_options = f"--output {run} --resume"
     if run.folder.simulation.exists():
-        raise RunFolderError(f"{run} contains a simulation; repeat its `metisfl simulate` command with {options}")
+        raise RunFolderError(
+            f"{run} contains a simulation; repeat its `metisfl simulate` command with {resume_options}"
+        )
     if (origin := Origin.read(run.folder)) is None:
         click.echo("note: the run has not stored where its code is, so the current folder is used", err=True)
         return Origin(directory=Path.cwd(), project=Path.cwd())
     for path in (origin.directory, origin.project):
         if not path.is_dir():
-            raise RunFolderError(f"the run has used {path}, which no longer exists; run `metisfl run FILE {options}`")
+            raise RunFolderError(
+                f"the run has used {path}, which no longer exists; run `metisfl run FILE {resume_options}`"
+            )
+
     if origin.file and origin.file.exists() and origin.file.stat().st_mtime > run.folder.origin.stat().st_mtime:
         click.echo(
             f"note: {origin.file} was edited, but the run keeps its stored settings; to apply the file, use "
-            f"`metisfl run FILE {options}`",
+            f"`metisfl run FILE {resume_options}`",
             err=True,
         )
     return origin

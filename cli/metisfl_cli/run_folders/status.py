@@ -106,8 +106,9 @@ def details(run: LocalRun, status: RunStatus) -> list[str]:
     if run.federation.is_mock:
         facts.append(("data", "invented rows, because this is a mock run"))
     facts.append(("folder", str(run)))
-    head = ": ".join(filter(None, [run.identity.federation, status.state, status.message]))
-    return [head, *(f"  {line}" for line in in_columns(facts)), *warnings]
+
+    heading = ": ".join(filter(None, [run.identity.federation, status.state, status.message]))
+    return [heading, *(f"  {line}" for line in in_columns(facts)), *warnings]
 
 
 def diagnosis(run: LocalRun) -> list[str]:

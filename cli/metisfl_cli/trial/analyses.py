@@ -32,7 +32,7 @@ def results(federation: Federation, terms: Terms, parameters: Mapping[str, str])
     # Behind an aggregator, learners have masks although the federation's controller has none.
     masked = spec.privacy is not None and spec.privacy.secure_aggregation is not None
     masks = pb.SecureAggregation() if masked else None
-    site = _site(federation, replace(terms, secure_aggregation=masks), parameters)
+    site = _load_contribution(federation, replace(terms, secure_aggregation=masks), parameters)
     yield f"  {'table':<12} {plural(site.count_rows(), 'row')}"
     with suppress(ValueError):  # The analysis whose code fails is named below.
         site.answer(Census().to_json())  # Answer the census first, or the site would conclude that it has restarted.
@@ -63,7 +63,8 @@ def results(federation: Federation, terms: Terms, parameters: Mapping[str, str])
         raise AnalysesFailedError(f"there is no result for {', '.join(failed)}")
 
 
-def _site(federation: Federation, terms: Terms, parameters: Mapping[str, str]) -> Contribution:
+def _load_contribution(federation: Federation, terms: Terms, parameters: Mapping[str, str]) -> Contribution:
+    """Create the learner, and return the object with which it answers queries about its table."""
     try:
         trial.prepare(federation, terms, parameters)
     except StatisticsNeeded as needed:

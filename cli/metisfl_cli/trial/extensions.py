@@ -42,13 +42,14 @@ def try_rule(
     before = layout.views(initial)
     after = layout.views(trained)
     trainable = [tensor.name for tensor in layout.tensors if tensor.trainable and is_float(before[tensor.name].dtype)]
-    model = {name: _for_rule(before[name]) for name in trainable}
+    model = {name: _read_only_floats(before[name]) for name in trainable}
     change = {name: after[name].astype(values.dtype) - values for name, values in model.items()}
 
     metrics = {metric.name: metric.value for metric in report.metrics}
     updates = []
     for number, learner in enumerate(learners[: max(spec.min_updates, _MAX_UPDATES)]):
-        scaled = {name: _for_rule(values * (1 + number / 10)) for name, values in change.items()}
+        factor = 1 + number / 10
+        scaled = {name: _read_only_floats(values * factor) for name, values in change.items()}
         updates.append(Update(learner, scaled, float(report.examples), report.examples, report.batches, metrics))
 
     state: dict[str, Any] = {}
@@ -67,10 +68,11 @@ def try_selection(spec: CustomSelectionSpec, learners: list[str], examples: int)
     """
     policy = load(SELECTION, spec)(spec.parameters, 1, spec.seed)
     candidates = [Candidate(learner, examples) for learner in learners]
-    return [each.learner for each in selected(policy, candidates, min(spec.learners, len(candidates)))]
+    count = min(spec.learners, len(candidates))
+    return [candidate.learner for candidate in selected(policy, candidates, count)]
 
 
-def _for_rule(values: NDArray[Any]) -> NDArray[Any]:
+def _read_only_floats(values: NDArray[Any]) -> NDArray[Any]:
     """Return a read-only copy of an array, in the dtype that aggregation rules compute in."""
     copy = np.array(values, np.float64 if values.dtype == np.float64 else np.float32)
     copy.flags.writeable = False

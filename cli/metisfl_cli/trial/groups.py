@@ -27,21 +27,22 @@ def first_learners(federation: Federation) -> list[Terms]:
 
 
 def group_name(learner: Terms) -> str:
+    """Return the name of a learner's group, which is its id without the ordinal."""
     return learner.learner_id.rpartition("-")[0]
 
 
 @contextmanager
 def group_environment(federation: Federation, learner: Terms) -> Iterator[None]:
     """Set the `env` of the learner's group in this process, and restore the earlier values afterwards."""
-    (group,) = (each for each in federation.spec.learner_groups if each.name == group_name(learner))
-    before = dict(os.environ)
-    variables = group_variables(group, before)
+    (group,) = (candidate for candidate in federation.spec.learner_groups if candidate.name == group_name(learner))
+    previous_environment = dict(os.environ)
+    variables = group_variables(group, previous_environment)
     os.environ.update(variables)
     try:
         yield
     finally:
         for name in variables:
-            if name in before:
-                os.environ[name] = before[name]
+            if name in previous_environment:
+                os.environ[name] = previous_environment[name]
             else:
                 os.environ.pop(name, None)

@@ -34,8 +34,10 @@ from metisfl_learner.user_code.loading import construct, load_class
 
 
 def prepare(federation: Federation, terms: Terms, parameters: Mapping[str, str]) -> PreparedLearner:
-    """Create a learner like its process does when it joins. Raises EntrypointError, and FatalError if the controller
-    would refuse it."""
+    """Create a learner in the same way as its process does when it joins.
+
+    Raises EntrypointError, and FatalError if the controller would refuse the learner.
+    """
     spec = federation.spec
     learner_class = load_class(spec.learner.entrypoint)
     if message := refusal(required_capabilities(spec), announced(learner_class.supports), "learner"):
@@ -71,6 +73,7 @@ def trained_on_one_batch(
     control = learner.encoder.downloads.control
     learner = without_codec(learner)
     received = ReceivedModel(model, None if control is None else control.layout.allocate())
+
     task = pb.Task(task_id="check", round=1, training=settings)
     if paid is not None:
         paid = replace(paid, privacy=replace(paid.privacy, steps=1))
@@ -106,18 +109,19 @@ def compare_with_cpu(
     trained, _ = trained_on_one_batch(learner, training, initial)
     del learner
 
-    allocations = gpu_allocations()
+    allocations_before = gpu_allocations()
     with cpu_scope():
         learner = prepare(federation, terms, {**parameters, "device": "cpu"})
         if not learner.context.placement.on_cpu:
             return None
         cpu_metrics = metrics_of(learner, initial)
         cpu_trained, _ = trained_on_one_batch(learner, training, initial)
-    if gpu_allocations() > allocations:  # A learner without an adapter does not report its device.
+    if gpu_allocations() > allocations_before:  # A learner without an adapter does not report its device.
         return None
 
     step = None
-    if not (np.array_equal(initial, cpu_trained) and np.array_equal(initial, trained)):
+    both_are_unchanged = np.array_equal(initial, cpu_trained) and np.array_equal(initial, trained)
+    if not both_are_unchanged:
         step = step_deviation(layout.views(initial), layout.views(cpu_trained), layout.views(trained))
     return CpuComparison(step=step, metrics=_largest_relative_difference(metrics, cpu_metrics))
 
@@ -161,8 +165,8 @@ def participants(spec: FederationSpec) -> int:
         count = math.ceil(float(selection.random.fraction) * count)
     elif selection.per_group is not None:
         count = sum(min(group.size, selection.per_group.learners) for group in spec.training_groups)
-    elif of_fixed_size := selection.round_robin or selection.power_of_choice or selection.custom:
-        count = of_fixed_size.learners
+    elif fixed_size_selection := selection.round_robin or selection.power_of_choice or selection.custom:
+        count = fixed_size_selection.learners
     return min(spec.total_learners, count + spec.protocol.synchronous_or_default.over_select)
 
 

@@ -32,7 +32,7 @@ T = TypeVar("T")
 
 _MAX_TENSORS = 12
 _MAX_LEARNERS = 5
-_ROUNDING = 0.05
+_ROUNDING_TOLERANCE = 0.05
 """The largest relative difference between a device and the CPU that counts as rounding. Larger ones get a warning."""
 
 
@@ -48,20 +48,20 @@ def results(
         yield _row("learner", "starts without an error; this federation trains no model")
         return
     if not in_detail:
-        yield from _further_learner(federation, terms, parameters)
+        yield from _try_further_learner(federation, terms, parameters)
         return
-    layout, initial, trained, placement = yield from _first_learner(federation, terms, parameters)
+    layout, initial, trained, placement = yield from _try_first_learner(federation, terms, parameters)
     if federation.spec.noise.facts.secret_participants:
-        yield from _privacy_of_learners(federation)
+        yield from _learner_level_privacy_lines(federation)
     if terms.differential_privacy is not None:
         yield _row("repeatable", "no: every training has new noise")
     else:
-        yield from _repeatability(federation, terms, parameters, layout, initial, trained)
+        yield from _repeatability_lines(federation, terms, parameters, layout, initial, trained)
     if not placement.on_cpu:
-        yield from _comparison_with_cpu(federation, terms, parameters, initial, placement)
+        yield from _cpu_comparison_lines(federation, terms, parameters, initial, placement)
 
 
-def _repeatability(
+def _repeatability_lines(
     federation: Federation,
     terms: Terms,
     parameters: Mapping[str, str],
@@ -72,9 +72,9 @@ def _repeatability(
     """Train a new instance on the same batch, and yield lines that say whether its result equals `trained`."""
     # A new instance, because a learner may keep state between tasks, or choose its data randomly when it starts.
     learner = trial.prepare(federation, terms, parameters)
-    again, _ = trial.trained_on_one_batch(learner, federation.spec.training, initial)
+    trained_again, _ = trial.trained_on_one_batch(learner, federation.spec.training, initial)
     del learner  # Its memory is not needed for the comparison.
-    difference = trial.largest_difference(layout, trained, again)
+    difference = trial.largest_difference(layout, trained, trained_again)
     if difference is None:
         yield _row("repeatable", "yes, bit for bit")
     else:
@@ -85,9 +85,10 @@ def _repeatability(
         yield _row("", "if the data is split at random, seed the split, or a restart changes the held-out examples")
 
 
-def _comparison_with_cpu(
+def _cpu_comparison_lines(
     federation: Federation, terms: Terms, parameters: Mapping[str, str], initial: Buffer, placement: Placement
 ) -> Iterator[str]:
+    """Train and evaluate on the CPU too, and yield lines that say how much the results on the device differ."""
     yield _row("on the CPU", "evaluating and training the same batch, which may be slow …")
     try:
         comparison = trial.compare_with_cpu(federation, terms, parameters, initial)
@@ -105,24 +106,27 @@ def _comparison_with_cpu(
     else:
         yield _row("", f"the step differs by {step} of its length, and the metrics by up to {metrics}")
 
-    if comparison.metrics > _ROUNDING:
+    if comparison.metrics > _ROUNDING_TOLERANCE:
         yield f"warning: {placement.device} and the CPU give other metrics for the same weights"
-    if (comparison.step or 0) > _ROUNDING:
+    if (comparison.step or 0) > _ROUNDING_TOLERANCE:
         yield (
             f"warning: {placement.device} and the CPU take different steps. Dropout and other random numbers on the "
             "device cause that, and so can half precision; check again without them"
         )
 
 
-def _first_learner(
+def _try_first_learner(
     federation: Federation, terms: Terms, parameters: Mapping[str, str]
 ) -> Generator[str, None, tuple[Layout, Buffer, Buffer, Placement]]:
-    """Try a learner in detail. Returns the model's layout, the initial and the trained model, and the placement."""
+    """Try a learner in detail, and yield the lines of its report.
+
+    The generator returns the model's layout, the initial and the trained model, and the learner's placement.
+    """
     training = federation.spec.training
     learner, load_seconds = _timed(lambda: trial.prepare(federation, terms, parameters))
-    yield from _model(learner)
+    yield from _model_lines(learner)
     if (paid := trial.first_charge(federation, terms, learner)) is not None:
-        yield from _privacy(federation, paid.privacy)
+        yield from _privacy_lines(federation, paid.privacy)
 
     initial = trial.initial_model(learner)
     metrics_before = trial.metrics_of(learner, initial)
@@ -130,7 +134,7 @@ def _first_learner(
     # Time a second training, because the framework may compile the model in the first.
     _, second_report = trial.trained_on_one_batch(learner, training, initial, paid)
     metrics_after, evaluate_seconds = _timed(lambda: trial.metrics_of(learner, trained))
-    yield from _metrics(metrics_before, metrics_after, report)
+    yield from _metric_lines(metrics_before, metrics_after, report)
     yield _row(
         "time",
         f"{_seconds(load_seconds)} to load, {_seconds(second_report.seconds)} to train, "
@@ -138,8 +142,8 @@ def _first_learner(
     )
 
     placement = learner.context.placement.observed()
-    yield from _placement(placement, learner.description.layout, script=bool(federation.spec.learner.command))
-    yield from _extensions(federation, learner.description.layout, initial, trained, report)
+    yield from _placement_lines(placement, learner.description.layout, script=bool(federation.spec.learner.command))
+    yield from _extension_lines(federation, learner.description.layout, initial, trained, report)
 
     if np.array_equal(initial, trained) and placement.mixed_precision == "float16":
         yield "warning: no step was taken, as is usual until the loss scale fits; check again without float16"
@@ -153,45 +157,48 @@ def _first_learner(
     return learner.description.layout, initial, trained, placement
 
 
-def _further_learner(federation: Federation, terms: Terms, parameters: Mapping[str, str]) -> Iterator[str]:
+def _try_further_learner(federation: Federation, terms: Terms, parameters: Mapping[str, str]) -> Iterator[str]:
     """Try the learner of another group, and show only what depends on its data."""
     learner = trial.prepare(federation, terms, parameters)
-    yield from _sizes(learner)
+    yield from _size_lines(learner)
     initial = learner.pack("initial_weights()", learner.learner.initial_weights())
-    before = trial.metrics_of(learner, initial)
+    metrics_before = trial.metrics_of(learner, initial)
     if terms.evaluator:
-        yield from (_row(name, _value(before, name)) for name in before)
+        yield from (_row(name, _metric_text(metrics_before, name)) for name in metrics_before)
         return
     paid = trial.first_charge(federation, terms, learner)
     trained, report = trial.trained_on_one_batch(learner, federation.spec.training, initial, paid)
-    yield from _metrics(before, trial.metrics_of(learner, trained), report)
+    yield from _metric_lines(metrics_before, trial.metrics_of(learner, trained), report)
 
 
-def _metrics(before: dict[str, float], after: dict[str, float], report: pb.TrainingReport) -> Iterator[str]:
+def _metric_lines(before: dict[str, float], after: dict[str, float], report: pb.TrainingReport) -> Iterator[str]:
+    """Yield a line for each metric, with its values before and after the training."""
     batches = "one batch" if report.batches == 1 else f"{report.batches} batches"
     for name in before | after:
-        yield _row(name, f"{_value(before, name)} → {_value(after, name)} after {batches}")
+        yield _row(name, f"{_metric_text(before, name)} → {_metric_text(after, name)} after {batches}")
 
 
-def _placement(placement: Placement, layout: Layout, *, script: bool) -> Iterator[str]:
+def _placement_lines(placement: Placement, layout: Layout, *, script: bool) -> Iterator[str]:
+    """Yield lines on the learner's device, numerical precision and peak memory."""
     yield _row("device", f"{placement.device} ({placement.name})" if placement.name else placement.device)
     dtypes = {numpy_dtype(tensor.dtype) for tensor in layout.tensors}
-    floats = {dtype for dtype in dtypes if is_float(dtype)}
-    precision = " and ".join(sorted(dtype.name for dtype in floats or dtypes))
+    float_dtypes = {dtype for dtype in dtypes if is_float(dtype)}
+    precision = " and ".join(sorted(dtype.name for dtype in float_dtypes or dtypes))
     if placement.mixed_precision:
         precision += f", mixed with {placement.mixed_precision}"
     yield _row("precision", precision)
 
-    on_device = placement.peak_memory() if placement.peak_memory else None
+    device_peak_bytes = placement.peak_memory() if placement.peak_memory else None
     memory = size(peak_memory())
     if script:
         memory += ", without the script's processes"
-    if on_device:
-        memory += f", and {size(on_device)} on {placement.device}"
+    if device_peak_bytes:
+        memory += f", and {size(device_peak_bytes)} on {placement.device}"
     yield _row("memory", memory)
 
 
-def _sizes(learner: PreparedLearner) -> Iterator[str]:
+def _size_lines(learner: PreparedLearner) -> Iterator[str]:
+    """Yield lines on the sizes of the learner's data and model."""
     description = learner.description
     tensors = description.layout.tensors
     training = plural(description.train_examples, "training example")
@@ -201,33 +208,37 @@ def _sizes(learner: PreparedLearner) -> Iterator[str]:
     yield _row("model", f"{description.layout.parameters:,} parameters in {plural(len(tensors), 'tensor')}")
 
 
-def _model(learner: PreparedLearner) -> Iterator[str]:
-    yield from _sizes(learner)
+def _model_lines(learner: PreparedLearner) -> Iterator[str]:
+    """Yield lines on the sizes of the data and the model, the first tensors, and the traffic in each round."""
+    yield from _size_lines(learner)
     layout = learner.description.layout
     tensors = layout.tensors
     width = max(len(tensor.name) for tensor in tensors[:_MAX_TENSORS])
     lines = shortened((f"{tensor.name:<{width}}  {tensor}" for tensor in tensors), _MAX_TENSORS)
     yield from (_row("", line) for line in lines)
-    down = sum(learner.encoder.downloads.sizes)
-    up = learner.encoder.transport.upload_bytes(layout)
-    yield _row("transfer", f"{size(down)} to the learner and {size(up)} back, each round")
+
+    download_bytes = sum(learner.encoder.downloads.sizes)
+    upload_bytes = learner.encoder.transport.upload_bytes(layout)
+    yield _row("transfer", f"{size(download_bytes)} to the learner and {size(upload_bytes)} back, each round")
 
 
-def _extensions(
+def _extension_lines(
     federation: Federation, layout: Layout, initial: Buffer, trained: Buffer, report: pb.TrainingReport
 ) -> Iterator[str]:
+    """Try the federation's custom selection and aggregation rule, if it has them, and yield a line for each."""
     spec = federation.spec
     learners = trial_extensions.learner_names(spec)
     if selection := spec.selection.custom:
         chosen = trial_extensions.try_selection(selection, learners, report.examples)
-        shown = listed(chosen, _MAX_LEARNERS)
-        yield _row("selection", f"{selection.entrypoint} chose {len(chosen)} of {len(learners)}: {shown}")
+        chosen_names = listed(chosen, _MAX_LEARNERS)
+        yield _row("selection", f"{selection.entrypoint} chose {len(chosen)} of {len(learners)}: {chosen_names}")
     if rule := spec.aggregation.custom:
-        updates = plural(trial_extensions.try_rule(rule, learners, layout, initial, trained, report), "made-up update")
+        update_count = trial_extensions.try_rule(rule, learners, layout, initial, trained, report)
+        updates = plural(update_count, "made-up update")
         yield _row("rule", f"{rule.entrypoint} worked in {trial_extensions.ROUNDS} rounds with {updates}")
 
 
-def _privacy(federation: Federation, plan: PrivateTraining) -> Iterator[str]:
+def _privacy_lines(federation: Federation, plan: PrivateTraining) -> Iterator[str]:
     """Yield lines on a learner's private training: how long its budget lasts, and how much noise it adds."""
     privacy = federation.spec.differential_privacy
     assert privacy is not None
@@ -238,13 +249,15 @@ def _privacy(federation: Federation, plan: PrivateTraining) -> Iterator[str]:
         budget = replace(budget, spent=statistics_cost(budget.epsilon, budget.delta))
 
     affordable_rounds = budget.trainings(plan.sampling_rate, plan.noise_multiplier, plan.steps)
-    lasts = _lasts(budget, affordable_rounds, federation.spec.termination.max_rounds)
+    duration = _budget_duration_text(budget, affordable_rounds, federation.spec.termination.max_rounds)
     unit = privacy.unit.lower()
-    yield _row("privacy", f"{lasts} of {plural(plan.steps, 'step')}, each on {plan.sampling_rate:.1%} of the {unit}s")
+    yield _row(
+        "privacy", f"{duration} of {plural(plan.steps, 'step')}, each on {plan.sampling_rate:.1%} of the {unit}s"
+    )
     if plan.shared is None:
         deviation = plan.noise_multiplier * plan.clip_norm / plan.expected_batch_size
-        yield _noise(plan.noise_multiplier, deviation, "gradient")
-    yield from _sharing(federation, plan, budget)
+        yield _noise_row(plan.noise_multiplier, deviation, "gradient")
+    yield from _noise_sharing_lines(federation, plan, budget)
     if versions := privacy.private_evaluations:
         noise = metrics_noise(budget.epsilon, budget.delta, versions)
         yield _row("metrics", f"each learner adds ± {noise:.3g} to each count, for {plural(versions, 'version')}")
@@ -252,7 +265,7 @@ def _privacy(federation: Federation, plan: PrivateTraining) -> Iterator[str]:
         yield f"warning: with {plural(plan.examples, unit)}, delta should be well below {1 / plan.examples:.1g}"
 
 
-def _sharing(federation: Federation, plan: PrivateTraining, budget: Budget) -> Iterator[str]:
+def _noise_sharing_lines(federation: Federation, plan: PrivateTraining, budget: Budget) -> Iterator[str]:
     """Yield lines that compare the noise in the sum of all learners with that of DP-SGD on their pooled examples."""
     spec = federation.spec
     learners = trial.participants(spec)
@@ -262,27 +275,29 @@ def _sharing(federation: Federation, plan: PrivateTraining, budget: Budget) -> I
         return
 
     # Independent noise adds up in its variance, so the sum's deviation grows with the root of the number of learners.
-    if_separate = math.sqrt(learners)
-    if_shared = math.sqrt(learners / shares)
+    separate_factor = math.sqrt(learners)
+    shared_factor = math.sqrt(learners / shares)
     if plan.shared is None:
         yield _row(
-            "sharing", f"{learners} learners add {if_separate:.3g} times the noise of training on their pooled data"
+            "sharing", f"{learners} learners add {separate_factor:.3g} times the noise of training on their pooled data"
         )
         settings = f"sharedNoise, 1 colluder and minContributors {min_contributors}"
-        yield _row("", f"with {settings}, they would add {if_shared:.3g} times")
+        yield _row("", f"with {settings}, they would add {shared_factor:.3g} times")
         return
 
-    deviation = if_shared * plan.noise_multiplier * plan.clip_norm / (learners * plan.expected_batch_size)
-    yield _noise(plan.noise_multiplier, deviation, "gradient") + f", if all {learners} learners have this size"
-    yield _row("sharing", f"{learners} learners add {if_shared:.3g} times the noise of training on their pooled data")
-    yield _row("", f"without sharedNoise, they would add {if_separate:.3g} times")
+    deviation = shared_factor * plan.noise_multiplier * plan.clip_norm / (learners * plan.expected_batch_size)
+    yield _noise_row(plan.noise_multiplier, deviation, "gradient") + f", if all {learners} learners have this size"
+    yield _row(
+        "sharing", f"{learners} learners add {shared_factor:.3g} times the noise of training on their pooled data"
+    )
+    yield _row("", f"without sharedNoise, they would add {separate_factor:.3g} times")
 
     rounds = min(spec.termination.max_rounds, budget.trainings(plan.sampling_rate, plan.noise_multiplier, 1))
     unmasked_epsilon = epsilon_of(budget.spent + rounds * plan.shared.cost_without_masks, budget.delta)
     yield _row("", f"ε rests on the masks, and is {unmasked_epsilon:.3g} without them")
 
 
-def _privacy_of_learners(federation: Federation) -> Iterator[str]:
+def _learner_level_privacy_lines(federation: Federation) -> Iterator[str]:
     """Yield lines on privacy that protects whole learners: how long the budget lasts, and the noise in an update."""
     spec = federation.spec
     privacy = spec.differential_privacy
@@ -290,25 +305,31 @@ def _privacy_of_learners(federation: Federation) -> Iterator[str]:
     assert spec.selection.poisson is not None
     budget = Budget(float(privacy.epsilon), float(privacy.delta))
     planned_rounds = spec.termination.max_rounds
-    rate = float(spec.selection.poisson.probability)
+    sampling_rate = float(spec.selection.poisson.probability)
     try:
-        noise = float(privacy.noise_multiplier or budget.noise_for(rate, 1, planned_rounds, planned_rounds))
+        noise_multiplier = float(
+            privacy.noise_multiplier or budget.noise_for(sampling_rate, 1, planned_rounds, planned_rounds)
+        )
     except BudgetSpentError:
         yield "warning: no amount of noise lets one round stay within the privacy budget; raise epsilon or delta"
         return
-    expected_learners = rate * spec.total_learners
-    lasts = _lasts(budget, budget.trainings(rate, noise, 1), planned_rounds)
-    yield _row("privacy", f"{lasts} of about {expected_learners:.3g} learners")
-    yield _noise(noise, noise * float(privacy.clip_norm) / expected_learners, "update")
+
+    expected_learners = sampling_rate * spec.total_learners
+    duration = _budget_duration_text(budget, budget.trainings(sampling_rate, noise_multiplier, 1), planned_rounds)
+    yield _row("privacy", f"{duration} of about {expected_learners:.3g} learners")
+    deviation = noise_multiplier * float(privacy.clip_norm) / expected_learners
+    yield _noise_row(noise_multiplier, deviation, "update")
 
 
-def _lasts(budget: Budget, rounds: int, planned: int) -> str:
+def _budget_duration_text(budget: Budget, rounds: int, planned: int) -> str:
+    """Return a text that says for how many of the `planned` rounds the budget lasts, if it allows `rounds`."""
     return (
         f"ε {budget.epsilon:g} with δ {budget.delta:g} lasts for {min(rounds, planned)} of {plural(planned, 'round')}"
     )
 
 
-def _noise(multiplier: float, deviation: float, of: str) -> str:
+def _noise_row(multiplier: float, deviation: float, of: str) -> str:
+    """Return the line that states the noise in a mean gradient or update. `of` names which of the two it is."""
     return _row(
         "",
         f"noise multiplier {multiplier:.3g}: each value of a mean {of} gets noise with a deviation of {deviation:.2g}",
@@ -320,12 +341,13 @@ def _row(name: str, text: str) -> str:
 
 
 def _timed(call: Callable[[], T]) -> tuple[T, float]:
+    """Call a function, and return its result and the seconds that it took."""
     began = time.monotonic()
     result = call()
     return result, time.monotonic() - began
 
 
-def _value(metrics: Mapping[str, float], name: str) -> str:
+def _metric_text(metrics: Mapping[str, float], name: str) -> str:
     return number(metrics[name]) if name in metrics else "undefined"
 
 

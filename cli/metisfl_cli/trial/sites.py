@@ -54,16 +54,17 @@ def verdicts(definition: Definition, folder: Path) -> dict[str, Verdict | None]:
         if description is None:
             continue
         terms = StudyTerms.of(federation, "check", group)
-        result = verdict(terms, code, description)
-        by_site[group.name] = result
+        site_verdict = verdict(terms, code, description)
+        by_site[group.name] = site_verdict
         dataset = description.spec.datasets.get(terms.dataset)
-        if dataset and terms.trains and terms.initial_model_from_learner and not dataset.policy.send_initial_model:
-            withholding_model[group.name] = result
+        may_be_asked_for_model = terms.trains and terms.initial_model_from_learner
+        if dataset and may_be_asked_for_model and not dataset.policy.send_initial_model:
+            withholding_model[group.name] = site_verdict
 
     # Withholding the initial model is only a problem if no site sends one.
     if all(group.name in withholding_model for group in federation.spec.training_groups):
-        for result in withholding_model.values():
-            result.refusals.append("policy sendInitialModel: no site sends one; set spec.initialModel")
+        for site_verdict in withholding_model.values():
+            site_verdict.refusals.append("policy sendInitialModel: no site sends one; set spec.initialModel")
     return by_site
 
 
@@ -81,7 +82,7 @@ def verdict(terms: StudyTerms, code: Code, description: Description) -> Verdict:
     """Compare a study with the description of one site."""
     if (dataset := description.spec.datasets.get(terms.dataset)) is None:
         return Verdict([f"it has no data set {terms.dataset}, only: {listed(description.spec.datasets) or 'none'}"])
-    result = Verdict([f"policy {each}" for each in _against_policy(terms, dataset)])
+    result = Verdict([f"policy {conflict}" for conflict in _policy_conflicts(terms, dataset)])
     _compare_limits(terms, dataset, result)
     if terms.analyses and "data" not in dataset.own_parameters:
         result.refusals.append(f"its data set {terms.dataset} has no parameter data, which names its file")
@@ -89,18 +90,21 @@ def verdict(terms: StudyTerms, code: Code, description: Description) -> Verdict:
         _compare_table(terms, dataset, dataset.table, result)
     elif terms.table is not None:
         result.doubts.append("its description has no columns to compare with spec.table")
-    result.refusals += (f"it lacks {each}" for each in _lacking(terms, code, description))
+    result.refusals += (f"it lacks {package}" for package in _missing_packages(terms, code, description))
     return result
 
 
-def _against_policy(terms: StudyTerms, dataset: DatasetDescription) -> Iterator[str]:
+def _policy_conflicts(terms: StudyTerms, dataset: DatasetDescription) -> Iterator[str]:
     yield from conflicts(dataset.policy, terms, dict.fromkeys(dataset.own_parameters, ""))
     if terms.scheme.facts.encrypted and not dataset.has_model_key:
         yield "modelKey: models are encrypted, and the site has no model key"
 
 
 def _compare_limits(terms: StudyTerms, dataset: DatasetDescription, found: Verdict) -> None:
-    """Check the limits that depend on what earlier studies have done, of which a description says little."""
+    """Add to `found` the refusals and doubts that follow from the limits in the site's policy.
+
+    What remains of a limit depends on earlier studies, about which a description says little.
+    """
     policy = dataset.policy
     max_epsilon = policy.differential_privacy and policy.differential_privacy.max_epsilon
     for name, limit, is_needed in (
@@ -119,13 +123,15 @@ def _compare_limits(terms: StudyTerms, dataset: DatasetDescription, found: Verdi
         elif limit is not None:
             found.doubts.append(f"policy {name}: it allows {limit} over all studies, which may not last for this one")
 
-    if (terms.analyses or terms.derived or terms.where) and policy.refuses_similar_rows:
+    may_choose_rows = terms.analyses or terms.derived or terms.where
+    if may_choose_rows and policy.refuses_similar_rows:
         found.doubts.append("policy rowSets: it refuses an analysis whose rows differ by a few from those of another")
     if terms.scheme is Scheme.SWARM and terms.trains and not policy.merge:
         found.doubts.append("policy merge: it must be left out of topology.swarm.mergeGroups")
 
 
 def _compare_table(terms: StudyTerms, dataset: DatasetDescription, table: Table, found: Verdict) -> None:
+    """Add to `found` the refusals and doubts that follow from the size and the columns of the site's table."""
     min_examples = dataset.policy.min_examples
     if table.rows.below <= min_examples:
         found.refusals.append(
@@ -146,7 +152,8 @@ def _compare_table(terms: StudyTerms, dataset: DatasetDescription, table: Table,
     # A study's own code, its options for reading, and clipping can all make a table fit.
     privacy = terms.differential_privacy
     clips = terms.table.is_private or bool(privacy and privacy.private_evaluations)
-    is_certain = not (clips or any(name.startswith(PREFIX) for name in parameters))
+    has_reading_options = any(name.startswith(PREFIX) for name in parameters)
+    is_certain = not clips and not has_reading_options
     _compare_columns(terms.table, table, options, found, is_certain=is_certain)
     found.doubts += _doubts_about_values(terms.table, clips=clips)
 
@@ -154,15 +161,15 @@ def _compare_table(terms: StudyTerms, dataset: DatasetDescription, table: Table,
 def _compare_columns(spec: TableSpec, table: Table, options: FileOptions, found: Verdict, *, is_certain: bool) -> None:
     """Compare the declared columns with the site's. Unless `is_certain`, values that do not fit are only a doubt."""
     columns = {comparable(column.name): column for column in table.columns}
-    person = [ColumnSpec(name=spec.person)] if spec.person else []
+    person_columns = [ColumnSpec(name=spec.person)] if spec.person else []
     misfits = found.refusals if is_certain else found.doubts
-    for declared in (*spec.columns, *person):
+    for declared in (*spec.columns, *person_columns):
         heading = options.of(declared.name).heading or declared.name
         column = columns.get(comparable(heading))
         if column is None:
             if not declared.optional:
                 found.refusals.append(f"it has no column {heading!r} that a study may read")
-        elif declared not in person and declared.type is not ColumnType.DATE:
+        elif declared not in person_columns and declared.type is not ColumnType.DATE:
             refusal, doubt = _compare_column(declared, column)
             if refusal:
                 misfits.append(refusal)
@@ -171,14 +178,17 @@ def _compare_columns(spec: TableSpec, table: Table, options: FileOptions, found:
 
 
 def _doubts_about_values(spec: TableSpec, *, clips: bool) -> Iterator[str]:
-    """Name the columns in which a site may have values that its description leaves out, and that it refuses."""
-    bounded = [repr(column.name) for column in spec.columns if column.min is not None or column.max is not None]
-    if bounded and not clips:
-        yield f"it refuses values beyond min or max, which it may have in {listed(bounded)}"
-    strict = [column for column in spec.columns if not clips or column.name in spec.outcomes]
-    categories = [repr(column.name) for column in strict if column.values is not None]
-    if categories:
-        yield f"it refuses rare values that are not declared, which it may have in {listed(categories)}"
+    """Yield doubts about values that a site would refuse, but that its description does not show.
+
+    `clips` says whether the site clips values that do not fit instead of refusing them.
+    """
+    bounded_names = [repr(column.name) for column in spec.columns if column.min is not None or column.max is not None]
+    if bounded_names and not clips:
+        yield f"it refuses values beyond min or max, which it may have in {listed(bounded_names)}"
+    strict_columns = [column for column in spec.columns if not clips or column.name in spec.outcomes]
+    category_names = [repr(column.name) for column in strict_columns if column.values is not None]
+    if category_names:
+        yield f"it refuses rare values that are not declared, which it may have in {listed(category_names)}"
 
 
 def _compare_column(declared: ColumnSpec, column: Column) -> tuple[str, str]:
@@ -215,13 +225,13 @@ def _is_number(text: str) -> bool:
     return True
 
 
-def _lacking(terms: StudyTerms, code: Code, description: Description) -> Iterator[str]:
+def _missing_packages(terms: StudyTerms, code: Code, description: Description) -> Iterator[str]:
     """Yield the packages and modules that the study needs, and that the site's description does not list."""
 
     def version(name: str) -> str:
-        if (found := description.spec.packages.get(canonicalize_name(name))) is None:
+        if (installed_version := description.spec.packages.get(canonicalize_name(name))) is None:
             raise PackageNotFoundError(name)
-        return found
+        return installed_version
 
     for requirement in code.requirements:
         if unmet := review.unmet_requirement(requirement, version):
