@@ -58,7 +58,8 @@ async def start(settings: kopf.OperatorSettings, memo: kopf.Memo, **_: Any) -> N
     for name in CHATTY_LOGGERS:
         logging.getLogger(name).setLevel(logging.WARNING)
     logging.getLogger("kopf._core.reactor.observation").addFilter(_is_needed)
-    chosen = Settings.from_environment(os.environ)
+
+    operator_settings = Settings.from_environment(os.environ)
     settings.watching.chunk_size = PAGE_SIZE
     # kopf holds each object in memory for this long after its event, and at the start, all objects have one.
     settings.queueing.idle_timeout = 0.1
@@ -68,14 +69,15 @@ async def start(settings: kopf.OperatorSettings, memo: kopf.Memo, **_: Any) -> N
     settings.networking.connect_timeout = 10
     settings.networking.request_timeout = 30
     settings.posting.enabled = False  # The reconciler creates its own events.
-    settings.scanning.disabled = bool(chosen.namespaces)  # Scanning needs permissions in the whole cluster.
-    if chosen.namespaces:
+    settings.scanning.disabled = bool(operator_settings.namespaces)  # Scanning needs permissions in the whole cluster.
+    if operator_settings.namespaces:
         # Each namespace has its own watches. kopf would end the process if one of them gave up.
         settings.networking.error_backoffs = _EndlessBackoffs()
     for kind in WATCHED:
         if kind.selector:
             settings.watching.label_selectors[kind.group, kind.version, kind.plural] = kind.selector
-    memo.runtime = Runtime.create(chosen)
+
+    memo.runtime = Runtime.create(operator_settings)
     logging.getLogger("kopf._cogs.clients.watching").addFilter(partial(_is_not_reported_yet, memo.runtime))
     memo.runtime.start()
 

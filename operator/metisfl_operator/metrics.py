@@ -71,7 +71,7 @@ class OperatorMetrics:
 
     @contextmanager
     def reconciling(self, monotonic: Callable[[], float] = time.monotonic) -> Iterator[None]:
-        """Counts and times the block. Exceptions are passed on."""
+        """Measure the duration of the `with` block, and count it by its result. Exceptions are passed on."""
         began = monotonic()
         result = "success"
         try:

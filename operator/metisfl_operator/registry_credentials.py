@@ -9,7 +9,7 @@ from typing import Any
 
 def read_credentials(folder: Path) -> dict[str, Any]:
     """The credentials by registry. If several files name a registry, the first one counts."""
-    found: dict[str, Any] = {}
+    credentials: dict[str, Any] = {}
     for path in sorted(folder.glob("*.json"), reverse=True):
-        found |= json.loads(path.read_bytes()).get("auths") or {}
-    return found
+        credentials |= json.loads(path.read_bytes()).get("auths") or {}
+    return credentials

@@ -112,10 +112,10 @@ class Runtime:
     def start(self) -> None:
         if self.metrics_port:
             self._server = self.metrics.serve(self.metrics_port)
-        endless = {"resync": self.resync.run(), "check of namespaces": self.resync.check_namespaces()}
+        background_jobs = {"resync": self.resync.run(), "check of namespaces": self.resync.check_namespaces()}
         if self.leadership:
-            endless["election"] = self.leadership.run()
-        for name, coroutine in endless.items():
+            background_jobs["election"] = self.leadership.run()
+        for name, coroutine in background_jobs.items():
             task = asyncio.create_task(coroutine, name=name)
             task.add_done_callback(_log_failure)
             self._tasks.append(task)

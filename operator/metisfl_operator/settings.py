@@ -55,9 +55,15 @@ class NetworkSettings:
             raise SettingsError("METISFL_NETWORK_POLICIES: dnsPorts must be a list of ports")
 
         known = {"httpFrom", "controllerEgress", "learnerEgress"}
-        if not parts.keys() <= known or not all(isinstance(entry, dict) for part in parts.values() for entry in part):
+        has_only_objects = all(isinstance(entry, dict) for part in parts.values() for entry in part)
+        if not parts.keys() <= known or not has_only_objects:
             raise SettingsError(f"METISFL_NETWORK_POLICIES may hold {', '.join(sorted(known))}, each a list of objects")
-        return cls(parts.get("httpFrom", ()), parts.get("controllerEgress", ()), parts.get("learnerEgress"), dns_ports)
+        return cls(
+            http_from=parts.get("httpFrom", ()),
+            controller_egress=parts.get("controllerEgress", ()),
+            learner_egress=parts.get("learnerEgress"),
+            dns_ports=dns_ports,
+        )
 
 
 class MetadataSettings(BaseModel):
@@ -132,6 +138,7 @@ class Settings:
 
 
 def _lease(text: str) -> tuple[str, str]:
+    """Parse NAMESPACE/NAME into its two parts. In a pod, the namespace defaults to the pod's. Raises ValueError."""
     namespace, _, name = text.rpartition("/")
     if not name or not (namespace or _OWN_NAMESPACE.exists()):
         raise ValueError(text)

@@ -35,11 +35,11 @@ class ApiVersions:
 
     def of(self, plural: str) -> str | None:
         """The group/version to use for a kind in `MOVED`; None if the server does not have the kind."""
-        version, asked = self._found.get(plural, (None, float("-inf")))
-        if version is None and self.monotonic() - asked >= ASK_AGAIN_SECONDS:
+        version, asked_at = self._found.get(plural, (None, float("-inf")))
+        if version is None and self.monotonic() - asked_at >= ASK_AGAIN_SECONDS:
             group, versions = MOVED[plural]
-            offered = (f"{group}/{each}" for each in versions)
-            version = next((each for each in offered if plural in self.resources(each)), None)
+            candidates = (f"{group}/{name}" for name in versions)
+            version = next((candidate for candidate in candidates if plural in self.resources(candidate)), None)
             self._found[plural] = version, self.monotonic()
         return version
 
@@ -53,6 +53,8 @@ def without_newer_fields(manifest: dict[str, Any], minor_version: int) -> dict[s
     """Return a copy of an object or patch without the spec fields that this version of Kubernetes does not have."""
     if "spec" not in manifest:
         return manifest
-    since = NEWER_FIELDS.get(manifest["kind"], {})
-    spec = {name: value for name, value in manifest["spec"].items() if since.get(name, 0) <= minor_version}
+    first_minor_versions = NEWER_FIELDS.get(manifest["kind"], {})
+    spec = {
+        name: value for name, value in manifest["spec"].items() if first_minor_versions.get(name, 0) <= minor_version
+    }
     return {**manifest, "spec": spec}

@@ -108,7 +108,7 @@ class KubeClient:
         return KINDS[kind].plural in self._resources(KINDS[kind].api_version)
 
     def get(self, kind: str, namespace: str, name: str) -> Manifest | None:
-        if not self._serves(kind):
+        if not self._may_have_kind(kind):
             return None
         try:
             return self._call("get", self._path(kind, namespace, name))
@@ -125,7 +125,7 @@ class KubeClient:
         return [*self.scan(kind, namespace, labels, fields)]
 
     def scan(self, kind: str, namespace: str, labels: str = "", fields: str = "") -> Iterator[Manifest]:
-        if not self._serves(kind):
+        if not self._may_have_kind(kind):
             return
         query = {"label_selector": labels or None, "field_selector": fields or None, "limit": PAGE_SIZE}
         while True:
@@ -160,7 +160,7 @@ class KubeClient:
         return self._call(
             "patch",
             self._path(manifest["kind"], meta["namespace"], meta["name"]),
-            body=yaml_text(self._served(manifest)),
+            body=yaml_text(self._adapted_to_server(manifest)),
             # With a charset, because some versions of the client would otherwise serialise the text again.
             content_type="application/apply-patch+yaml; charset=utf-8",
             field_manager=FIELD_MANAGER,
@@ -193,7 +193,7 @@ class KubeClient:
         return self._call(
             "patch",
             self._path(manifest["kind"], meta["namespace"], meta["name"], *subresource),
-            body=self._served(manifest),
+            body=self._adapted_to_server(manifest),
             content_type="application/merge-patch+json",
             field_manager=FIELD_MANAGER,
         )
@@ -207,6 +207,7 @@ class KubeClient:
         return int(self._call("get", "/version")["gitVersion"].split(".")[1])
 
     def _resources(self, version: str) -> set[str]:
+        """Return the plurals of the kinds in a group/version. The set is empty if the server lacks that version."""
         try:
             return plurals(self._call("get", f"/apis/{version}"))
         except KubeError as error:
@@ -214,7 +215,8 @@ class KubeClient:
                 raise
             return set()
 
-    def _serves(self, kind: str) -> bool:
+    def _may_have_kind(self, kind: str) -> bool:
+        """Return False for a kind in `MOVED` that the server lacks. All other kinds are assumed to exist."""
         plural = KINDS[kind].plural
         return plural not in MOVED or self._versions.of(plural) is not None
 
@@ -229,7 +231,7 @@ class KubeClient:
             raise KubeError(400, f"this cluster does not support {kind}: install what provides it ({row.api_version})")
         return version
 
-    def _served(self, manifest: Manifest) -> Manifest:
+    def _adapted_to_server(self, manifest: Manifest) -> Manifest:
         """Return the manifest with the API version that this server has, and without fields that are too new for it."""
         kind = manifest["kind"]
         if kind in NEWER_FIELDS:
@@ -239,6 +241,7 @@ class KubeClient:
         return manifest
 
     def _path(self, kind: str, namespace: str, *rest: str) -> str:
+        """Return the URL path of a kind's objects. `rest` can add an object's name and a subresource."""
         row = KINDS[kind]
         version = self._version(kind) if row.plural in MOVED else row.api_version
         root = "apis" if row.group else "api"
@@ -246,6 +249,7 @@ class KubeClient:
         return "/" + "/".join((root, version, *scope, row.plural, *rest))
 
     def _call(self, method: str, path: str, **parameters: Any) -> Manifest:
+        """Send a request and return the response. Raises KubeError, also for a write if `may_write` forbids it."""
         if method != "get" and not self.may_write():
             raise KubeError(0, "this replica of the operator is not the leader")
         with _translated_errors():
@@ -257,6 +261,7 @@ class KubeClient:
 
 @contextmanager
 def _translated_errors() -> Iterator[None]:
+    """Raise the errors of the Kubernetes client and of the network as KubeError."""
     try:
         yield
     except ApiException as error:

@@ -34,17 +34,17 @@ class Leadership:
     async def run(self) -> None:
         """Take part in the election until the task is cancelled."""
         log.info("waiting for Lease %s as %s", self._lease.metadata["name"], self._lease.identity)
-        leads = False
+        is_leader = False
         while True:
             await self._call(self._lease.acquire_or_renew)
-            has_led = leads
-            leads = self._lease.is_held()
-            if leads and not has_led:
+            was_leader = is_leader
+            is_leader = self._lease.is_held()
+            if is_leader and not was_leader:
                 log.info("this replica is now the leader")
                 # The watches may not have reported the last writes of the previous leader yet.
                 self._cache.invalidate()
                 self._queue.resume()
-            elif has_led and not leads:
+            elif was_leader and not is_leader:
                 log.warning("this replica is no longer the leader")
                 self._queue.pause()
             await asyncio.sleep(RENEW_SECONDS)
@@ -55,6 +55,7 @@ class Leadership:
         self._thread.shutdown()
 
     async def _call(self, step: Callable[[], None]) -> None:
+        """Run an operation on the Lease in its own thread. Log errors, and store a permanent one in `refusal`."""
         try:
             await asyncio.get_running_loop().run_in_executor(self._thread, step)
         except KubeError as error:

@@ -46,8 +46,10 @@ class Lease:
         if self._holder != self.identity:
             self._read()
         began = self.monotonic()
-        if self._holder not in ("", self.identity) and began - self._seen_at < DURATION_SECONDS:
+        is_held_by_other = self._holder not in ("", self.identity)
+        if is_held_by_other and began - self._seen_at < DURATION_SECONDS:
             return
+
         now = f"{datetime.now(UTC):%Y-%m-%dT%H:%M:%S.%fZ}"
         spec = {"holderIdentity": self.identity, "leaseDurationSeconds": DURATION_SECONDS, "renewTime": now}
         if self._holder != self.identity:
@@ -65,9 +67,10 @@ class Lease:
         return str(self._seen["spec"].get("holderIdentity", "")) if self._seen else ""
 
     def _read(self) -> None:
-        found = self.kube.get("Lease", self.metadata["namespace"], self.metadata["name"])
-        if found != self._seen:
-            self._seen = found
+        """Read the Lease and, if it has changed, record when the change was seen."""
+        current = self.kube.get("Lease", self.metadata["namespace"], self.metadata["name"])
+        if current != self._seen:
+            self._seen = current
             self._seen_at = self.monotonic()
 
     def _write(self, spec: Manifest) -> bool:

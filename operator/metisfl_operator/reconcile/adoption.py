@@ -16,28 +16,31 @@ from metisfl_operator.resources.metadata import Manifest, Owner
 def adopt(
     kube: Kube, owner: Owner, federation: Federation, name: str, claim: Manifest | None, plan: PartitionPlan
 ) -> Problem | None:
-    """Mark the claim as used by this federation, with its partition plan. Returns the problem if the claim cannot be
-    used.
+    """Mark an existing claim as used by this federation, and store the partition plan on it.
 
-    The claim is otherwise not changed, and never deleted. Raises KubeError if the API server does not respond.
+    The claim is otherwise not changed, and never deleted. Returns the problem if the claim cannot be used. Raises
+    KubeError if the API server does not respond.
     """
     subject = f"PersistentVolumeClaim {name}"
     if claim is None:
         return Problem(
             Reason.VOLUME_UNAVAILABLE, subject, "is set in controller.storage.existingClaim but does not exist"
         )
-    if other := _holder(kube, owner, claim):
+    if other_holder := _other_holder(kube, owner, claim):
         return Problem(
             Reason.NAME_CONFLICT,
             subject,
-            f"is used by Federation {other}; first set its controller.storage.retain to true and delete it, which "
-            "destroys its certificates and its learners' volumes",
+            f"is used by Federation {other_holder}; first set its controller.storage.retain to true and delete it, "
+            "which destroys its certificates and its learners' volumes",
         )
-    wanted = holder_annotations(owner, federation, plan)
-    if wanted.items() <= claim["metadata"].get("annotations", {}).items():
+
+    annotations = holder_annotations(owner, federation, plan)
+    if annotations.items() <= claim["metadata"].get("annotations", {}).items():
         return None
-    labels = {names.LABEL_INSTANCE: None}  # of an earlier release: tools that prune would act on it
-    meta = {"name": name, "namespace": owner.namespace, "annotations": wanted, "labels": labels}
+
+    # Remove the label that an earlier release has set, because tools that prune would act on it.
+    labels = {names.LABEL_INSTANCE: None}
+    meta = {"name": name, "namespace": owner.namespace, "annotations": annotations, "labels": labels}
     try:
         kube.overwrite({"apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": meta})
     except KubeError as error:
@@ -47,13 +50,15 @@ def adopt(
     return None
 
 
-def _holder(kube: Kube, owner: Owner, claim: Manifest) -> str:
+def _other_holder(kube: Kube, owner: Owner, claim: Manifest) -> str:
     """The name of another federation that uses this claim; empty if it is free or belongs to this federation."""
     if held_by(claim, owner) or owned_by(claim, owner):
         return ""
     for reference in claim["metadata"].get("ownerReferences", []):
         if reference.get("kind") == KIND:
             return str(reference["name"])
+
+    # The annotation has the form NAME/UID. It only counts if that Federation still exists.
     name, _, uid = claim["metadata"].get("annotations", {}).get(HOLDER_ANNOTATION, "").partition("/")
     holder = kube.get(KIND, owner.namespace, name) if name else None
     return name if holder is not None and holder["metadata"]["uid"] == uid else ""

@@ -21,17 +21,19 @@ def instances(owner: Owner, observed: Observed) -> dict[str, str]:
     For a learner, this is the UID of its pod, which must belong to a StatefulSet of this federation. For an aggregator,
     it is the instance ID of its group's Federation.
     """
-    groups = {
+    aggregators = {
         name.removeprefix(f"{owner.name}-"): instance_of(child)
         for (kind, name), child in observed.children.items()
         if kind == KIND
     }
-    workloads = {child["metadata"]["uid"] for (kind, _), child in observed.children.items() if kind == "StatefulSet"}
+    stateful_set_uids = {
+        child["metadata"]["uid"] for (kind, _), child in observed.children.items() if kind == "StatefulSet"
+    }
     learners = {}
     for pod in observed.pods_of(names.LEARNER):
-        if any(reference.get("uid") in workloads for reference in _owners(pod)):
+        if any(reference.get("uid") in stateful_set_uids for reference in _owner_references(pod)):
             learners[pods.learner_id(pod, owner.name)] = pod["metadata"]["uid"]
-    return groups | learners
+    return aggregators | learners
 
 
 @dataclass
@@ -40,7 +42,7 @@ class Announcements:
     again."""
 
     controllers: ControllerApi
-    _told: dict[str, tuple[int, dict[str, str]]] = field(default_factory=dict)
+    _announced: dict[str, tuple[int, dict[str, str]]] = field(default_factory=dict)
 
     def announce(self, owner: Owner, observed: Observed) -> str:
         """Tell the controller which learner pods exist, if it responds and does not know yet.
@@ -48,20 +50,20 @@ class Announcements:
         Returns the error message, or an empty string if there was no error.
         """
         if observed.address is None or observed.document is None:
-            self._told.pop(owner.uid, None)
+            self._announced.pop(owner.uid, None)
             return ""
         current_instances = instances(owner, observed)
-        news = (observed.document.incarnation, current_instances)
-        if self._told.get(owner.uid) == news:
+        announcement = (observed.document.incarnation, current_instances)
+        if self._announced.get(owner.uid) == announcement:
             return ""
         try:
             self.controllers.announce(observed.address, observed.token, current_instances)
         except ControllerApiError as error:
             return str(error)
-        self._told[owner.uid] = news
+        self._announced[owner.uid] = announcement
         return ""
 
 
-def _owners(manifest: Manifest) -> Iterable[Manifest]:
+def _owner_references(manifest: Manifest) -> Iterable[Manifest]:
     references: list[Manifest] = manifest["metadata"].get("ownerReferences", [])
     return references

@@ -47,7 +47,7 @@ def apply(
         if kind == "StatefulSet" and current is not None and gains_templates(manifest, current):
             kube.delete(current)
             current = None
-        if problem := _refusal(kube, owner, manifest, current, answers):
+        if problem := _apply_object(kube, owner, manifest, current, answers):
             refused.append(problem)
             if kind in not_created and current is None:
                 not_created[kind].add(name)
@@ -58,15 +58,16 @@ def apply(
 
 
 def _mounts_any(stateful_set: Manifest, names_by_kind: dict[str, set[str]]) -> bool:
+    """Return whether the pods of a StatefulSet mount one of the named claims or Secrets."""
     claims = names_by_kind["PersistentVolumeClaim"]
     secrets = names_by_kind["Secret"]
     return bool(claims & mounted_claims(stateful_set) or secrets & mounted_secrets(stateful_set))
 
 
-def _refusal(
+def _apply_object(
     kube: Kube, owner: Owner, manifest: Manifest, current: Manifest | None, answers: NormalizedObjects
 ) -> Problem | None:
-    """Apply one object. Returns the problem if it was refused."""
+    """Apply one object, unless `current` already matches it. Return the problem if it was refused, or else None."""
     kind = manifest["kind"]
     name = manifest["metadata"]["name"]
     # The observed objects come from lists, whose items have no apiVersion.
@@ -76,7 +77,8 @@ def _refusal(
 
     # An object of this name may exist without an owner, or with another one. Only a claim that the federation's
     # StatefulSet has made may be used.
-    if current is None and (existing := kube.get(kind, owner.namespace, name)) and not owned_by(existing, owner):
+    existing = kube.get(kind, owner.namespace, name) if current is None else None
+    if existing and not owned_by(existing, owner):
         if not made_by_statefulset(existing, manifest, owner):
             return conflict(kind, existing, owner)
         manifest = fit_claim(manifest, existing)
@@ -131,6 +133,7 @@ def has_additions(wanted: Any, current: Any) -> bool:
 
 
 def _prune(kube: Kube, owner: Owner, observed: Observed, wanted: Iterable[Manifest]) -> None:
+    """Delete the federation's objects that are not in `wanted`, except for claims and the Secret with logs."""
     keep = {(manifest["kind"], manifest["metadata"]["name"]) for manifest in wanted}
     keep.add(("Secret", logs_secret(owner.name)))
     for key, child in observed.children.items():

@@ -65,15 +65,18 @@ def provided_secrets(kube: Kube, federation: Federation, owner: Owner) -> Provid
 
 
 def own_issued_secrets(kube: Kube, owner: Owner, given: ProvidedSecrets) -> None:
-    """Make the federation the owner of Secrets that cert-manager created for it, so that they are deleted with it.
-    cert-manager only does this with --enable-certificate-owner-ref. Raises KubeError."""
-    for found in (given.server, given.issuer):
-        meta = found["metadata"] if found else {}
-        issued = meta.get("annotations", {}).get(cert_manager.NAME_ANNOTATION) == meta.get("name", "")
-        if issued and not meta.get("ownerReferences"):
+    """Make the federation the owner of the Secrets that cert-manager created for it.
+
+    They are then deleted with the federation. cert-manager only arranges this itself if it runs with
+    --enable-certificate-owner-ref. Raises KubeError.
+    """
+    for provided in (given.server, given.issuer):
+        meta = provided["metadata"] if provided else {}
+        is_from_cert_manager = meta.get("annotations", {}).get(cert_manager.NAME_ANNOTATION) == meta.get("name", "")
+        if is_from_cert_manager and not meta.get("ownerReferences"):
             reference = {**owner.reference(), "controller": False}
-            owned = {"name": meta["name"], "namespace": owner.namespace, "ownerReferences": [reference]}
-            kube.overwrite({"apiVersion": "v1", "kind": "Secret", "metadata": owned})
+            meta_with_owner = {"name": meta["name"], "namespace": owner.namespace, "ownerReferences": [reference]}
+            kube.overwrite({"apiVersion": "v1", "kind": "Secret", "metadata": meta_with_owner})
 
 
 def certificate_requests(federation: Federation, owner: Owner) -> list[Manifest]:
@@ -91,7 +94,7 @@ def wanted_secrets(
     wanted = [secret(owner, names.token_secret(owner.name), {TOKEN_FILE: token.encode()})]
     match federation.spec.security.tls.mode:
         case TlsMode.AUTO:
-            wanted += _generated(federation, owner, children, now)
+            wanted += _generated_secrets(federation, owner, children, now)
         case TlsMode.CERT_MANAGER | TlsMode.SECRET:
             wanted += _provided_issuer_bootstraps(federation, owner, children, given, now)
         case TlsMode.DISABLED:
@@ -99,18 +102,18 @@ def wanted_secrets(
     return [stamped(manifest, owner) for manifest in wanted]
 
 
-def _generated(federation: Federation, owner: Owner, children: Children, now: datetime) -> list[Manifest]:
+def _generated_secrets(federation: Federation, owner: Owner, children: Children, now: datetime) -> list[Manifest]:
     """Return the Secrets with all certificates in mode Auto, in which the operator creates the authority.
 
     Missing certificates are created, and expiring ones renewed. Raises CertificatesError if the root is damaged.
     """
     tls = federation.spec.security.tls
-    groups = _groups(federation)
+    groups = _group_names(federation)
     lifetimes = Lifetimes(timedelta(seconds=tls.certificate_seconds), timedelta(seconds=tls.bootstrap_seconds))
     try:
-        held = held_certificates(children, owner.name, groups)
+        existing = held_certificates(children, owner.name, groups)
         server_names = tls.server_names(owner.identity)
-        complete = renewed(held, owner.identity, groups, lifetimes, now, server_names)
+        complete = renewed(existing, owner.identity, groups, lifetimes, now, server_names)
     except PemError as error:
         # A new root would cut off every learner that has the old one, so users have to decide this.
         words = f"{error}; restore it from a backup; if you delete it, all learners must enrol again"
@@ -126,7 +129,9 @@ def _provided_issuer_bootstraps(
     Raises CertificatesError if a provided certificate is missing or unusable.
     """
     tls = federation.spec.security.tls
-    groups = _groups(federation)
+    groups = _group_names(federation)
+
+    # Check the controller's certificate.
     secret_name = names.server_secret(owner.name, tls)
     host = tls.server_name(owner.identity)
     server, server_roots = _read_provided(secret_name, given.server)
@@ -134,13 +139,16 @@ def _provided_issuer_bootstraps(
         words = f"its certificate is not for {host}; see security.tls.secret.serverName"
         raise CertificatesError(Reason.CERTIFICATES_UNUSABLE, secret_name, words)
     _require_valid(secret_name, server_flaw(server, server_roots, now))
+
+    # Check the authority that signs the learners' certificates.
     secret_name = names.issuer_secret(owner.name, tls)
     issuer, client_roots = _read_provided(secret_name, given.issuer)
     _require_valid(secret_name, issuer_flaw(issuer.authority(), client_roots, owner.identity, now))
+
     lifetime = timedelta(seconds=tls.bootstrap_seconds)
-    held = held_bootstraps(children, owner.name, groups)
-    made = renewed_bootstraps(held, issuer.authority(), owner.identity, groups, lifetime, now)
-    return bootstrap_secrets(owner, made, certificates_pem(server_roots), host)
+    existing = held_bootstraps(children, owner.name, groups)
+    bootstraps = renewed_bootstraps(existing, issuer.authority(), owner.identity, groups, lifetime, now)
+    return bootstrap_secrets(owner, bootstraps, certificates_pem(server_roots), host)
 
 
 def _read_provided(name: str, found: Manifest | None) -> tuple[KeyPair, Sequence[x509.Certificate]]:
@@ -148,7 +156,7 @@ def _read_provided(name: str, found: Manifest | None) -> tuple[KeyPair, Sequence
     if found is None:
         raise CertificatesError(Reason.CERTIFICATES_MISSING, name, "does not exist")
     try:
-        pair_of(found).authority()
+        pair_of(found).authority()  # Raises PemError if the certificate or the key is unusable.
         return pair_of(found), read_certificates(content_of(found, CA_FILE))
     except PemError as error:
         words = f"its certificate cannot be used: {error}; it needs tls.crt, tls.key and ca.crt"
@@ -160,5 +168,5 @@ def _require_valid(name: str, flaw: str | None) -> None:
         raise CertificatesError(Reason.CERTIFICATES_UNUSABLE, name, f"its certificate cannot be used: {flaw}")
 
 
-def _groups(federation: Federation) -> list[str]:
+def _group_names(federation: Federation) -> list[str]:
     return [group.name for group in federation.spec.learner_groups]

@@ -14,7 +14,7 @@ from metisfl_operator.reconcile.reasons import Reason
 from metisfl_operator.reconcile.situation import Situation
 from metisfl_operator.resources.metadata import Manifest
 
-_TELLING_CHARACTERS = 40
+_IDENTIFYING_CHARACTERS = 40
 """The number of characters at the end of a container's output that identify its error."""
 
 
@@ -36,13 +36,14 @@ def component_problems(situation: Situation, component: str, *, evaluators: bool
 
     # Find the problems of each pod.
     problems: list[Problem | None] = []
-    with_problems: set[str] = set()
-    evicted = {problem.subject: problem for problem in repeated_evictions(situation)}
+    learners_with_problems: set[str] = set()
+    evictions_by_pod = {problem.subject: problem for problem in repeated_evictions(situation)}
     for pod in observed.pods_of(component):
         learner = pods.learner_id(pod, owner.name)
-        if (_group_of(pod) in evaluator_groups) != evaluators:
+        is_evaluator = _group_of(pod) in evaluator_groups
+        if is_evaluator != evaluators:
             continue
-        problem = evicted.get(pods.name_of(pod))
+        problem = evictions_by_pod.get(pods.name_of(pod))
         if problem is None and learner not in connected:
             problem = (
                 pods.pod_problem(pod, observed.events_of(pod))
@@ -50,7 +51,7 @@ def component_problems(situation: Situation, component: str, *, evaluators: bool
                 or pods.not_terminated(pod, situation.now)
             )
         if problem:
-            with_problems.add(learner)
+            learners_with_problems.add(learner)
         problems.append(problem)
 
     # Add the problems of StatefulSets and groups.
@@ -64,7 +65,7 @@ def component_problems(situation: Situation, component: str, *, evaluators: bool
     problems += [
         Problem(Reason.LEARNER_LOST, learner.id, learner.message)
         for learner in learners
-        if learner.message and not learner.connected and learner.id not in with_problems
+        if learner.message and not learner.connected and learner.id not in learners_with_problems
     ]
     return [problem for problem in problems if problem]
 
@@ -72,16 +73,21 @@ def component_problems(situation: Situation, component: str, *, evaluators: bool
 def _workload_problems(
     situation: Situation, component: str, explained: set[str], *, evaluators: bool
 ) -> Iterator[Problem | None]:
-    """Yield why StatefulSets cannot create pods, and the recent removals of their pods that are not `explained`."""
+    """Yield the problems of a component's StatefulSets: pods that were recently removed, or cannot be created.
+
+    Pods whose names are in `explained` are skipped. The result also contains None values, which callers ignore.
+    """
     observed = situation.observed
-    evaluating = {group.name for group in situation.federation.spec.evaluator_groups}
-    removed = {each.subject: each for each in recent_removals(situation) if each.subject not in explained}
+    evaluator_groups = {group.name for group in situation.federation.spec.evaluator_groups}
+    removals_by_pod = {
+        removal.subject: removal for removal in recent_removals(situation) if removal.subject not in explained
+    }
     for (kind, name), child in observed.children.items():
-        of_component = child["metadata"].get("labels", {}).get(names.LABEL_COMPONENT) == component
-        if kind == "StatefulSet" and of_component and (_group_of(child) in evaluating) == evaluators:
+        is_in_component = child["metadata"].get("labels", {}).get(names.LABEL_COMPONENT) == component
+        if kind == "StatefulSet" and is_in_component and (_group_of(child) in evaluator_groups) == evaluators:
             # Removals are looked up by the pod's name, because a removed pod often does not exist at the moment.
             for ordinal in range(child["spec"].get("replicas", 0)):
-                yield removed.get(f"{name}-{ordinal}")
+                yield removals_by_pod.get(f"{name}-{ordinal}")
             yield pods.workload_rejection(child, observed.events_of(child))
 
 
@@ -94,22 +100,23 @@ def causes_of_failure(situation: Situation, known: str) -> list[Problem]:
     observed = situation.observed
     evaluator_groups = {group.name for group in situation.federation.spec.evaluator_groups}
     training_pods = [pod for pod in observed.pods_of(names.LEARNER) if _group_of(pod) not in evaluator_groups]
-    current = [each for each in component_problems(situation, names.LEARNER) if each.reason is not Reason.LEARNER_LOST]
-    earlier = filter(None, map(pods.pod_problem, [*training_pods, *observed.pods_below]))
+    learner_problems = component_problems(situation, names.LEARNER)
+    current_problems = [problem for problem in learner_problems if problem.reason is not Reason.LEARNER_LOST]
+    earlier_problems = filter(None, map(pods.pod_problem, [*training_pods, *observed.pods_below]))
 
     # The name of a pod is that of its StatefulSet, a hyphen and an ordinal.
     evaluator_sets = {names.learners_name(situation.owner.name, group) for group in evaluator_groups}
-    reported = {(each.subject, each.reason) for each in current}
-    removed = [
-        each
-        for each in all_removals(situation)
-        if each.subject.rpartition("-")[0] not in evaluator_sets and (each.subject, each.reason) not in reported
-    ]
+    reported = {(problem.subject, problem.reason) for problem in current_problems}
+    removals = []
+    for removal in all_removals(situation):
+        stateful_set = removal.subject.rpartition("-")[0]
+        if stateful_set not in evaluator_sets and (removal.subject, removal.reason) not in reported:
+            removals.append(removal)
 
     causes: list[Problem] = []
-    for problem in (*current, *removed, *earlier):
-        is_known = problem.words[-_TELLING_CHARACTERS:] in known
-        if not is_known and not any(problem.message in each.message for each in causes):
+    for problem in (*current_problems, *removals, *earlier_problems):
+        is_known = problem.words[-_IDENTIFYING_CHARACTERS:] in known
+        if not is_known and not any(problem.message in cause.message for cause in causes):
             causes.append(problem)
     return causes
 

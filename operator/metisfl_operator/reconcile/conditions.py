@@ -37,7 +37,7 @@ def conditions(situation: Situation) -> list[Condition]:
     """All conditions, always in the same order."""
     learners = _learners_ready(situation)
     controller = _controller_available(situation)
-    judged = {
+    judgements = {
         ConditionType.CONTROLLER_AVAILABLE: controller,
         ConditionType.LEARNERS_READY: learners,
         ConditionType.PROGRESSING: _progressing(situation, controller, learners),
@@ -45,11 +45,11 @@ def conditions(situation: Situation) -> list[Condition]:
         ConditionType.SUSPENDED: _suspended(situation),
     }
     if situation.queued:
-        judged[ConditionType.QUEUED] = situation.queued
+        judgements[ConditionType.QUEUED] = situation.queued
     if situation.upgrade:
-        judged[ConditionType.UPGRADE_AVAILABLE] = situation.upgrade
-    stated = [dated(kind, judgement, situation) for kind, judgement in judged.items()]
-    return [*stated, *_delivered(situation), *_warnings(situation), *_outcome(situation)]
+        judgements[ConditionType.UPGRADE_AVAILABLE] = situation.upgrade
+    dated_conditions = [dated(kind, judgement, situation) for kind, judgement in judgements.items()]
+    return [*dated_conditions, *_delivered(situation), *_warnings(situation), *_outcome(situation)]
 
 
 def blocked(
@@ -60,16 +60,17 @@ def blocked(
     Progressing is replaced by `progressing`, which says why, and Queued by `queued` if that is given. All other
     conditions stay as they were.
     """
-    judged = {}
+    judgements = {}
     if queued:
-        judged[ConditionType.QUEUED] = queued
-    judged[ConditionType.PROGRESSING] = progressing
-    kept = [condition for condition in previous.conditions if condition.type not in judged]
-    new = [_dated(kind, judgement, generation, previous, now) for kind, judgement in judged.items()]
-    return kept + new
+        judgements[ConditionType.QUEUED] = queued
+    judgements[ConditionType.PROGRESSING] = progressing
+    unchanged = [condition for condition in previous.conditions if condition.type not in judgements]
+    replacements = [_dated(kind, judgement, generation, previous, now) for kind, judgement in judgements.items()]
+    return unchanged + replacements
 
 
 def dated(kind: ConditionType, judgement: Judgement, situation: Situation) -> Condition:
+    """Turn a judgement into a condition of this type, with the federation's generation and a transition time."""
     generation = situation.federation.metadata.generation or 0
     return _dated(kind, judgement, generation, situation.previous, situation.now)
 
@@ -104,7 +105,7 @@ def _controller_available(situation: Situation) -> Judgement:
     if situation.stage is Lifecycle.SUSPENDED:
         return Judgement(False, Reason.SUSPENDED, "Suspended: the controller is scaled to zero and its volume is kept")
     if situation.stage is Lifecycle.QUEUED:
-        return Judgement(False, Reason.QUEUED, _in_queue(situation))
+        return Judgement(False, Reason.QUEUED, _queued_message(situation))
     if situation.stage is Lifecycle.NOT_STARTED:
         return Judgement(False, Reason.FAILED, "The controller is scaled to zero, because the federation did not start")
     if situation.stage is Lifecycle.EXPIRED:
@@ -122,10 +123,12 @@ def _controller_available(situation: Situation) -> Judgement:
     return Judgement(False, Reason.STARTING, "The controller's pod is starting")
 
 
-def _in_queue(situation: Situation) -> str:
-    limited = situation.previous.start_time and situation.federation.spec.termination.max_duration_seconds
-    advice = "; this time counts towards maxDurationSeconds, but not towards maxActiveSeconds" if limited else ""
-    return f"{situation.queued.message if situation.queued else 'Queued'}{advice}"
+def _queued_message(situation: Situation) -> str:
+    """Return why the federation waits in its queue, with a note if the wait counts towards its time limit."""
+    message = situation.queued.message if situation.queued else "Queued"
+    if situation.previous.start_time and situation.federation.spec.termination.max_duration_seconds:
+        message += "; this time counts towards maxDurationSeconds, but not towards maxActiveSeconds"
+    return message
 
 
 def _learners_ready(situation: Situation) -> Judgement:
@@ -133,23 +136,28 @@ def _learners_ready(situation: Situation) -> Judgement:
     if not situation.stage.learners_run:
         why = _WHY_SCALED_DOWN.get(situation.stage, "after the end")
         return Judgement(False, Reason.SCALED_DOWN, f"Learners are scaled to zero {why}")
-    count = f"{situation.connected} of {situation.learners} learners are connected"
+
+    count_message = f"{situation.connected} of {situation.learners} learners are connected"
     problems = component_problems(situation, names.LEARNER)
-    worst = first(problems)
-    if worst:
-        return Judgement(False, worst.reason, "; ".join([count, *pods.summary(problems, _SHOWN_CAUSES)]))
+    first_problem = first(problems)
+    if first_problem:
+        return Judgement(
+            False, first_problem.reason, "; ".join([count_message, *pods.summary(problems, _SHOWN_CAUSES)])
+        )
     if situation.short_of_partitions:
-        rooms = [
-            f"group {name} has shares of the data for {room} learners"
-            for name, room in situation.short_of_partitions.items()
+        capacities = [
+            f"group {name} has shares of the data for {capacity} learners"
+            for name, capacity in situation.short_of_partitions.items()
         ]
         advice = "for more learners, create a federation with a larger learner.partitions"
-        return Judgement(False, Reason.NO_PARTITION_LEFT, "; ".join([count, *rooms, advice]))
+        return Judgement(False, Reason.NO_PARTITION_LEFT, "; ".join([count_message, *capacities, advice]))
+
+    # Each absent external group accounts for one missing learner. Any other missing learner is still starting.
     if situation.connected + len(situation.absent) < situation.learners:
-        return Judgement(False, Reason.STARTING, count)
+        return Judgement(False, Reason.STARTING, count_message)
     if situation.absent:
-        return _absent_sites(situation, count)
-    return Judgement(True, Reason.ALL_CONNECTED, count)
+        return _absent_sites(situation, count_message)
+    return Judgement(True, Reason.ALL_CONNECTED, count_message)
 
 
 def _absent_sites(situation: Situation, count: str) -> Judgement:
@@ -159,16 +167,17 @@ def _absent_sites(situation: Situation, count: str) -> Judgement:
     """
     if situation.document is None and situation.previous.start_time is not None:
         return Judgement(False, Reason.STARTING, count)
+
     away = situation.away
-    states = [f"{each.id} has joined before and is now {(each.state or 'away').lower()}" for each in away]
-    words = [count, *shortened(states, _SHOWN_CAUSES)]
+    states = [f"{learner.id} has joined before and is now {(learner.state or 'away').lower()}" for learner in away]
+    message_parts = [count, *shortened(states, _SHOWN_CAUSES)]
     groups_away = {learner.group for learner in away}
     never_joined = [group for group in situation.absent if group not in groups_away]
     if not never_joined:
-        return Judgement(False, Reason.SITES_AWAY, "; ".join(words))
-    words.append(f"no learner has joined from {', '.join(never_joined)}")
-    words.append(f"give each site its bundle: metisfl bundle {situation.owner.name} --group {never_joined[0]}")
-    return Judgement(False, Reason.WAITING_FOR_SITES, "; ".join(words))
+        return Judgement(False, Reason.SITES_AWAY, "; ".join(message_parts))
+    message_parts.append(f"no learner has joined from {', '.join(never_joined)}")
+    message_parts.append(f"give each site its bundle: metisfl bundle {situation.owner.name} --group {never_joined[0]}")
+    return Judgement(False, Reason.WAITING_FOR_SITES, "; ".join(message_parts))
 
 
 def _progressing(situation: Situation, controller: Judgement, learners: Judgement) -> Judgement:
@@ -177,14 +186,14 @@ def _progressing(situation: Situation, controller: Judgement, learners: Judgemen
     if situation.loss is not None:
         return situation.loss
     if situation.refused:
-        worst = situation.refused[0]
-        return Judgement(False, worst.reason, "; ".join(problem.message for problem in situation.refused))
+        first_problem = situation.refused[0]
+        return Judgement(False, first_problem.reason, "; ".join(problem.message for problem in situation.refused))
 
     if situation.stage is Lifecycle.SUSPENDED:
         return Judgement(False, Reason.SUSPENDED, "spec.suspend is true")
     if situation.stage is Lifecycle.QUEUED:
         is_unusable = situation.queued is not None and situation.queued.reason == Reason.QUEUE_UNUSABLE
-        return Judgement(False, Reason.QUEUE_UNUSABLE if is_unusable else Reason.QUEUED, _in_queue(situation))
+        return Judgement(False, Reason.QUEUE_UNUSABLE if is_unusable else Reason.QUEUED, _queued_message(situation))
     if situation.stage is not Lifecycle.RUNNING:
         failed = find(_outcome(situation), ConditionType.FAILED)
         if failed and failed.status == ConditionStatus.TRUE:
@@ -196,7 +205,8 @@ def _progressing(situation: Situation, controller: Judgement, learners: Judgemen
         if controller.reason == Reason.STARTING:
             return Judgement(True, Reason.WAITING_FOR_CONTROLLER, controller.message)
         return Judgement(False, controller.reason, controller.message)
-    if learners.reason == Reason.EVICTED or (document.state in _BEFORE_TRAINING and learners.reason not in _NO_PROBLEM):
+    learners_block_start = document.state in _BEFORE_TRAINING and learners.reason not in _NO_PROBLEM
+    if learners.reason == Reason.EVICTED or learners_block_start:
         return Judgement(False, learners.reason, learners.message)
 
     unit = situation.federation.spec.protocol.type.unit
@@ -212,15 +222,18 @@ def _completed(situation: Situation) -> str:
     """
     spec = situation.federation.spec
     ending = Ending.of(situation.document, situation.previous)
-    if ending is None or spec.parent or not spec.kind.facts.has_model or ending.rounds >= spec.termination.max_rounds:
+    can_be_continued = not spec.parent and spec.kind.facts.has_model
+    if ending is None or not can_be_continued or ending.rounds >= spec.termination.max_rounds:
         return "The federation is complete"
     edit = how_to_continue(ending.reason, ending.rounds, spec.termination)
     return f"The federation is complete ({ending.reason}); to continue it, {edit}"
 
 
 def _valid_reason(reason: str) -> str:
-    """The controller's reason, if it is valid as the reason of a condition. The controller may be older or newer than
-    the operator."""
+    """Return the controller's reason if Kubernetes accepts it as the reason of a condition, or else an empty string.
+
+    The check is needed because the controller may be older or newer than the operator.
+    """
     return reason if re.fullmatch(r"[A-Za-z][A-Za-z0-9]{0,62}", reason) else ""
 
 
@@ -242,8 +255,8 @@ def _delivered(situation: Situation) -> list[Condition]:
         return []
     output = situation.document.output if situation.document else None
     if output is None:
-        said = find(situation.previous.conditions, ConditionType.MODEL_DELIVERED)
-        return [said] if said else []
+        last_reported = find(situation.previous.conditions, ConditionType.MODEL_DELIVERED)
+        return [last_reported] if last_reported else []
     if output.message:
         delivered = Judgement(False, Reason.DELIVERY_FAILED, f"{output.url}: {output.message}")
     elif output.pending:
@@ -279,6 +292,7 @@ def _warnings(situation: Situation) -> list[Condition]:
 
 
 def _secured(situation: Situation) -> Judgement:
+    """Decide the condition Secured: whether TLS is enabled and no Secret has a problem."""
     for problem in situation.refused:
         if problem.subject.startswith("Secret "):
             return Judgement(False, problem.reason, problem.message)
@@ -336,5 +350,9 @@ def evaluators_message(situation: Situation) -> str:
     """
     problems = component_problems(situation, names.LEARNER, evaluators=True) if situation.stage.learners_run else []
     evaluators = situation.document.evaluators if situation.document else []
-    missed = [f"{each.id} did not evaluate {plural(each.missed, 'version')}" for each in evaluators if each.missed]
+    missed = [
+        f"{evaluator.id} did not evaluate {plural(evaluator.missed, 'version')}"
+        for evaluator in evaluators
+        if evaluator.missed
+    ]
     return "; ".join([*pods.summary(problems, _SHOWN_CAUSES), *shortened(missed, _SHOWN_CAUSES)])

@@ -42,8 +42,10 @@ class Desired:
 
 
 def plan_for(federation: Federation, observed: Observed, owner: Owner) -> PartitionPlan:
-    """The stored partition plan, extended if the spec has grown, or a new plan for a new federation. Raises
-    PlanError."""
+    """Return the stored partition plan, extended if the spec has grown, or a new plan for a new federation.
+
+    Raises PlanError.
+    """
     claim = observed.child("PersistentVolumeClaim", claim_name(owner.name, federation))
     if claim is None:
         return earlier_plan(federation, observed, owner)
@@ -87,29 +89,31 @@ def desired(
     annotations = _annotations(federation, rollout, placement, upgrade)
     configuration = config_map(owner, controller_config(federation, owner), plan, annotations)
 
+    # The controller, after the objects that it needs.
     manifests = []
     if federation.spec.controller.storage.existing_claim is None and stage is not Lifecycle.STATE_LOST:
         manifests.append(volume_claim(owner, federation, plan))
     if edition.source is not None and edition.source.copy is not None:
         manifests.append(edition.source.copy)
     manifests.append(configuration)
-    manifests += _around_controller(federation, owner, settings, stage)
+    manifests += _controller_networking_and_budget(federation, owner, settings, stage)
     controller_settings = settings if stage.learners_run else settings_at_start(settings, owner, observed)
     replicas = 0 if rollout.held else stage.controller_replicas
     manifests.append(controller_set(owner, federation, controller_settings, replicas, edition))
 
+    # The learners. A group only grows once the controller has read the new configuration.
     for group in federation.spec.learner_groups:
         if group.external or group.aggregator is not None:
             continue
-        size = _awaited(group, plan, stage)
+        size = _awaited_in_group(group, plan, stage)
         if observed is not None and not _has_read(observed, configuration):
             size = min(size, _current_replicas(observed, names.learners_name(owner.name, group.name)))
         claims = learner_claims(owner, group, size)
         manifests += claims
         if not blocked_by_claims(claims, observed):
             manifests.append(learner_set(owner, federation, group, settings, 0 if rollout.held else size, edition))
-    for below in group_federations(owner, federation, plan, edition):
-        manifests.append(_with_suspension(below, stage, in_queue=placement is not None))
+    for group_federation in group_federations(owner, federation, plan, edition):
+        manifests.append(_with_suspension(group_federation, stage, in_queue=placement is not None))
 
     if upgrade is not None:
         manifests = [upgrade.pods.completed(manifest, owner) for manifest in manifests]
@@ -136,14 +140,16 @@ def _annotations(
     return annotations
 
 
-def _around_controller(federation: Federation, owner: Owner, settings: Settings, stage: Lifecycle) -> list[Manifest]:
+def _controller_networking_and_budget(
+    federation: Federation, owner: Owner, settings: Settings, stage: Lifecycle
+) -> list[Manifest]:
     """Return the network policies, the objects that lead to the controller, and its disruption budget."""
     manifests = []
     if settings.network is not None:
         manifests += network_policies(owner, federation, settings.network)
     if stage is not Lifecycle.EXPIRED:
-        is_early = settings.template_version >= 2
-        manifests.append(controller_service(owner, tls=federation.spec.security.tls.enabled, before_ready=is_early))
+        before_ready = settings.template_version >= 2
+        manifests.append(controller_service(owner, tls=federation.spec.security.tls.enabled, before_ready=before_ready))
         manifests += exposure(owner, federation)
     if federation.spec.controller.protect_from_eviction and stage is Lifecycle.RUNNING:
         manifests.append(disruption_budget(owner))
@@ -151,6 +157,7 @@ def _around_controller(federation: Federation, owner: Owner, settings: Settings,
 
 
 def _with_suspension(group_federation: Manifest, stage: Lifecycle, *, in_queue: bool) -> Manifest:
+    """Return a group's Federation with `spec.suspend` set as the parent's stage requires."""
     suspend = stage.suspends_groups or group_federation["spec"].get("suspend", False)
     # In a queue, the field is also set if it is false, because `stopping.stop` may have set it outside of an apply.
     if suspend or in_queue:
@@ -158,29 +165,31 @@ def _with_suspension(group_federation: Manifest, stage: Lifecycle, *, in_queue: 
     return group_federation
 
 
-def _room(group: LearnerGroup, plan: PartitionPlan) -> int:
+def _capacity(group: LearnerGroup, plan: PartitionPlan) -> int:
     """Return how many learners a group can have. Evaluators need no partition of the data."""
     return group.size if group.evaluates_only else plan.room(group.name)
 
 
-def _awaited(group: LearnerGroup, plan: PartitionPlan, stage: Lifecycle) -> int:
-    return min(group.awaited, _room(group, plan)) if stage.learners_run else 0
+def _awaited_in_group(group: LearnerGroup, plan: PartitionPlan, stage: Lifecycle) -> int:
+    """Return how many learners of a group to wait for. That is 0 in stages in which no learners run."""
+    return min(group.awaited, _capacity(group, plan)) if stage.learners_run else 0
 
 
 def _awaited_learners(federation: Federation, plan: PartitionPlan, stage: Lifecycle) -> int:
     """Return the number of learners to wait for. Evaluators only count if the federation has no other learners."""
     spec = federation.spec
     counted = [group for group in spec.learner_groups if spec.evaluates_only or not group.evaluates_only]
-    return sum(_awaited(group, plan, stage) for group in counted)
+    return sum(_awaited_in_group(group, plan, stage) for group in counted)
 
 
 def _short_of_partitions(federation: Federation, plan: PartitionPlan) -> dict[str, int]:
-    short = {}
+    """Return the groups that have more learners than partitions, each with the number of learners it can have."""
+    capacities = {}
     for group in federation.spec.learner_groups:
-        room = _room(group, plan)
-        if group.size > room:
-            short[group.name] = room
-    return short
+        capacity = _capacity(group, plan)
+        if group.size > capacity:
+            capacities[group.name] = capacity
+    return capacities
 
 
 def _adopted_without_plan(claim: Manifest, federation: Federation, owner: Owner) -> bool:
@@ -188,21 +197,24 @@ def _adopted_without_plan(claim: Manifest, federation: Federation, owner: Owner)
 
     If this federation already holds the claim, a missing plan was lost, and the result is False.
     """
-    existing = federation.spec.controller.storage.existing_claim is not None
-    return existing and PLAN_ANNOTATION not in claim["metadata"].get("annotations", {}) and not held_by(claim, owner)
+    uses_existing_claim = federation.spec.controller.storage.existing_claim is not None
+    return (
+        uses_existing_claim
+        and PLAN_ANNOTATION not in claim["metadata"].get("annotations", {})
+        and not held_by(claim, owner)
+    )
 
 
 def _has_read(observed: Observed, configuration: Manifest) -> bool:
     """Return whether the running controller has read this configuration.
 
-    New learners must wait for that. It refuses learners that it does not know.
-
-    A controller that has not started yet will read it then, and one of an older release does not report it.
+    New learners must wait for that, because the controller refuses learners that it does not know. The result is also
+    True if the controller has not started yet, or is of an older release that does not report what it has read.
     """
     document = observed.document
     return document is None or document.configuration in ("", digest_of(configuration))
 
 
 def _current_replicas(observed: Observed, workload: str) -> int:
-    found = observed.child("StatefulSet", workload)
-    return int(found["spec"].get("replicas", 0)) if found else 0
+    stateful_set = observed.child("StatefulSet", workload)
+    return int(stateful_set["spec"].get("replicas", 0)) if stateful_set else 0

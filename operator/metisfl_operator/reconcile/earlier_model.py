@@ -37,10 +37,12 @@ def earlier_model_problem(
     earlier = kube.peek(KIND, owner.namespace, name)
     if earlier is None:
         return None
+
     _request_controller(kube, earlier, now)
     available = find(read_status(earlier).conditions, ConditionType.CONTROLLER_AVAILABLE)
     if observed.pods or available is None or available.status == ConditionStatus.TRUE:
         return None
+
     match available.reason:
         case Reason.EXPIRED:
             words = "waiting for its controller to start again"
@@ -52,6 +54,7 @@ def earlier_model_problem(
 
 
 def _request_controller(kube: Kube, earlier: Manifest, now: datetime) -> None:
+    """Annotate the Federation `earlier`, if it has ended, so that the operator runs its controller."""
     request = new_request(earlier, now)
     if request and Ending.of(None, read_status(earlier)) is not None:
         meta = {key: earlier["metadata"][key] for key in ("name", "namespace")}

@@ -51,19 +51,23 @@ def settings_in_use(kube: Kube, owner: Owner, spec: FederationSpec, current: Pod
 
 
 def _templates(kube: Kube, namespace: str, name: str, spec: Manifest) -> Iterator[tuple[Manifest, Manifest, str]]:
-    """The pod templates of a federation and its groups. Each comes with its options in the spec, and with the image
-    that the spec names for its learner or aggregator."""
+    """Yield `(template, options, image)` for each pod template of a federation and of its groups' federations.
+
+    `options` is the part of the spec that configures these pods. `image` is the image that the spec names for their
+    learner or aggregator, or an empty string.
+    """
     selector = f"{names.LABEL_FEDERATION}={name}"
     groups = spec["learnerGroups"]
     templates = {
-        each["metadata"]["name"]: each["spec"]["template"] for each in kube.list("StatefulSet", namespace, selector)
+        stateful_set["metadata"]["name"]: stateful_set["spec"]["template"]
+        for stateful_set in kube.list("StatefulSet", namespace, selector)
     }
     if template := templates.get(names.controller_name(name)):
         yield template, spec.get("controller", {}), groups[0].get("image", "")
     for group in groups:
         if template := templates.get(names.learners_name(name, group["name"])):
             yield template, group, group.get("image", "")
-    for below in kube.list(KIND, namespace, selector):
+    for group_federation in kube.list(KIND, namespace, selector):
         # The names of groups are longer than their parent's, so wrong labels cannot cause a loop.
-        if below["metadata"]["name"].startswith(f"{name}-"):
-            yield from _templates(kube, namespace, below["metadata"]["name"], below["spec"])
+        if group_federation["metadata"]["name"].startswith(f"{name}-"):
+            yield from _templates(kube, namespace, group_federation["metadata"]["name"], group_federation["spec"])

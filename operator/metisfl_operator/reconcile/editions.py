@@ -69,7 +69,7 @@ def rollout(
     configuration = observed.child("ConfigMap", names.controller_name(owner.name))
     stored = _annotations(configuration)
     accepted_termination = (accepted_federation(configuration) or federation).spec.termination
-    edited = _EDITED in stored or accepted_termination != spec.termination
+    termination_edited = _EDITED in stored or accepted_termination != spec.termination
     retried = is_retried(spec, configuration)
 
     # The annotation holds a Unix time. An ending before that time has been continued, and no longer counts.
@@ -78,16 +78,20 @@ def rollout(
     if ending is not None and ending.is_before(continue_before):
         ending = None
 
+    # Decide whether the run continues now, and which code it uses.
     if spec.parent is not None:
         # The parent chooses the code. New code is also another try for a group that has failed by itself.
         frozen = _ending_of_parent(observed) is not None and not retried
         source = _source(kube, owner, federation, stored, frozen=frozen)
-        continues_now = retried or (ending is not None and source is not None and source.name != stored.get(_PINNED))
+        has_new_code = source is not None and source.name != stored.get(_PINNED)
+        continues_now = retried or (ending is not None and has_new_code)
     else:
         if ending is None:
             continues_now = False
         elif ending.complete:
-            continues_now = edited and continues(ending.reason, ending.rounds, accepted_termination, spec.termination)
+            continues_now = termination_edited and continues(
+                ending.reason, ending.rounds, accepted_termination, spec.termination
+            )
         else:
             continues_now = retried
         source = _source(
@@ -95,25 +99,26 @@ def rollout(
         )
 
     if continues_now:
-        times = [each.next_second for each in (ending, _ending_of_parent(observed)) if each]
+        ending_times = [run_end.next_second for run_end in (ending, _ending_of_parent(observed)) if run_end]
         if spec.parent:  # A group may end at any moment after its parent, so it continues in any case.
-            times.append(int(now.timestamp()))
-        continue_before = max(*times, continue_before or 0)
+            ending_times.append(int(now.timestamp()))
+        continue_before = max(*ending_times, continue_before or 0)
 
     edition = Edition(source, continue_before)
-    marks = {
+    annotations = {
         _PINNED: source.name if source else None,
         _RETRY: spec.retry_requested_at,
-        _EDITED: "true" if edited else None,
+        _EDITED: "true" if termination_edited else None,
         CONTINUE_ANNOTATION: edition.annotations.get(CONTINUE_ANNOTATION),
     }
     has_other_continuation = _any_differs(observed.pods, edition, CONTINUE_ANNOTATION, now)
     has_other_code = _any_differs([*observed.pods, *observed.pods_below], edition, SOURCE_ANNOTATION, now)
+    is_still_continuing = has_other_continuation and continue_before is not None and ending is None
     return Rollout(
         edition=edition,
-        annotations={key: value for key, value in marks.items() if value is not None},
+        annotations={key: value for key, value in annotations.items() if value is not None},
         held=has_other_continuation or has_other_code,
-        continuing=continues_now or (has_other_continuation and continue_before is not None and ending is None),
+        continuing=continues_now or is_still_continuing,
     )
 
 

@@ -42,14 +42,18 @@ class Notice:
 
 
 def notices(old: Iterable[Condition], new: Iterable[Condition]) -> list[Notice]:
-    """One notice for each new reason. If a cause affects several conditions, at once or later, it is only reported
-    once."""
-    known = {condition.reason for condition in old}
-    found: dict[str, Notice] = {}
+    """Return a notice for each reason that occurs in the `new` conditions and not in the `old` ones.
+
+    A cause that affects several conditions, at once or later, is therefore only reported once.
+    """
+    old_reasons = {condition.reason for condition in old}
+    notices_by_reason: dict[str, Notice] = {}
     for condition in new:
-        if condition.reason not in known and not _is_not_reported(condition):
-            found.setdefault(condition.reason, Notice(_kind(condition), condition.reason, condition.message))
-    return list(found.values())
+        if condition.reason not in old_reasons and not _is_not_reported(condition):
+            notices_by_reason.setdefault(
+                condition.reason, Notice(_event_type(condition), condition.reason, condition.message)
+            )
+    return list(notices_by_reason.values())
 
 
 def record(kube: Kube, manifest: Manifest) -> None:
@@ -65,7 +69,7 @@ def record(kube: Kube, manifest: Manifest) -> None:
 
 
 def seen_again(before: Manifest, manifest: Manifest) -> Manifest:
-    """The changes to make to an existing Event."""
+    """Return the patch that updates the time of the existing Event `before`, and increases its count."""
     return {
         **{key: manifest[key] for key in ("apiVersion", "kind", "metadata", "lastTimestamp")},
         "count": int(before.get("count") or 1) + 1,
@@ -73,6 +77,7 @@ def seen_again(before: Manifest, manifest: Manifest) -> Manifest:
 
 
 def _is_not_reported(condition: Condition) -> bool:
+    """Return whether a new reason of this condition should cause no Event."""
     match condition.type, condition.status:
         case ConditionType.PROGRESSING, ConditionStatus.TRUE:
             # Of waiting for learners, training and evaluating, only the start of training is reported.
@@ -83,7 +88,7 @@ def _is_not_reported(condition: Condition) -> bool:
     return condition.reason in _QUIET
 
 
-def _kind(condition: Condition) -> str:
+def _event_type(condition: Condition) -> str:
     if condition.type in (ConditionType.FAILED, ConditionType.WARNINGS) or condition.reason == Reason.QUEUE_UNUSABLE:
         return WARNING
     if condition.status == ConditionStatus.TRUE or condition.reason in _EXPECTED:

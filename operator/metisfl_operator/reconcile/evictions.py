@@ -32,15 +32,16 @@ _CAUSES = {
 
 def eviction_warnings(situation: Situation) -> list[str]:
     """Return a warning line for each evicted pod, for as long as the cluster keeps the events of the eviction."""
-    lines = [f"({each.subject}): {each.words}" for each in _removals(situation, Reason.EVICTED, None, 1)]
+    evictions = _removals(situation, Reason.EVICTED, since=None, least=1)
+    lines = [f"({eviction.subject}): {eviction.words}" for eviction in evictions]
     return [f"{Reason.EVICTED} {line}" for line in shortened(lines, _SHOWN, " pods")]
 
 
 def repeated_evictions(situation: Situation) -> list[Problem]:
     """The pods that were evicted more than once since the open round began, even if they are connected again."""
-    opened = situation.document.round if situation.document else None
-    if opened is not None:
-        return _removals(situation, Reason.EVICTED, opened.started_at.replace(microsecond=0), _REPEATED)
+    open_round = situation.document.round if situation.document else None
+    if open_round is not None:
+        return _removals(situation, Reason.EVICTED, open_round.started_at.replace(microsecond=0), _REPEATED)
     if situation.previous.start_time:
         return []
     return _removals(situation, Reason.EVICTED, since=None, least=_REPEATED)
@@ -49,25 +50,31 @@ def repeated_evictions(situation: Situation) -> list[Problem]:
 def recent_removals(situation: Situation) -> list[Problem]:
     """The pods that were evicted or rejected more than once within the last minute. This explains why they do not run,
     also if no round is open."""
-    return [each for reason in _CAUSES for each in _removals(situation, reason, situation.now - _RECENT, _REPEATED)]
+    since = situation.now - _RECENT
+    return [removal for reason in _CAUSES for removal in _removals(situation, reason, since=since, least=_REPEATED)]
 
 
 def all_removals(situation: Situation) -> list[Problem]:
     """The pods that were evicted or rejected at any time for which the cluster still has the events."""
-    return [each for reason in _CAUSES for each in _removals(situation, reason, None, 1)]
+    return [removal for reason in _CAUSES for removal in _removals(situation, reason, since=None, least=1)]
 
 
 def _removals(situation: Situation, reason: Reason, since: datetime | None, least: int) -> list[Problem]:
+    """Return a problem for each pod that was removed for this reason at least `least` times since the time `since`.
+
+    A StatefulSet replaces a pod under the same name, so each UID of a name counts as one removal.
+    """
     pattern, verb = _CAUSES[reason]
-    events = (each for each in situation.observed.pod_warnings if pattern.fullmatch(each.get("reason", "")))
-    causes: dict[str, dict[str, str]] = {}
+    events = (warning for warning in situation.observed.pod_warnings if pattern.fullmatch(warning.get("reason", "")))
+    messages_by_pod: dict[str, dict[str, str]] = {}
     for event in sorted(events, key=pods.last_seen):
         if since is None or pods.last_seen(event) >= since:
             pod = event["involvedObject"]
-            messages_by_uid = causes.setdefault(pod["name"], {})
+            messages_by_uid = messages_by_pod.setdefault(pod["name"], {})
             messages_by_uid[pod.get("uid", "")] = " ".join(event.get("message", "").split())
+
     problems = []
-    for name, messages_by_uid in sorted(causes.items()):
+    for name, messages_by_uid in sorted(messages_by_pod.items()):
         messages = list(messages_by_uid.values())
         if len(messages) >= least:
             problems.append(Problem(reason, name, f"{verb} {plural(len(messages), 'time')}: {messages[-1]}"))

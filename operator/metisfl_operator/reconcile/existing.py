@@ -19,11 +19,11 @@ def settings_at_start(settings: Settings, owner: Owner, observed: Observed | Non
 
     This is for a controller that only serves results, which should not restart because these settings have changed.
     """
-    found = observed.child("StatefulSet", names.controller_name(owner.name)) if observed else None
-    if not found:
+    stateful_set = observed.child("StatefulSet", names.controller_name(owner.name)) if observed else None
+    if not stateful_set:
         return settings
-    (container, *_) = found["spec"]["template"]["spec"]["containers"]
-    variables = {each["name"]: each.get("value") for each in container.get("env", ())}
+    (container, *_) = stateful_set["spec"]["template"]["spec"]["containers"]
+    variables = {variable["name"]: variable.get("value") for variable in container.get("env", ())}
     return replace(
         settings,
         log_format=variables.get(ControllerVariable.LOG_FORMAT) or settings.log_format,
@@ -56,18 +56,20 @@ def class_conflict(manifest: Manifest, observed: Observed | None) -> Problem | N
     current = observed.child("PersistentVolumeClaim", name) if observed else None
     if not current or manifest["kind"] != "PersistentVolumeClaim":
         return None
-    wanted = manifest["metadata"]["annotations"][CLASS_ANNOTATION]
-    before = current["metadata"].get("annotations", {}).get(CLASS_ANNOTATION, wanted)
-    if before == wanted:
+
+    wanted_class = manifest["metadata"]["annotations"][CLASS_ANNOTATION]
+    existing_class = current["metadata"].get("annotations", {}).get(CLASS_ANNOTATION, wanted_class)
+    if existing_class == wanted_class:
         return None
-    old_class = _class_words(before)
+
+    existing_words = _class_words(existing_class)
     if has_volume(current) and names.LABEL_GROUP in manifest["metadata"]["labels"]:
         return None  # learners that are yet to come get volumes of the new class
     if has_volume(current):
-        words = f"has a volume of {old_class}, which cannot be changed; revert the edit"
+        words = f"has a volume of {existing_words}, which cannot be changed; revert the edit"
         return Problem(Reason.APPLY_REJECTED, f"PersistentVolumeClaim {name}", words)
     command = f"kubectl delete pvc {name} -n {namespace}"
-    words = f"is empty and still waits for {old_class}; to use {_class_words(wanted)}: {command}"
+    words = f"is empty and still waits for {existing_words}; to use {_class_words(wanted_class)}: {command}"
     return Problem(Reason.VOLUME_UNAVAILABLE, f"PersistentVolumeClaim {name}", words)
 
 

@@ -16,7 +16,7 @@ from metisfl_operator.reconcile.reasons import Reason
 
 _NO_PROBLEM = {Reason.STARTING, Reason.SCALED_DOWN, Reason.SUSPENDED, Reason.EXPIRED, Reason.COMPLETED, Reason.FAILED}
 _PROBLEMS = frozenset(Reason) - _NO_PROBLEM
-_TELLING = (ConditionType.PROGRESSING, ConditionType.CONTROLLER_AVAILABLE, ConditionType.LEARNERS_READY)
+_INFORMATIVE_CONDITIONS = (ConditionType.PROGRESSING, ConditionType.CONTROLLER_AVAILABLE, ConditionType.LEARNERS_READY)
 
 
 def following_parent(
@@ -58,11 +58,11 @@ def following_parent(
     if own_ending is None:
         outcomes = [_inherited(condition, message) for condition in _outcomes(parent)]
     # Editing a group's spec never continues its run, so its end also applies to its current generation.
-    current = [
-        each.model_copy(update={"observed_generation": federation.metadata.generation or 0}) for each in outcomes
+    current_outcomes = [
+        outcome.model_copy(update={"observed_generation": federation.metadata.generation or 0}) for outcome in outcomes
     ]
     status = {
-        "conditions": [*without_ending(previous).conditions, *current],
+        "conditions": [*without_ending(previous).conditions, *current_outcomes],
         "completion_time": (own_ending or parent_ending).time,
     }
     return replace(observed, document=document), previous.model_copy(update=status)
@@ -71,16 +71,17 @@ def following_parent(
 def group_problems(observed: Observed) -> list[Problem]:
     """The most informative problem of each group that has one."""
     groups = {name: read_status(child) for (kind, name), child in sorted(observed.children.items()) if kind == KIND}
-    problems = [_problem(name, status) for name, status in groups.items()]
+    problems = [_group_problem(name, status) for name, status in groups.items()]
     return [problem for problem in problems if problem]
 
 
-def _problem(name: str, status: FederationStatus) -> Problem | None:
+def _group_problem(name: str, status: FederationStatus) -> Problem | None:
+    """Return the failure of a group's Federation, or else the first problem in its conditions, or None."""
     conditions = {condition.type: condition for condition in status.conditions}
     failed = conditions.get(ConditionType.FAILED)
     if failed and failed.status == ConditionStatus.TRUE and failed.reason != RunReason.PARENT_ENDED:
         return Problem(Reason.GROUP_FAILED, f"Federation {name}", f"{failed.reason}: {failed.message}")
-    for condition in filter(None, map(conditions.get, _TELLING)):
+    for condition in filter(None, map(conditions.get, _INFORMATIVE_CONDITIONS)):
         if condition.status == ConditionStatus.FALSE and condition.reason in _PROBLEMS:
             return Problem(Reason(condition.reason), f"Federation {name}", condition.message)
     return None
@@ -91,6 +92,7 @@ def _outcomes(status: FederationStatus) -> list[Condition]:
 
 
 def _inherited(condition: Condition, message: str) -> Condition:
+    """Return a parent's condition Complete or Failed for its group. If it is true, it gets the reason ParentEnded."""
     if condition.status != ConditionStatus.TRUE:
         return condition
     return condition.model_copy(update={"reason": RunReason.PARENT_ENDED.value, "message": message})

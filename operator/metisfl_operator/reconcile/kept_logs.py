@@ -36,7 +36,7 @@ def keep_logs(kube: Kube, owner: Owner, observed: Observed) -> None:
     It replaces the logs of an earlier stop, and does nothing if the learners are already stopping. Failures are only
     logged.
     """
-    wanted = [source for pod in _running_learners(observed) for source in _sources(owner, pod)]
+    sources = [source for pod in _running_learners(observed) for source in _sources(owner, pod)]
     deadline = time.monotonic() + _SECONDS
 
     def read(source: tuple[str, str, dict[str, str]]) -> bytes:
@@ -47,12 +47,12 @@ def keep_logs(kube: Kube, owner: Owner, observed: Observed) -> None:
             log.warning("%s/%s: the log of pod %s is not kept: %s", owner.namespace, owner.name, pod, error)
             return b""
 
-    if not wanted:
+    if not sources:
         return
-    most = min(BYTES_OF_EACH, BYTES_OF_ALL // len(wanted))
+    bytes_per_log = min(BYTES_OF_EACH, BYTES_OF_ALL // len(sources))
     with ThreadPoolExecutor(_THREADS) as threads:
-        tails = threads.map(lambda source: tail(read(source), most), wanted)
-        content = {entry: text for (entry, _, _), text in zip(wanted, tails, strict=True) if text}
+        tails = threads.map(lambda source: tail(read(source), bytes_per_log), sources)
+        content = {entry: text for (entry, _, _), text in zip(sources, tails, strict=True) if text}
     if content:
         _store(kube, owner, content)
 
@@ -61,21 +61,23 @@ def tail(text: bytes, most: int) -> bytes:
     """The last whole lines that fit into `most` bytes, or the end of the last line if it is longer."""
     if len(text) <= most:
         return text
-    return text[-most - 1 :].partition(b"\n")[2] or text[-most:]
+    # Start one byte earlier, so that a line which begins exactly at the limit is kept.
+    _, _, whole_lines = text[-most - 1 :].partition(b"\n")
+    return whole_lines or text[-most:]
 
 
 def _running_learners(observed: Observed) -> list[Manifest]:
     """The pods of learners' StatefulSets that are not scaled to zero yet; those with problems first."""
-    workloads = {
+    stateful_set_uids = {
         child["metadata"]["uid"]
         for (kind, _), child in observed.children.items()
         if kind == "StatefulSet" and child["spec"].get("replicas", 0)
     }
-    found = []
+    learner_pods = []
     for pod in observed.pods_of(names.LEARNER):
-        if any(reference["uid"] in workloads for reference in pod["metadata"].get("ownerReferences", [])):
-            found.append(pod)
-    return sorted(found, key=lambda pod: pods.pod_problem(pod) is None)
+        if any(reference["uid"] in stateful_set_uids for reference in pod["metadata"].get("ownerReferences", [])):
+            learner_pods.append(pod)
+    return sorted(learner_pods, key=lambda pod: pods.pod_problem(pod) is None)
 
 
 def _sources(owner: Owner, pod: Manifest) -> Iterator[tuple[str, str, dict[str, str]]]:
@@ -85,11 +87,11 @@ def _sources(owner: Owner, pod: Manifest) -> Iterator[tuple[str, str, dict[str, 
     previous log is included.
     """
     status = pod.get("status", {})
-    waiting = [each for each in status.get("initContainerStatuses", []) if not each.get("ready")]
-    own = [each for each in status.get("containerStatuses", []) if each["name"] == names.LEARNER]
+    unready_init_containers = [entry for entry in status.get("initContainerStatuses", []) if not entry.get("ready")]
+    learner_containers = [entry for entry in status.get("containerStatuses", []) if entry["name"] == names.LEARNER]
     learner = pods.learner_id(pod, owner.name)
     name = pods.name_of(pod)
-    for container in [*waiting, *own][:1]:
+    for container in [*unready_init_containers, *learner_containers][:1]:
         query = {"container": container["name"], "tailLines": str(LINES)}
         yield log_entry(learner, previous=False), name, query
         if container.get("restartCount"):
@@ -97,6 +99,7 @@ def _sources(owner: Owner, pod: Manifest) -> Iterator[tuple[str, str, dict[str, 
 
 
 def _store(kube: Kube, owner: Owner, content: dict[str, bytes]) -> None:
+    """Write the logs to the federation's Secret, unless that has another owner. Errors are only logged."""
     name = names.logs_secret(owner.name)
     secret = {
         "apiVersion": "v1",

@@ -49,10 +49,10 @@ def lifecycle(
         if not document.state.final:
             return Lifecycle.RUNNING
         return Lifecycle.EXPIRED if _expired(federation, document.completion_time, now) else Lifecycle.FINISHED
-    judged_at = _finished_generation(previous)
-    if judged_at is None:
+    finished_generation = _finished_generation(previous)
+    if finished_generation is None:
         return Lifecycle.RUNNING
-    if judged_at != federation.metadata.generation:
+    if finished_generation != federation.metadata.generation:
         # The spec has changed since then, so only the controller knows whether there is more to do.
         return Lifecycle.FINISHED
     return Lifecycle.EXPIRED if _expired(federation, previous.completion_time, now) else Lifecycle.FINISHED
@@ -67,13 +67,15 @@ def with_default_ttl(federation: Federation, seconds: int | None) -> Federation:
 
 
 def _finished_generation(previous: FederationStatus) -> int | None:
+    """Return the generation for which the status reports the end of the run, or None if it reports no end."""
     for condition in previous.conditions:
-        final = condition.type in (ConditionType.COMPLETE, ConditionType.FAILED)
-        if final and condition.status == ConditionStatus.TRUE:
+        is_outcome = condition.type in (ConditionType.COMPLETE, ConditionType.FAILED)
+        if is_outcome and condition.status == ConditionStatus.TRUE:
             return condition.observed_generation
     return None
 
 
 def _expired(federation: Federation, ended: datetime | None, now: datetime) -> bool:
+    """Return whether `ttlSecondsAfterFinished` has passed since the run ended."""
     ttl = federation.spec.ttl_seconds_after_finished
     return ttl is not None and ended is not None and now >= ended + timedelta(seconds=ttl)

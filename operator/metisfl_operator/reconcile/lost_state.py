@@ -57,16 +57,20 @@ def is_loss_accepted(owner: Owner, federation: Federation, observed: Observed, p
 def start_over(
     kube: Kube, owner: Owner, federation: Federation, observed: Observed, previous: FederationStatus
 ) -> FederationStatus:
-    """Prepare the federation to continue with whatever its claim holds. Returns the status without what described the
-    lost state. Raises KubeError."""
+    """Prepare the federation to continue with whatever its claim holds.
+
+    Returns the status without the parts that described the lost state. Raises KubeError.
+    """
     if federation.spec.controller.storage.existing_claim is None:
         _take_over_claim(kube, owner, federation, observed)
     if federation.spec.parent is not None:
         # The aggregator's key was on the volume, and the parent lets each instance enrol with one key only.
         meta = {"name": owner.name, "namespace": owner.namespace, "annotations": {INSTANCE_ANNOTATION: str(uuid4())}}
         kube.overwrite({"kind": KIND, "metadata": meta})
-    kept = [each for each in without_ending(previous).conditions if each.reason != Reason.STATE_LOST]
-    return FederationStatus(conditions=kept)
+    conditions = [
+        condition for condition in without_ending(previous).conditions if condition.reason != Reason.STATE_LOST
+    ]
+    return FederationStatus(conditions=conditions)
 
 
 def _recorded_loss(status: FederationStatus) -> Judgement | None:
@@ -101,6 +105,7 @@ def _is_another_run(document: FederationDocument, status: FederationStatus) -> b
 
 
 def _loss(owner: Owner, federation: Federation, status: FederationStatus, what_happened: str) -> Judgement:
+    """Return the condition that says what was lost and how to continue. `what_happened` describes the claim."""
     claim = claim_name(owner.name, federation)
     lost = f"version {status.global_model.version} of the model is" if status.global_model else "the results are"
     sentences = [f"{_CLAIM} {claim} {what_happened}, so {lost} lost, and all pods are stopped"]
@@ -116,11 +121,11 @@ def _loss(owner: Owner, federation: Federation, status: FederationStatus, what_h
 
 def _take_over_claim(kube: Kube, owner: Owner, federation: Federation, observed: Observed) -> None:
     """Become the owner of a claim that somebody has created from an archive or a snapshot."""
-    found = kube.get(_CLAIM, owner.namespace, claim_name(owner.name, federation))
-    if found is None:
+    claim = kube.get(_CLAIM, owner.namespace, claim_name(owner.name, federation))
+    if claim is None:
         return
-    annotations = found["metadata"].get("annotations", {})
-    if found["metadata"].get("ownerReferences") or HOLDER_ANNOTATION in annotations:
+    annotations = claim["metadata"].get("annotations", {})
+    if claim["metadata"].get("ownerReferences") or HOLDER_ANNOTATION in annotations:
         return
     meta = volume_claim(owner, federation, earlier_plan(federation, observed, owner))["metadata"]
     if PLAN_ANNOTATION in annotations:

@@ -37,7 +37,7 @@ def _digest(wanted: Manifest, found: Manifest) -> str:
 
 
 def _asked_for(wanted: Any, found: Any) -> Any:
-    """The part of `found` for which `wanted` has values. Lists are compared completely."""
+    """Return the part of `found` for which `wanted` has values. A list of another length is returned whole."""
     if isinstance(wanted, dict) and isinstance(found, dict):
         return {key: _asked_for(value, found[key]) for key, value in wanted.items() if key in found}
     if isinstance(wanted, list) and isinstance(found, list) and len(wanted) == len(found):

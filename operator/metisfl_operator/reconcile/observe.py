@@ -64,7 +64,7 @@ def observe(kube: Kube, controllers: ControllerApi, owner: Owner, spec: Federati
     """
     children = _children(kube, owner, spec)
     own_pods = kube.list("Pod", owner.namespace, labels=f"{names.LABEL_FEDERATION}={owner.name}")
-    address = _address(owner, children, own_pods)
+    address = _controller_address(owner, children, own_pods)
     token = token_of(children, owner.name)
     document, no_answer = (None, "") if address is None else _ask_controller(controllers, owner, address, token)
     parent = kube.peek(KIND, owner.namespace, spec.parent.federation) if spec.parent else None
@@ -104,29 +104,36 @@ def _children(kube: Kube, owner: Owner, spec: FederationSpec) -> dict[tuple[str,
 
 
 def _pod_warnings(kube: Kube, owner: Owner, children: dict[tuple[str, str], Manifest]) -> list[Manifest]:
-    running = {
+    """Return the warning and preemption events about the pods of the StatefulSets that are not scaled to zero.
+
+    Events from before the Federation was created are left out.
+    """
+    running_sets = {
         name for (kind, name), child in children.items() if kind == "StatefulSet" and child["spec"].get("replicas")
     }
-    # The scheduler's event is no warning.
-    selectors = ("type=Warning", "type=Normal,reason=Preempted") if running else ()
-    return [
-        event
-        for fields in selectors
-        for event in kube.list("Event", owner.namespace, fields=f"{fields},involvedObject.kind=Pod")
-        if event["involvedObject"]["name"].rpartition("-")[0] in running
-        and event["metadata"]["creationTimestamp"] >= owner.created
-    ]
+    if not running_sets:
+        return []
+
+    events = []
+    # The scheduler reports a preemption with the type Normal.
+    for fields in ("type=Warning", "type=Normal,reason=Preempted"):
+        for event in kube.list("Event", owner.namespace, fields=f"{fields},involvedObject.kind=Pod"):
+            stateful_set = event["involvedObject"]["name"].rpartition("-")[0]
+            if stateful_set in running_sets and event["metadata"]["creationTimestamp"] >= owner.created:
+                events.append(event)
+    return events
 
 
 def _pods_of_groups(kube: Kube, namespace: str, groups: Iterable[str]) -> list[Manifest]:
-    found: list[Manifest] = []
+    """Return the pods of the Federations named in `groups`, and of the groups below them on all levels."""
+    group_pods: list[Manifest] = []
     for name in groups:
         selector = f"{names.LABEL_FEDERATION}={name}"
-        below = [each["metadata"]["name"] for each in kube.list(KIND, namespace, labels=selector)]
+        child_names = [child["metadata"]["name"] for child in kube.list(KIND, namespace, labels=selector)]
         # Only the operator's groups have longer names than their parent, so wrong labels cannot cause a loop.
-        deeper = [each for each in below if each.startswith(f"{name}-")]
-        found += [*kube.list("Pod", namespace, labels=selector), *_pods_of_groups(kube, namespace, deeper)]
-    return found
+        subgroups = [child_name for child_name in child_names if child_name.startswith(f"{name}-")]
+        group_pods += [*kube.list("Pod", namespace, labels=selector), *_pods_of_groups(kube, namespace, subgroups)]
+    return group_pods
 
 
 def read_status(manifest: Manifest) -> FederationStatus:
@@ -142,7 +149,10 @@ def owned_by(manifest: Manifest, owner: Owner) -> bool:
     return any(reference.get("uid") == owner.uid for reference in references)
 
 
-def _address(owner: Owner, children: dict[tuple[str, str], Manifest], found: Iterable[Manifest]) -> str | None:
+def _controller_address(
+    owner: Owner, children: dict[tuple[str, str], Manifest], found: Iterable[Manifest]
+) -> str | None:
+    """Return the cluster IP of the controller's Service, or None if no pod in `found` is a ready controller."""
     service = children.get(("Service", names.controller_name(owner.name)))
     host = (service or {}).get("spec", {}).get("clusterIP", "")
     serving = any(
@@ -154,6 +164,7 @@ def _address(owner: Owner, children: dict[tuple[str, str], Manifest], found: Ite
 def _ask_controller(
     controllers: ControllerApi, owner: Owner, host: str, token: str | None
 ) -> tuple[FederationDocument | None, str]:
+    """Return the controller's status document and an empty string, or else None and the reason why there is none."""
     try:
         document = controllers.read(host, token)
     except ControllerApiError as error:
@@ -170,14 +181,14 @@ def _events(
 
     Events are the only source that says why a pod cannot be created, or why its volumes cannot be mounted.
     """
-    short = [
+    sets_missing_pods = [
         child
         for (kind, _), child in children.items()
         if kind == "StatefulSet" and child.get("status", {}).get("replicas", 0) < child["spec"].get("replicas", 0)
     ]
-    stuck = [pod for pod in found if pods.is_silent(pod)]
-    suspects = {manifest["metadata"]["uid"] for manifest in (*short, *stuck)}
-    if not suspects:
+    stuck_pods = [pod for pod in found if pods.is_silent(pod)]
+    suspect_uids = {manifest["metadata"]["uid"] for manifest in (*sets_missing_pods, *stuck_pods)}
+    if not suspect_uids:
         return []
     warnings = kube.list("Event", owner.namespace, fields="type=Warning")
-    return [event for event in warnings if event["involvedObject"].get("uid") in suspects]
+    return [event for event in warnings if event["involvedObject"].get("uid") in suspect_uids]

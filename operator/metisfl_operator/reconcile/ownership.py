@@ -42,7 +42,7 @@ def take_over(kube: Kube, owner: Owner, federation: Federation) -> Problem | Non
 
     # Check the proof.
     configuration = kube.get("ConfigMap", owner.namespace, name)
-    earlier = accepted_federation(configuration) if configuration and _is_left(configuration, owner) else None
+    earlier = accepted_federation(configuration) if configuration and _is_left_behind(configuration, owner) else None
     if earlier is None or earlier.metadata.name != owner.name or earlier.metadata.uid is None:
         return _incomplete_restore(kube, owner, federation)
     if changes := immutable_changes(earlier, federation):
@@ -53,13 +53,13 @@ def take_over(kube: Kube, owner: Owner, federation: Federation) -> Problem | Non
         return Problem(Reason.NAME_CONFLICT, f"ConfigMap {name}", words)
 
     selector = f"{names.LABEL_FEDERATION}={owner.name}"
-    listed = [{**each, "kind": kind} for kind in OWNED_KINDS for each in kube.search(kind, owner.namespace, selector)]
-    left_behind = [each for each in listed if _is_left(each, owner)]
+    listed = [{**item, "kind": kind} for kind in OWNED_KINDS for item in kube.search(kind, owner.namespace, selector)]
+    left_behind = [manifest for manifest in listed if _is_left_behind(manifest, owner)]
     # The controller's ConfigMap is taken over last. If this pass is interrupted, the next one then still finds it
     # without an owner, and completes the work.
-    left_behind.sort(key=lambda each: (each["kind"], each["metadata"]["name"]) == ("ConfigMap", name))
-    for each in left_behind:
-        _own(kube, owner, each, earlier.metadata.uid)
+    left_behind.sort(key=lambda item: (item["kind"], item["metadata"]["name"]) == ("ConfigMap", name))
+    for manifest in left_behind:
+        _own(kube, owner, manifest, earlier.metadata.uid)
     log.info("%s/%s: took over %d objects without an owner", owner.namespace, owner.name, len(left_behind))
     return None
 
@@ -68,9 +68,10 @@ def with_identity(kube: Kube, owner: Owner) -> Owner:
     """Return the owner with `original_uid` set to its UID before a restore; unchanged if it was never restored."""
     selector = f"{names.LABEL_FEDERATION}={owner.name}"
     for kind in ("ConfigMap", _CLAIM, "Secret"):
-        for found in kube.list(kind, owner.namespace, labels=selector):
-            if (uid := found["metadata"].get("annotations", {}).get(RESTORED_ANNOTATION)) and owned_by(found, owner):
-                return replace(owner, original_uid=uid)
+        for manifest in kube.list(kind, owner.namespace, labels=selector):
+            original_uid = manifest["metadata"].get("annotations", {}).get(RESTORED_ANNOTATION)
+            if original_uid and owned_by(manifest, owner):
+                return replace(owner, original_uid=original_uid)
     return owner
 
 
@@ -97,18 +98,18 @@ def conflict(kind: str, found: Manifest, owner: Owner) -> Problem:
     """The problem with an object that has a name which the federation needs, and does not belong to it."""
     name = found["metadata"]["name"]
     references = found["metadata"].get("ownerReferences", [])
-    if any(r.get("kind") == KIND and r.get("name") == owner.name for r in references):
+    if any(reference.get("kind") == KIND and reference.get("name") == owner.name for reference in references):
         words = "still exists from a deleted federation of this name; waiting until it is gone"
         return Problem(Reason.WAITING_FOR_CLEANUP, f"{kind} {name}", words)
-    way_out = "choose another metadata.name"
+    advice = "choose another metadata.name"
     if kind == _CLAIM and name == names.controller_name(owner.name):
-        way_out += ", or continue from it with controller.storage.existingClaim"
-    loss = _LOST_BY_DELETING.get(kind, "deleting it breaks whatever uses it")
-    words = f"exists and does not belong to this federation; {way_out}; {loss}"
+        advice += ", or continue from it with controller.storage.existingClaim"
+    deletion_warning = _LOST_BY_DELETING.get(kind, "deleting it breaks whatever uses it")
+    words = f"exists and does not belong to this federation; {advice}; {deletion_warning}"
     return Problem(Reason.NAME_CONFLICT, f"{kind} {name}", words)
 
 
-def _is_left(found: Manifest, owner: Owner) -> bool:
+def _is_left_behind(found: Manifest, owner: Owner) -> bool:
     """Whether an object was made for a federation of this name, and has no owner."""
     meta = found["metadata"]
     labels = meta.get("labels", {})
@@ -134,9 +135,9 @@ def _incomplete_restore(kube: Kube, owner: Owner, federation: Federation) -> Pro
     if federation.spec.security.tls.enabled:
         needed.append(("Secret", names.root_secret(owner.name)))
     for kind, name in needed:
-        found = kube.get(kind, owner.namespace, name)
-        if found and _is_left(found, owner) and not _is_retained(found):
-            problem = conflict(kind, found, owner)
+        existing = kube.get(kind, owner.namespace, name)
+        if existing and _is_left_behind(existing, owner) and not _is_retained(existing):
+            problem = conflict(kind, existing, owner)
             hint = f"If it is from a backup, restore ConfigMap {controller} too, and both are taken over"
             return replace(problem, words=f"{problem.words}. {hint}")
     return None

@@ -32,7 +32,7 @@ _SETUP_PATIENCE = timedelta(seconds=10)
 _SCHEDULER_PATIENCE = timedelta(seconds=30)
 _LOST_AFTER = timedelta(seconds=60)
 """If a pod exists for this long after its grace period, its node may never report again."""
-_MAX_WORDS = 600
+_MAX_MESSAGE_CHARACTERS = 600
 
 
 def summary(problems: Iterable[Problem], most: int) -> list[str]:
@@ -66,24 +66,24 @@ def pod_problem(pod: Manifest, events: Iterable[Manifest] = ()) -> Problem | Non
     """
     if "deletionTimestamp" in pod["metadata"]:
         return None
-    if problem := _of_node(pod):
+    if problem := _node_problem(pod):
         return problem
 
     scheduled = _condition(pod, "PodScheduled")
     if scheduled.get("reason") == "SchedulerError":
-        return _container_problem(pod, Reason.UNSCHEDULABLE, scheduled.get("message", "the scheduler has failed"))
+        return _problem_of(pod, Reason.UNSCHEDULABLE, scheduled.get("message", "the scheduler has failed"))
     if scheduled.get("status") == "False" and scheduled.get("reason") == "Unschedulable":
-        return _container_problem(pod, Reason.UNSCHEDULABLE, scheduled.get("message", "not scheduled yet"))
+        return _problem_of(pod, Reason.UNSCHEDULABLE, scheduled.get("message", "not scheduled yet"))
 
     for status in pod.get("status", {}).get("initContainerStatuses", []):
-        if problem := _of_container(pod, status, Reason.INIT_CONTAINER_FAILED):
+        if problem := _container_status_problem(pod, status, Reason.INIT_CONTAINER_FAILED):
             return replace(problem, words=f"init container {status.get('name')}: {problem.words}")
     for status in pod.get("status", {}).get("containerStatuses", []):
-        problem = _of_container(pod, status)
+        problem = _container_status_problem(pod, status)
         if problem:
             return problem
     if not runs(pod) and not runs(pod, "initContainerStatuses"):
-        return _of_setup(pod, [event for event in events if event.get("reason") in _SETUP_EVENTS])
+        return _setup_problem(pod, [event for event in events if event.get("reason") in _SETUP_EVENTS])
     return None
 
 
@@ -100,13 +100,11 @@ def not_scheduled(pod: Manifest, now: datetime) -> Problem | None:
         return None
     gates = [gate["name"] for gate in spec.get("schedulingGates", ())]
     if gates:
-        return _container_problem(pod, Reason.NOT_SCHEDULED, f"waits for the scheduling gate {', '.join(gates)}")
+        return _problem_of(pod, Reason.NOT_SCHEDULED, f"waits for the scheduling gate {', '.join(gates)}")
     if _condition(pod, "PodScheduled").get("status") == "True":
         return None
     scheduler = spec.get("schedulerName", "default-scheduler")
-    return _container_problem(
-        pod, Reason.NOT_SCHEDULED, f"the scheduler {scheduler} has not looked at it; does it run?"
-    )
+    return _problem_of(pod, Reason.NOT_SCHEDULED, f"the scheduler {scheduler} has not looked at it; does it run?")
 
 
 def not_terminated(pod: Manifest, now: datetime) -> Problem | None:
@@ -118,14 +116,14 @@ def not_terminated(pod: Manifest, now: datetime) -> Problem | None:
     if "deletionTimestamp" not in meta or now <= datetime.fromisoformat(meta["deletionTimestamp"]) + _LOST_AFTER:
         return None
     if finalizers := meta.get("finalizers"):
-        return _container_problem(pod, Reason.NOT_TERMINATED, f"its deletion waits for {', '.join(finalizers)}")
-    return _container_problem(pod, Reason.NOT_TERMINATED, f"node {pod.get('spec', {}).get('nodeName')} does not end it")
+        return _problem_of(pod, Reason.NOT_TERMINATED, f"its deletion waits for {', '.join(finalizers)}")
+    return _problem_of(pod, Reason.NOT_TERMINATED, f"node {pod.get('spec', {}).get('nodeName')} does not end it")
 
 
 def workload_rejection(workload: Manifest, events: Iterable[Manifest]) -> Problem | None:
     """Why a StatefulSet cannot create pods, according to its events."""
-    latest = max((each for each in events if each.get("reason") in _REJECTION_EVENTS), key=last_seen, default=None)
-    return None if latest is None else _container_problem(workload, Reason.PODS_REJECTED, latest.get("message", ""))
+    latest = max((event for event in events if event.get("reason") in _REJECTION_EVENTS), key=last_seen, default=None)
+    return None if latest is None else _problem_of(workload, Reason.PODS_REJECTED, latest.get("message", ""))
 
 
 def learner_id(pod: Manifest, federation: str) -> str:
@@ -133,7 +131,7 @@ def learner_id(pod: Manifest, federation: str) -> str:
     return name_of(pod).removeprefix(f"{federation}-")
 
 
-def _of_node(pod: Manifest) -> Problem | None:
+def _node_problem(pod: Manifest) -> Problem | None:
     """Return a problem that the node causes, such as an eviction, or None.
 
     It takes precedence, because the states of the pod's containers are then missing or out of date.
@@ -141,17 +139,17 @@ def _of_node(pod: Manifest) -> Problem | None:
     reason = pod.get("status", {}).get("reason", "")
     message = pod.get("status", {}).get("message", "")
     if reason == "Evicted":
-        return _container_problem(pod, Reason.EVICTED, f"evicted: {message}")
+        return _problem_of(pod, Reason.EVICTED, f"evicted: {message}")
     if reason and reason != "NodeLost":
-        return _container_problem(pod, Reason.REJECTED_BY_NODE, f"{reason}: {message}")
+        return _problem_of(pod, Reason.REJECTED_BY_NODE, f"{reason}: {message}")
     readiness = _condition(pod, "Ready")
     if readiness.get("status") == "False" and _condition(pod, "ContainersReady").get("status") == "True":
         silence = f"its node does not report; see: kubectl describe node {pod.get('spec', {}).get('nodeName', '')}"
-        return _container_problem(pod, Reason.POD_NOT_READY, readiness.get("message") or silence)
+        return _problem_of(pod, Reason.POD_NOT_READY, readiness.get("message") or silence)
     return None
 
 
-def _of_container(pod: Manifest, status: Manifest, exit_reason: Reason | None = None) -> Problem | None:
+def _container_status_problem(pod: Manifest, status: Manifest, exit_reason: Reason | None = None) -> Problem | None:
     """Return a container's problem, or None.
 
     `exit_reason` is the reason to report if the container has failed. It is given for containers that do not use
@@ -163,7 +161,7 @@ def _of_container(pod: Manifest, status: Manifest, exit_reason: Reason | None = 
         wait_reason = (
             Reason.IMAGE_PULL_FAILED if _IMAGE_ERRORS.search(waiting["reason"]) else Reason.CONTAINER_CONFIG_INVALID
         )
-        return _container_problem(pod, wait_reason, f"image {status.get('image', '')}: {words}")
+        return _problem_of(pod, wait_reason, f"image {status.get('image', '')}: {words}")
 
     termination = status.get("state", {}).get("terminated") or status.get("lastState", {}).get("terminated")
     if not termination or termination.get("exitCode") == 0:
@@ -171,11 +169,11 @@ def _of_container(pod: Manifest, status: Manifest, exit_reason: Reason | None = 
     code = int(termination.get("exitCode", 1))
     words = _last_output(termination.get("message") or "")
     if termination.get("reason") == "OOMKilled":
-        return _container_problem(pod, Reason.OUT_OF_MEMORY, "killed for using more memory than its limit allows")
+        return _problem_of(pod, Reason.OUT_OF_MEMORY, "killed for using more memory than its limit allows")
     if termination.get("reason") in ("ContainerCannotRun", "StartError"):
-        return _container_problem(pod, Reason.CONTAINER_CONFIG_INVALID, words)
+        return _problem_of(pod, Reason.CONTAINER_CONFIG_INVALID, words)
     reason = exit_reason or _exit_reason(pod, status, code)
-    return _container_problem(pod, reason, f"exit code {code}: {words or 'no message'}")
+    return _problem_of(pod, reason, f"exit code {code}: {words or 'no message'}")
 
 
 def _last_output(log: str) -> str:
@@ -186,7 +184,7 @@ def _last_output(log: str) -> str:
     return words
 
 
-def _of_setup(pod: Manifest, failures: list[Manifest]) -> Problem | None:
+def _setup_problem(pod: Manifest, failures: list[Manifest]) -> Problem | None:
     """Return a problem with the latest message if setting up the pod has failed for at least `_SETUP_PATIENCE`.
 
     Measured between the first and the last failure, because after the last one the pod may be pulling its image, which
@@ -197,7 +195,7 @@ def _of_setup(pod: Manifest, failures: list[Manifest]) -> Problem | None:
     latest = max(failures, key=last_seen)
     if last_seen(latest) - min(map(_first_seen, failures)) < _SETUP_PATIENCE:
         return None
-    return _container_problem(pod, _SETUP_EVENTS[latest["reason"]], latest.get("message", ""))
+    return _problem_of(pod, _SETUP_EVENTS[latest["reason"]], latest.get("message", ""))
 
 
 def _first_seen(event: Manifest) -> datetime:
@@ -215,20 +213,23 @@ def last_seen(event: Manifest) -> datetime:
 
 
 def runs(pod: Manifest, containers: str = "containerStatuses") -> bool:
+    """Return whether any of the pod's containers is running. `containers` names the list in its status to check."""
     return any("running" in status.get("state", {}) for status in pod.get("status", {}).get(containers, []))
 
 
 def _exit_reason(pod: Manifest, container: Manifest, code: int) -> Reason:
+    """Return the reason that a learner's or a controller's exit code stands for."""
     # An aggregator is a learner process in the pod of its group's controller.
     component = pod["metadata"].get("labels", {}).get(LABEL_COMPONENT)
     statuses = LearnerExit if component == LEARNER or container.get("name") == AGGREGATOR else ControllerExit
     return Reason(statuses(code).reason)
 
 
-def _container_problem(of: Manifest, reason: Reason, words: str) -> Problem:
+def _problem_of(of: Manifest, reason: Reason, words: str) -> Problem:
+    """Return a problem of the object `of`, with `words` on one line and shortened to their end."""
     text = re.sub(r"\s+", " ", words).strip()
     # The end of a stack trace has the error, and its start only shows where the program began.
-    text = text if len(text) <= _MAX_WORDS else f"…{text[-_MAX_WORDS:]}"
+    text = text if len(text) <= _MAX_MESSAGE_CHARACTERS else f"…{text[-_MAX_MESSAGE_CHARACTERS:]}"
     return Problem(reason, of["metadata"]["name"], text)
 
 

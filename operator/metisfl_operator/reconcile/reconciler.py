@@ -160,7 +160,15 @@ class Reconciler:
         owner = subject.owner
         federation = subject.federation
         # Choose the images and pod settings. A federation that has started keeps its own.
-        upgrade = upgrade_of(self.kube, owner, subject.manifest, federation, *facts, self.settings)
+        upgrade = upgrade_of(
+            kube=self.kube,
+            owner=owner,
+            manifest=subject.manifest,
+            federation=federation,
+            observed=facts.observed,
+            previous=facts.previous,
+            settings=self.settings,
+        )
         settings = upgrade.pods.applied_to(self.settings)
 
         # Decide the stage from the spec and the controller's status, and assign the data to the groups.
@@ -237,10 +245,10 @@ class Reconciler:
     def _report_and_schedule(self, situation: Situation, previous: FederationStatus) -> float:
         """Write the status, and return the seconds until the next pass."""
         # A controller that is briefly too busy to respond has reported nothing new, so the last status is kept.
-        is_kept = self._is_controller_busy(situation.owner, situation.observed, situation.previous)
-        status = situation.previous if is_kept else status_of(situation)
+        keeps_last_status = self._is_controller_busy(situation.owner, situation.observed, situation.previous)
+        status = situation.previous if keeps_last_status else status_of(situation)
         self._report(situation.owner, previous, status)
-        if is_kept and _is_starting(previous):
+        if keeps_last_status and _is_starting(previous):
             return STARTING_SECONDS
         # A new status is an input of the next pass, and may not have been written yet.
         return next_pass_seconds(situation) if status == previous else ACTIVE_SECONDS
@@ -315,41 +323,48 @@ class Reconciler:
         answers = self._memory(owner).answers
         requests = certificate_requests(federation, owner)
         try:
-            given = provided_secrets(self.kube, federation, owner)
-            own_issued_secrets(self.kube, owner, given)
-            secrets = wanted_secrets(federation, owner, observed.children, given, self.now())
+            provided = provided_secrets(self.kube, federation, owner)
+            own_issued_secrets(self.kube, owner, provided)
+            secrets = wanted_secrets(federation, owner, observed.children, provided, self.now())
         except CertificatesError as error:
             return [*apply(self.kube, owner, observed, requests, answers, prune=False), error.problem]
         if self.settings.pull_secrets:
             secrets += pull_secrets(owner, manifests, read_credentials(self.settings.pull_secrets))
         refused = apply(self.kube, owner, observed, [*requests, *secrets, *manifests], answers)
-        if federation.spec.security.tls.enabled and (silence := self._announcements.announce(owner, observed)):
-            log.warning("%s/%s: pods were not announced: %s", owner.namespace, owner.name, silence)
+        if federation.spec.security.tls.enabled and (announce_error := self._announcements.announce(owner, observed)):
+            log.warning("%s/%s: pods were not announced: %s", owner.namespace, owner.name, announce_error)
         return refused
 
     def _adopt(self, owner: Owner, federation: Federation, observed: Observed, plan: PartitionPlan) -> Problem | None:
+        """Mark the spec's `existingClaim`, if any, as used by this federation. Return the problem if that fails."""
         name = federation.spec.controller.storage.existing_claim
         if name is None:
             return None
         return adopt(self.kube, owner, federation, name, observed.child("PersistentVolumeClaim", name), plan)
 
     def _is_controller_busy(self, owner: Owner, observed: Observed, previous: FederationStatus) -> bool:
-        """Whether a controller that does not respond is probably just busy: it responded a moment ago, or it has only
-        just become ready and is not reachable from every node yet."""
+        """Return whether a controller that does not respond is probably just busy.
+
+        That is assumed for PATIENCE_SECONDS if it has responded before, or if it has only just become ready and may not
+        be reachable from every node yet.
+        """
         memory = self._memory(owner)
         if not observed.no_answer:
             memory.silent_since = None
             return False
         if memory.silent_since is None:
             memory.silent_since = self.monotonic()
-        before = find(previous.conditions, ConditionType.CONTROLLER_AVAILABLE)
-        was_well = before is not None and (before.status == ConditionStatus.TRUE or before.reason == Reason.STARTING)
-        return was_well and self.monotonic() - memory.silent_since < PATIENCE_SECONDS
+        available = find(previous.conditions, ConditionType.CONTROLLER_AVAILABLE)
+        was_healthy = available is not None and (
+            available.status == ConditionStatus.TRUE or available.reason == Reason.STARTING
+        )
+        return was_healthy and self.monotonic() - memory.silent_since < PATIENCE_SECONDS
 
     def _memory(self, owner: Owner) -> Memory:
         return self._memories.setdefault((owner.namespace, owner.name), Memory())
 
     def _report_blocked(self, owner: Owner, manifest: Manifest, reason: Reason, problems: Iterable[str]) -> None:
+        """Write a status that says why the spec cannot be applied, and update the Workload if there is a queue."""
         generation = manifest["metadata"].get("generation", 0)
         previous = read_status(manifest)
         message = "; ".join(problems)
@@ -358,6 +373,7 @@ class Reconciler:
         self._report(owner, previous, previous.model_copy(update={"conditions": conditions}))
 
     def _report(self, owner: Owner, previous: FederationStatus, status: FederationStatus) -> None:
+        """Write the status if a write is due, and create an Event for each new reason in its conditions."""
         memory = self._memory(owner)
         if not due(status, previous, self.monotonic() - memory.written_at):
             return

@@ -11,9 +11,11 @@ from metisfl_operator.resources.metadata import Owner
 
 
 def write_status(kube: Kube, owner: Owner, status: FederationStatus) -> str:
-    """Write `status`, without the parts that the server refuses, because users must learn about a failed run in any
-    case. Returns the server's message about the parts that were left out; empty if all was written. Raises
-    KubeError."""
+    """Write `status`, and leave out the parts that the server refuses.
+
+    Users must learn about a failed run even if another part of the status is invalid. Returns the server's message
+    about the parts that were left out, or an empty string if all were written. Raises KubeError.
+    """
     manifest = status_manifest(owner, status)
     try:
         kube.merge_status(manifest)
@@ -21,7 +23,8 @@ def write_status(kube: Kube, owner: Owner, status: FederationStatus) -> str:
         refused = _refused_parts(error)
         if not refused or "conditions" in refused:
             raise
-        kube.merge_status({**manifest, "status": {**manifest["status"], **dict.fromkeys(refused)}})
+        removals = dict.fromkeys(refused)  # In a merge patch, None removes a field.
+        kube.merge_status({**manifest, "status": {**manifest["status"], **removals}})
         return str(error)
     return ""
 

@@ -23,21 +23,22 @@ _HOLDS_QUOTA = (Reason.ADMITTED, Reason.RELEASING_QUOTA, Reason.REQUEUING)
 def next_pass_seconds(situation: Situation) -> float:
     """Return the seconds until the next pass, which are few while anything runs or stops, and many when it is idle."""
     observed = situation.observed
-    queued = situation.queued.reason if situation.queued else None
-    if situation.stage.learners_run or queued in _HOLDS_QUOTA or not situation.workload_is_settled:
+    queue_reason = situation.queued.reason if situation.queued else None
+    if situation.stage.learners_run or queue_reason in _HOLDS_QUOTA or not situation.workload_is_settled:
         return ACTIVE_SECONDS
     if situation.stage is Lifecycle.FINISHED:
         return ACTIVE_SECONDS if observed.no_answer else QUIET_SECONDS
     if observed.pods or observed.pods_below:
         return ACTIVE_SECONDS
-    if situation.refused or queued == Reason.QUEUE_UNUSABLE:
+    if situation.refused or queue_reason == Reason.QUEUE_UNUSABLE:
         return QUIET_SECONDS
     if situation.stage is Lifecycle.QUEUED and needs_earlier_model(situation.federation, situation.previous):
         # The passes renew the request for the earlier controller. Without it, the federation would leave the queue.
         return QUIET_SECONDS
+
     # A certificate is renewed in the last third of its lifetime, in which there are then at least two passes.
     tls = situation.federation.spec.security.tls
-    longest = min(IDLE_SECONDS, tls.certificate_seconds / 6, tls.bootstrap_seconds / 6)
+    longest_seconds = min(IDLE_SECONDS, tls.certificate_seconds / 6, tls.bootstrap_seconds / 6)
     # Spread the passes over time. Otherwise, all idle federations would be reconciled together, as at the operator's
     # start.
-    return longest * random.Random(situation.owner.uid).uniform(0.5, 1)
+    return longest_seconds * random.Random(situation.owner.uid).uniform(0.5, 1)

@@ -60,22 +60,26 @@ class Situation:
     @property
     def absent(self) -> list[str]:
         """External groups without a connected learner."""
-        return [name for name, count in self._external().items() if not count]
+        return [name for name, count in self._connected_by_external_group().items() if not count]
 
     @property
     def away(self) -> list[LearnerDocument]:
         """The learners that have joined before, of the external groups that now have no connected learner."""
-        absent = self.absent
-        return [each for each in self._members if each.group in absent and (each.last_seen or each.contributions)]
+        absent_groups = self.absent
+        return [
+            learner
+            for learner in self._members
+            if learner.group in absent_groups and (learner.last_seen or learner.contributions)
+        ]
 
     @property
     def learners(self) -> int:
         """Number of learners that should run now: those to wait for, and additional ones of external groups."""
         if not self.stage.learners_run:
             return 0
-        return self.awaited + sum(max(0, count - 1) for count in self._external().values())
+        return self.awaited + sum(max(0, count - 1) for count in self._connected_by_external_group().values())
 
-    def _external(self) -> dict[str, int]:
+    def _connected_by_external_group(self) -> dict[str, int]:
         """Number of connected learners in each external group."""
         spec = self.federation.spec
         connected = Counter(learner.group for learner in self._members if learner.connected)

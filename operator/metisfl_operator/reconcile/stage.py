@@ -59,21 +59,27 @@ def decide_stage(kube: Kube, subject: Subject, facts: Facts, now: datetime, *, c
     """
     owner = subject.owner
     federation = subject.federation
-    loss = state_loss(kube, owner, federation, *facts)
+    loss = state_loss(kube, owner, federation, facts.observed, facts.previous)
     if loss is not None:
-        kept = Facts(facts.observed.without_controller(), facts.previous)
-        return Decision(Lifecycle.STATE_LOST, kept, rollout(kube, owner, federation, *kept, now), loss=loss)
-    in_time = _with_start_deadline(federation, facts, now, controller_is_busy=controller_is_busy)
-    next_rollout = rollout(kube, owner, federation, in_time.observed, in_time.previous, now)
-    observed, previous = next_rollout.current(in_time.observed, in_time.previous)
-    current = Facts(*following_parent(federation, observed, previous, next_rollout.edition.continue_before))
-    decision = Decision(_stage(subject, current, now), current, next_rollout)
+        observed = facts.observed.without_controller()
+        next_rollout = rollout(kube, owner, federation, observed, facts.previous, now)
+        return Decision(Lifecycle.STATE_LOST, Facts(observed, facts.previous), next_rollout, loss=loss)
+
+    # Update the facts for the start deadline, for the edition, and for the end of a parent.
+    observed, previous = _with_start_deadline(federation, facts, now, controller_is_busy=controller_is_busy)
+    next_rollout = rollout(kube, owner, federation, observed, previous, now)
+    observed, previous = next_rollout.current(observed, previous)
+    observed, previous = following_parent(federation, observed, previous, next_rollout.edition.continue_before)
+    current_facts = Facts(observed, previous)
+
+    decision = Decision(_stage(subject, current_facts, now), current_facts, next_rollout)
     if decision.stage.learners_run:
         return _with_obstacles(kube, subject, decision, now)
     return decision
 
 
 def _with_start_deadline(federation: Federation, facts: Facts, now: datetime, *, controller_is_busy: bool) -> Facts:
+    """Return the facts with a failed status and without the controller's report if the start deadline has passed."""
     status = facts.previous
     # A controller that is only busy may have begun its first round while the operator was away.
     if not controller_is_busy:
@@ -84,6 +90,7 @@ def _with_start_deadline(federation: Federation, facts: Facts, now: datetime, *,
 
 
 def _stage(subject: Subject, facts: Facts, now: datetime) -> Lifecycle:
+    """Return the stage from `lifecycle`, adjusted for a missed start deadline and for a request for the controller."""
     stage = lifecycle(subject.federation, facts.observed.document, facts.previous, now)
     if start_deadline.has_passed(facts.previous) and stage is not Lifecycle.SUSPENDED:
         return Lifecycle.NOT_STARTED
@@ -93,13 +100,14 @@ def _stage(subject: Subject, facts: Facts, now: datetime) -> Lifecycle:
 
 
 def _with_obstacles(kube: Kube, subject: Subject, decision: Decision, now: datetime) -> Decision:
+    """Add to the decision what keeps learners from starting: an unavailable initial model, or a missing model key."""
     obstacles = []
     is_held = decision.rollout.held
-    if waiting := earlier_model_problem(kube, subject.owner, subject.federation, *decision.facts, now):
-        obstacles.append(waiting)
+    if model_problem := earlier_model_problem(kube, subject.owner, subject.federation, *decision.facts, now):
+        obstacles.append(model_problem)
         is_held = True
-    if missing := model_key_problem(kube, subject.owner, subject.federation):
-        obstacles.append(missing)
+    if key_problem := model_key_problem(kube, subject.owner, subject.federation):
+        obstacles.append(key_problem)
         # Learners that run have read their key, and are left alone.
         is_held = is_held or not decision.facts.observed.pods
     return replace(decision, rollout=replace(decision.rollout, held=is_held), obstacles=tuple(obstacles))

@@ -30,13 +30,15 @@ def checked(
     by_type = {condition.type: condition for condition in status.conditions}
     clock_stoppers = [by_type[kind] for kind in _STOPS if kind in by_type]
     has_started = status.start_time or (document and (document.start_time or document.state.final))
-    if seconds is None or has_started or federation.spec.suspend or ConditionType.FAILED not in by_type:
+    deadline_applies = not has_started and not federation.spec.suspend and ConditionType.FAILED in by_type
+    if seconds is None or not deadline_applies:
         return status
 
     # The deadline does not run while one of these conditions is true, and counts from their latest change.
     if any(condition.status == ConditionStatus.TRUE for condition in clock_stoppers):
         return status
-    if now < max(condition.last_transition_time for condition in clock_stoppers) + timedelta(seconds=seconds):
+    counted_from = max(condition.last_transition_time for condition in clock_stoppers)
+    if now < counted_from + timedelta(seconds=seconds):
         return status
 
     causes = (by_type[kind].message for kind in (ConditionType.PROGRESSING, ConditionType.LEARNERS_READY))

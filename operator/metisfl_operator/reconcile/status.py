@@ -44,7 +44,7 @@ def status_of(situation: Situation) -> FederationStatus:
         "completion_time": previous.completion_time,
     }
     if document is not None:
-        figures = _figures(document, _target(situation))
+        figures = _figures(document, _target_metric_name(situation))
     serving = situation.stage in (Lifecycle.RUNNING, Lifecycle.FINISHED)
     return FederationStatus(
         conditions=[*conditions(situation), *_foreign_conditions(previous.conditions)],
@@ -96,7 +96,8 @@ def _foreign_conditions(among: Iterable[Condition]) -> list[Condition]:
 
 
 def _comparable(among: Iterable[Condition]) -> set[tuple[str, str, str, int]]:
-    return {(c.type, c.status, c.reason, c.observed_generation) for c in among}
+    """Return the parts of the conditions whose change must be written at once. Messages are not among them."""
+    return {(condition.type, condition.status, condition.reason, condition.observed_generation) for condition in among}
 
 
 def _figures(document: FederationDocument, target: str | None) -> dict[str, Any]:
@@ -152,7 +153,7 @@ def _evaluators(situation: Situation) -> EvaluatorsStatus | None:
     metrics = previous.metrics if previous else []
     version = previous.version if previous else None
     if document is not None and document.evaluator_metrics:
-        metrics = _metrics(document.evaluator_metrics, _target(situation))
+        metrics = _metrics(document.evaluator_metrics, _target_metric_name(situation))
         version = document.evaluator_metrics[0].version
     return EvaluatorsStatus(
         desired=desired,
@@ -170,7 +171,7 @@ def _max_rounds(situation: Situation) -> int | None:
     return spec.termination.max_rounds if spec.kind.facts.has_rounds and spec.parent is None else None
 
 
-def _target(situation: Situation) -> str | None:
+def _target_metric_name(situation: Situation) -> str | None:
     target = situation.federation.spec.termination.target_metric
     return target.name if target else None
 

@@ -58,12 +58,12 @@ def upgrade_of(
     spec = federation.spec
     current = PodSettings.of(settings, owner)
     configuration = observed.child("ConfigMap", names.controller_name(owner.name))
-    kept = _stored(configuration) or settings_in_use(kube, owner, spec, current)
+    in_use = _stored_settings(configuration) or settings_in_use(kube, owner, spec, current)
 
     # A group follows its parent.
     if spec.parent is not None:
         parent_configuration = kube.peek("ConfigMap", owner.namespace, names.controller_name(spec.parent.federation))
-        return Upgrade(_stored(parent_configuration) or kept)
+        return Upgrade(_stored_settings(parent_configuration) or in_use)
 
     # A new value of the annotation asks for an upgrade.
     last_request = _annotation(configuration, REQUEST_ANNOTATION)
@@ -73,13 +73,13 @@ def upgrade_of(
         return Upgrade(current, request)
 
     # Otherwise, the settings stay, except for images that no pod uses.
-    kept = kept.model_copy(update=current.model_dump(include=_unused_images(spec)))
-    return Upgrade(kept, request, None if kept == current else _available(owner, kept, current))
+    in_use = in_use.model_copy(update=current.model_dump(include=_unused_images(spec)))
+    return Upgrade(in_use, request, None if in_use == current else _upgrade_available(owner, in_use, current))
 
 
 def _has_started(owner: Owner, observed: Observed, previous: FederationStatus) -> bool:
     """Whether training has begun, or all pods are ready and may be loading data or waiting for sites."""
-    if any(each and (each.start_time or each.global_model) for each in (previous, observed.document)):
+    if any(report and (report.start_time or report.global_model) for report in (previous, observed.document)):
         return True
     # A federation that was restored from a backup has lost its status.
     is_restored = owner.original_uid is not None
@@ -87,6 +87,7 @@ def _has_started(owner: Owner, observed: Observed, previous: FederationStatus) -
 
 
 def _unused_images(spec: FederationSpec) -> set[str]:
+    """Return the names of the settings with default images that no pod uses, because the spec names its own."""
     unused = set()
     if spec.controller.image is not None:
         unused.add("controller_image")
@@ -95,7 +96,8 @@ def _unused_images(spec: FederationSpec) -> set[str]:
     return unused
 
 
-def _available(owner: Owner, kept: PodSettings, current: PodSettings) -> Judgement:
+def _upgrade_available(owner: Owner, kept: PodSettings, current: PodSettings) -> Judgement:
+    """Return the condition that lists how the `current` settings differ from those the pods have `kept`."""
     changes = [
         f"{name.replace('_', ' ')} {json.dumps(value)} (now {json.dumps(getattr(kept, name))})"
         for name, value in current
@@ -106,7 +108,7 @@ def _available(owner: Owner, kept: PodSettings, current: PodSettings) -> Judgeme
     return Judgement(True, Reason.NEWER_POD_SETTINGS, message)
 
 
-def _stored(configuration: Manifest | None) -> PodSettings | None:
+def _stored_settings(configuration: Manifest | None) -> PodSettings | None:
     try:
         return PodSettings.model_validate_json(_annotation(configuration, _SETTINGS_ANNOTATION))
     except ValidationError:

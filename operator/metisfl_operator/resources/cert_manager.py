@@ -44,14 +44,15 @@ def certificates(owner: Owner, tls: TlsSpec) -> list[Manifest]:
 
 
 def _certificate(owner: Owner, name: str, issuer: IssuerRef, seconds: int, **fields: Any) -> Manifest:
-    chosen = decorated({"metadata": {}}, owner.labels, owner.annotations)["metadata"]
+    """Return a Certificate that is valid for `seconds`, and renewed in the last third. `fields` extends its spec."""
+    secret_metadata = decorated({"metadata": {}}, owner.labels, owner.annotations)["metadata"]
     return {
         "apiVersion": f"{GROUP}/v1",
         "kind": "Certificate",
         "metadata": metadata(owner, name, names.labels(owner.name, names.CONTROLLER)),
         "spec": {
             "secretName": name,
-            **({"secretTemplate": chosen} if chosen else {}),
+            **({"secretTemplate": secret_metadata} if secret_metadata else {}),
             "commonName": f"metisfl {name}"[:64],
             "duration": f"{seconds}s",
             "renewBefore": f"{seconds // 3}s",

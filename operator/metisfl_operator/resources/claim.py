@@ -15,6 +15,7 @@ HOLDER_ANNOTATION = f"{API_GROUP}/held-by"
 
 
 def holder(owner: Owner) -> str:
+    """Return the value of HOLDER_ANNOTATION that identifies this federation."""
     return f"{owner.name}/{owner.uid}"
 
 
@@ -32,10 +33,10 @@ def claim_name(federation_name: str, federation: Federation) -> str:
 
 
 def volume_claim(owner: Owner, federation: Federation, plan: PartitionPlan) -> Manifest:
-    """Return the claim for the controller's volume. One from a StatefulSet's template would not be deleted with its
-    owner.
+    """Return the claim for the controller's volume.
 
-    The plan is stored here, because this object exists exactly as long as the model that was trained with it.
+    The operator creates it, because a claim from a StatefulSet's template would not be deleted with its owner. The plan
+    is stored here, because this object exists exactly as long as the model that was trained with it.
     """
     name = names.controller_name(owner.name)
     meta = metadata(owner, name, names.labels(owner.name, names.CONTROLLER))

@@ -39,8 +39,8 @@ def controller_set(
     labels = names.labels(owner.name, names.CONTROLLER)
     selector = names.selector_labels(owner.name, names.CONTROLLER)
     spec = federation.spec
-    read_once = [spec.controller.memory_budget, spec.security.tls.model_dump(mode="json")]
-    annotations = {CONFIG_ANNOTATION: digest(read_once), **edition.annotations}
+    startup_settings = [spec.controller.memory_budget, spec.security.tls.model_dump(mode="json")]
+    annotations = {CONFIG_ANNOTATION: digest(startup_settings), **edition.annotations}
     container = _container(owner, federation, settings, edition)
     volumes = _volumes(owner, federation, settings, edition)
     sidecars = [aggregator(owner, federation, spec.parent, settings, _TOKEN)] if spec.parent else []
@@ -65,7 +65,7 @@ def _volumes(owner: Owner, federation: Federation, settings: Settings, edition: 
     volumes: list[Manifest] = [
         {"name": pod.STATE_VOLUME, "persistentVolumeClaim": {"claimName": claim_name(owner.name, federation)}},
         {"name": pod.CONFIG_VOLUME, "configMap": {"name": names.controller_name(owner.name)}},
-        _access(owner, federation),
+        _access_volume(owner, federation),
         pod.scratch(),
     ]
     if spec.controller.source_ref:
@@ -91,7 +91,7 @@ def _mounts(federation: Federation, settings: Settings, edition: Edition) -> lis
 
 def _container(owner: Owner, federation: Federation, settings: Settings, edition: Edition) -> Manifest:
     spec = federation.spec.controller
-    start_period = 1 if settings.template_version >= 2 else 5
+    startup_period_seconds = 1 if settings.template_version >= 2 else 5
     return pod.container(
         names.CONTROLLER,
         spec.image or settings.controller_image,
@@ -105,7 +105,9 @@ def _container(owner: Owner, federation: Federation, settings: Settings, edition
         ],
         resources=pod.resources(spec.resources),
         volumeMounts=_mounts(federation, settings, edition),
-        startupProbe=_probe("/healthz", period=start_period, failures=_START_SECONDS // start_period),
+        startupProbe=_probe(
+            "/healthz", period=startup_period_seconds, failures=_START_SECONDS // startup_period_seconds
+        ),
         livenessProbe=_probe("/healthz", period=20, failures=6),
         readinessProbe=_probe("/readyz", period=5, failures=3),
     )
@@ -156,14 +158,14 @@ def _learner_code(federation: Federation, settings: Settings, edition: Edition) 
     )
 
 
-def _access(owner: Owner, federation: Federation) -> Manifest:
+def _access_volume(owner: Owner, federation: Federation) -> Manifest:
     """Return the volume that puts the API token and the certificates into one folder, which the kubelet keeps up to
     date.
     """
-    sources = [_keys(names.token_secret(owner.name), {TOKEN_FILE: TOKEN_FILE})]
+    sources = [_secret_projection(names.token_secret(owner.name), {TOKEN_FILE: TOKEN_FILE})]
     if earlier := federation.spec.initial_model.federation:
         # Optional, because the controller reports it if there is no such federation.
-        source = _keys(names.token_secret(earlier), {TOKEN_FILE: EARLIER_TOKEN})
+        source = _secret_projection(names.token_secret(earlier), {TOKEN_FILE: EARLIER_TOKEN})
         sources.append({"secret": {**source["secret"], "optional": True}})
     tls = federation.spec.security.tls
     if tls.enabled:
@@ -171,13 +173,14 @@ def _access(owner: Owner, federation: Federation) -> Manifest:
         issuer = {CA_FILE: CA_FILE, CERTIFICATE_FILE: ISSUER_CERTIFICATE_FILE, KEY_FILE: ISSUER_KEY_FILE}
         server = {CERTIFICATE_FILE: CERTIFICATE_FILE, KEY_FILE: KEY_FILE}
         sources += [
-            _keys(names.server_secret(owner.name, tls), server),
-            _keys(names.issuer_secret(owner.name, tls), issuer),
+            _secret_projection(names.server_secret(owner.name, tls), server),
+            _secret_projection(names.issuer_secret(owner.name, tls), issuer),
         ]
     return {"name": pod.ACCESS_VOLUME, "projected": {"defaultMode": pod.SECRET_MODE, "sources": sources}}
 
 
-def _keys(secret: str, paths: Mapping[str, str]) -> Manifest:
+def _secret_projection(secret: str, paths: Mapping[str, str]) -> Manifest:
+    """Return a source of a projected volume. `paths` maps keys of the Secret to the names of their files."""
     items = [{"key": key, "path": path} for key, path in paths.items()]
     return {"secret": {"name": secret, "items": items}}
 

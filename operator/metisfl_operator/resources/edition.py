@@ -26,8 +26,8 @@ class Edition:
     @property
     def annotations(self) -> dict[str, str]:
         """The pods' annotations. There are none by default, so that an upgrade of the operator replaces no pods."""
-        found = {SOURCE_ANNOTATION: self.source and self.source.sha256, CONTINUE_ANNOTATION: self.continue_before}
-        return {key: str(value) for key, value in found.items() if value is not None}
+        values = {SOURCE_ANNOTATION: self.source and self.source.sha256, CONTINUE_ANNOTATION: self.continue_before}
+        return {key: str(value) for key, value in values.items() if value is not None}
 
 
 FIRST_EDITION = Edition()

@@ -80,13 +80,13 @@ def _service(owner: Owner, expose: ExposeSpec, *, tls: bool) -> Manifest:
 
 def _ingress(owner: Owner, expose: ExposeSpec, server_names: list[str]) -> Manifest:
     backend = {"service": {"name": names.controller_name(owner.name), "port": {"name": "grpc"}}}
-    chosen = {} if expose.ingress_class_name is None else {"ingressClassName": expose.ingress_class_name}
+    ingress_class = {} if expose.ingress_class_name is None else {"ingressClassName": expose.ingress_class_name}
     return {
         "apiVersion": "networking.k8s.io/v1",
         "kind": "Ingress",
         "metadata": _metadata(owner, _NGINX | expose.annotations),
         "spec": {
-            **chosen,
+            **ingress_class,
             "tls": [{"hosts": server_names}],
             "rules": [
                 {
@@ -115,8 +115,8 @@ def _tls_route(owner: Owner, expose: ExposeSpec, server_names: list[str]) -> Man
 
 def _metadata(owner: Owner, annotations: dict[str, str]) -> Manifest:
     labels = names.labels(owner.name, names.CONTROLLER)
-    made = metadata(owner, names.exposure_name(owner.name), labels)
-    return {**made, "annotations": annotations} if annotations else made
+    meta = metadata(owner, names.exposure_name(owner.name), labels)
+    return {**meta, "annotations": annotations} if annotations else meta
 
 
 def _node_port(service: Manifest | None) -> int | None:
@@ -125,6 +125,6 @@ def _node_port(service: Manifest | None) -> int | None:
 
 
 def _load_balancer_address(service: Manifest | None) -> str | None:
-    given = (service or {}).get("status", {}).get("loadBalancer", {}).get("ingress") or [{}]
-    address: str | None = given[0].get("hostname") or given[0].get("ip")
+    ingress_points = (service or {}).get("status", {}).get("loadBalancer", {}).get("ingress") or [{}]
+    address: str | None = ingress_points[0].get("hostname") or ingress_points[0].get("ip")
     return address

@@ -32,19 +32,22 @@ def group_federations(
     """Return a Federation for each aggregator. They run the parent's edition of the code, and are deleted with it."""
     return [
         {
-            "apiVersion": below.api_version,
-            "kind": below.kind,
+            "apiVersion": group_federation.api_version,
+            "kind": group_federation.kind,
             "metadata": metadata(
-                owner, below.metadata.name, names.labels(owner.name, names.LEARNER, below.spec.parent.group)
+                owner,
+                group_federation.metadata.name,
+                names.labels(owner.name, names.LEARNER, group_federation.spec.parent.group),
             ),
-            "spec": _spec(below, federation, edition),
+            "spec": _spec(group_federation, federation, edition),
         }
-        for below in groups_of(federation, plan).values()
-        if below.spec.parent is not None
+        for group_federation in groups_of(federation, plan).values()
+        if group_federation.spec.parent is not None
     ]
 
 
 def _spec(below: Federation, parent: Federation, edition: Edition) -> Manifest:
+    """Return the spec of the group's Federation `below`, with the code and continuation of its parent's edition."""
     spec = below.spec.model_dump(mode="json", by_alias=True, exclude_none=True, exclude_defaults=True)
     # Only for the column ROUNDS of kubectl: a group's controller ignores it.
     spec["termination"] = {"maxRounds": parent.spec.termination.max_rounds}

@@ -37,6 +37,7 @@ def with_chosen_metadata(owner: Owner, federation: Manifest, settings: MetadataS
 
 
 def _chosen(common: Mapping[str, str], own: Mapping[str, str], patterns: Iterable[str]) -> dict[str, str]:
+    """Return `common` and the entries of `own` whose keys match one of the `patterns`, without reserved keys."""
     inherited = {key: value for key, value in own.items() if _matches(key, patterns)}
     return {key: value for key, value in {**common, **inherited}.items() if not _matches(key, _RESERVED)}
 

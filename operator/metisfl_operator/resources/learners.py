@@ -33,6 +33,7 @@ def learner_set(
     """Return a group's StatefulSet. All its pods start at the same time, and accept no connections."""
     labels = names.labels(owner.name, names.LEARNER, group.name)
     code = _code(federation, group, settings, edition.source)
+
     volumes = [pod.scratch(), *group.volumes]
     if group.storage is None:
         volumes.insert(0, {"name": pod.STATE_VOLUME, "emptyDir": {}})
@@ -50,6 +51,7 @@ def learner_set(
         items = [{"key": MODEL_KEY_ENTRY, "path": MODEL_KEY_ENTRY}]
         source = {"secretName": key_secret, "items": items, "defaultMode": pod.SECRET_MODE}
         volumes.append({"name": pod.MODEL_KEY_VOLUME, "secret": source})
+
     container = _container(owner, federation, group, settings, code)
     spec = pod.pod_spec(container, [*volumes, *code.volumes], grace_seconds=30, user=settings.run_as_user)
     if code.init_containers:
@@ -103,6 +105,7 @@ def _claim_spec(storage: LearnerStorage) -> Manifest:
 
 
 def _code(federation: Federation, group: LearnerGroup, settings: Settings, source: Source | None) -> Code:
+    """Return the parts of a learner's pod that provide its code, depending on where that code is stored."""
     reference = federation.spec.learner.source_ref
     if source is None:
         # Mount the ConfigMap although it does not exist. The pods then cannot start, and Kubernetes reports why.
@@ -176,6 +179,7 @@ def _environment(
 
 
 def _command(arguments: list[str] | None, code: Code) -> dict[str, str]:
+    """Return the environment variables that tell a learner which command to run, if the spec has one."""
     if arguments is None:
         return {}
     # A project's requirements are installed for its own Python.

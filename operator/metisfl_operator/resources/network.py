@@ -39,27 +39,27 @@ _CREDENTIALS_FROM = {"s3": _EKS_POD_IDENTITY, "s3a": _EKS_POD_IDENTITY, "gs": _G
 
 def network_policies(owner: Owner, federation: Federation, settings: NetworkSettings) -> list[Manifest]:
     """One policy for the controller, and one for all learners."""
-    controller = names.selector_labels(owner.name, names.CONTROLLER)
-    learners = names.selector_labels(owner.name, names.LEARNER)
-    from_whom = {} if _is_exposed(federation) else {"from": [{"podSelector": {"matchLabels": learners}}]}
-    dns = {
+    controller_labels = names.selector_labels(owner.name, names.CONTROLLER)
+    learner_labels = names.selector_labels(owner.name, names.LEARNER)
+    grpc_sources = {} if _is_exposed(federation) else {"from": [{"podSelector": {"matchLabels": learner_labels}}]}
+    dns_rule = {
         "ports": [{"port": port, "protocol": protocol} for port in settings.dns_ports for protocol in ("UDP", "TCP")]
     }
     learner_egress = None
     if settings.learner_egress is not None:
-        to_controller = {"to": [{"podSelector": {"matchLabels": controller}}], "ports": [_tcp(names.GRPC_PORT)]}
-        learner_egress = [dns, to_controller, *settings.learner_egress]
+        to_controller = {"to": [{"podSelector": {"matchLabels": controller_labels}}], "ports": [_tcp(names.GRPC_PORT)]}
+        learner_egress = [dns_rule, to_controller, *settings.learner_egress]
     return [
         _policy(
             owner,
             names.CONTROLLER,
-            controller,
+            controller_labels,
             ingress=[
-                {**from_whom, "ports": [_tcp(names.GRPC_PORT)]},
+                {**grpc_sources, "ports": [_tcp(names.GRPC_PORT)]},
                 {"from": [_OPERATOR, _CONTROLLERS, *settings.http_from], "ports": [_tcp(names.HTTP_PORT)]},
             ],
             egress=[
-                dns,
+                dns_rule,
                 *_output_egress(federation),
                 *_tracking_egress(federation),
                 *_initial_model_egress(federation.spec.initial_model),
@@ -67,7 +67,7 @@ def network_policies(owner: Owner, federation: Federation, settings: NetworkSett
                 *settings.controller_egress,
             ],
         ),
-        _policy(owner, names.LEARNER, learners, ingress=[], egress=learner_egress),
+        _policy(owner, names.LEARNER, learner_labels, ingress=[], egress=learner_egress),
     ]
 
 

@@ -76,23 +76,24 @@ def template(
     selector: Mapping[str, str],
 ) -> Manifest:
     """The pod template of a StatefulSet: what the product needs, combined with the options in the spec."""
-    notes = {**options.pod_annotations, **annotations}
-    combined = {**spec, **_placement(options, selector)}
-    combined["securityContext"] = {**spec["securityContext"], **(options.security_context or {})}
+    all_annotations = {**options.pod_annotations, **annotations}
+    full_spec = {**spec, **_placement(options, selector)}
+    full_spec["securityContext"] = {**spec["securityContext"], **(options.security_context or {})}
     # The user's init containers come first, because they may prepare something that MetisFL's init containers need.
     init_containers = [*map(_init_container, options.init_containers), *spec.get("initContainers", ())]
     if init_containers:
-        combined["initContainers"] = init_containers
+        full_spec["initContainers"] = init_containers
     meta = {"labels": {**options.pod_labels, **labels}}
-    if notes:
-        meta["annotations"] = notes
+    if all_annotations:
+        meta["annotations"] = all_annotations
     return {
         "metadata": meta,
-        "spec": combined,
+        "spec": full_spec,
     }
 
 
 def _init_container(given: Manifest) -> Manifest:
+    """Return a user's init container with MetisFL's defaults for its security context and termination message."""
     return {
         "terminationMessagePolicy": "FallbackToLogsOnError",
         **given,
@@ -106,8 +107,8 @@ def merged_env(own: list[Manifest], options: PodOptions) -> list[Manifest]:
 
     The spec does not let users set METISFL_* variables.
     """
-    theirs = {var.name: var.model_dump(by_alias=True, exclude_none=True) for var in options.env}
-    return [*(entry for entry in own if entry["name"] not in theirs), *theirs.values()]
+    user_variables = {var.name: var.model_dump(by_alias=True, exclude_none=True) for var in options.env}
+    return [*(entry for entry in own if entry["name"] not in user_variables), *user_variables.values()]
 
 
 def resources(given: Manifest | None) -> Manifest:
@@ -126,7 +127,7 @@ def env_from(options: PodOptions) -> Manifest:
 
 def _placement(options: PodOptions, selector: Mapping[str, str]) -> Manifest:
     """Scheduling and permissions of pods. Only contains fields that are set."""
-    found = {
+    fields = {
         "nodeSelector": options.node_selector,
         "affinity": options.affinity,
         "tolerations": options.tolerations,
@@ -140,7 +141,7 @@ def _placement(options: PodOptions, selector: Mapping[str, str]) -> Manifest:
         "serviceAccountName": options.service_account_name,
         "imagePullSecrets": [{"name": secret.name} for secret in options.image_pull_secrets],
     }
-    return {key: value for key, value in found.items() if value}
+    return {key: value for key, value in fields.items() if value}
 
 
 def pod_spec(

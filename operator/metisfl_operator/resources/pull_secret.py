@@ -17,8 +17,8 @@ def pull_secrets(owner: Owner, manifests: Iterable[Manifest], credentials: Mappi
     `credentials` maps each registry to its credentials.
     """
     name = names.pull_secret(owner.name)
-    pods = (each["spec"]["template"]["spec"] for each in manifests if each["kind"] == "StatefulSet")
-    if not any({"name": name} in pod.get("imagePullSecrets", ()) for pod in pods):
+    pod_specs = (manifest["spec"]["template"]["spec"] for manifest in manifests if manifest["kind"] == "StatefulSet")
+    if not any({"name": name} in pod.get("imagePullSecrets", ()) for pod in pod_specs):
         return []
     content = {".dockerconfigjson": json.dumps({"auths": credentials}, sort_keys=True).encode()}
     return [stamped({**secret(owner, name, content), "type": "kubernetes.io/dockerconfigjson"}, owner)]

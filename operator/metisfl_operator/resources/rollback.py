@@ -86,6 +86,7 @@ def _fields_in(spec: FederationSpec) -> set[str]:
 
 
 def _paths(value: Any, node: Schema, prefix: str = "") -> Iterator[str]:
+    """Yield the dotted path of each field that `value` sets and its schema `node` defines, without list indices."""
     for item in value if isinstance(value, list) else [value]:
         for name, member in _members(node).items():
             if name in item:

@@ -40,39 +40,40 @@ def certificate_secrets(owner: Owner, certificates: CompleteCertificateSet, serv
     """All Secrets of mode Auto."""
     name = owner.name
     root = certificates.root.certificate
-    own = TlsSpec()
+    default_tls = TlsSpec()
     return [
         secret(owner, names.root_secret(name), _content(certificates.root, root)),
-        secret(owner, names.issuer_secret(name, own), _content(certificates.issuer, root)),
-        secret(owner, names.server_secret(name, own), _content(certificates.server, root)),
+        secret(owner, names.issuer_secret(name, default_tls), _content(certificates.issuer, root)),
+        secret(owner, names.server_secret(name, default_tls), _content(certificates.server, root)),
         *bootstrap_secrets(owner, certificates.bootstraps, root, server_name),
     ]
 
 
 def bootstrap_secrets(owner: Owner, bootstraps: Mapping[str, KeyPair], root: bytes, server_name: str) -> list[Manifest]:
     """Return each group's bootstrap Secret, with the trusted `root` certificates as PEM and the controller's name."""
-    named = {SERVER_NAME_FILE: server_name.encode()}
+    server_name_entry = {SERVER_NAME_FILE: server_name.encode()}
     return [
-        secret(owner, names.bootstrap_secret(owner.name, group), {**_content(held, root), **named}, group)
-        for group, held in bootstraps.items()
+        secret(owner, names.bootstrap_secret(owner.name, group), {**_content(pair, root), **server_name_entry}, group)
+        for group, pair in bootstraps.items()
     ]
 
 
 def held_certificates(children: Children, federation: str, groups: Iterable[str]) -> CertificateSet:
     """The certificates in the Secrets among `children`. A Secret without the expected keys counts as damaged, not as
     missing."""
-    own = TlsSpec()
+    default_tls = TlsSpec()
     return CertificateSet(
         _pair(children, names.root_secret(federation)),
-        _pair(children, names.issuer_secret(federation, own)),
-        _pair(children, names.server_secret(federation, own)),
+        _pair(children, names.issuer_secret(federation, default_tls)),
+        _pair(children, names.server_secret(federation, default_tls)),
         held_bootstraps(children, federation, groups),
     )
 
 
 def held_bootstraps(children: Children, federation: str, groups: Iterable[str]) -> dict[str, KeyPair]:
-    found = {group: _pair(children, names.bootstrap_secret(federation, group)) for group in groups}
-    return {group: pair for group, pair in found.items() if pair is not None}
+    """Return the bootstrap certificate and key of each of the `groups` whose Secret is among `children`."""
+    pairs = {group: _pair(children, names.bootstrap_secret(federation, group)) for group in groups}
+    return {group: pair for group, pair in pairs.items() if pair is not None}
 
 
 def pair_of(manifest: Manifest) -> KeyPair:
@@ -91,15 +92,15 @@ def content_of(manifest: Manifest, key: str) -> bytes:
 
 def token_of(children: Children, federation: str) -> str | None:
     """The token of the controller's REST API, if it has been created."""
-    found = children.get(("Secret", names.token_secret(federation)))
-    if not found:
+    manifest = children.get(("Secret", names.token_secret(federation)))
+    if not manifest:
         return None
-    return content_of(found, TOKEN_FILE).decode(errors="replace") or None
+    return content_of(manifest, TOKEN_FILE).decode(errors="replace") or None
 
 
 def _pair(children: Children, name: str) -> KeyPair | None:
-    found = children.get(("Secret", name))
-    return None if found is None else pair_of(found)
+    manifest = children.get(("Secret", name))
+    return None if manifest is None else pair_of(manifest)
 
 
 def _content(pair: KeyPair, root: bytes) -> dict[str, bytes]:

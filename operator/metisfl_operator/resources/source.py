@@ -90,13 +90,13 @@ def code_in_workspace(source: Source, group: LearnerGroup) -> Code:
     Each file has its own mount, because an init container that copies them would delay the start.
     """
     mounted = mounted_code(source.name)
-    taken = {str(mount.get("mountPath", "")).rstrip("/") for mount in group.volume_mounts}
-    if workspace.DIRECTORY in taken:
+    user_mount_paths = {str(mount.get("mountPath", "")).rstrip("/") for mount in group.volume_mounts}
+    if workspace.DIRECTORY in user_mount_paths:
         return mounted
     mounts = [*mounted.mounts, pod.mount(_FILES_VOLUME, workspace.DIRECTORY)]
     for key in sorted(source.keys):
         path = f"{workspace.DIRECTORY}/{key}"
-        if path not in taken:
+        if path not in user_mount_paths:
             mounts.append({**pod.mount(pod.SOURCE_VOLUME, path, read_only=True), "subPath": key})
     return Code(
         volumes=[*mounted.volumes, {"name": _FILES_VOLUME, "emptyDir": {}}],

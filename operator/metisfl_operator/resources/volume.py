@@ -19,8 +19,8 @@ def class_annotation(storage_class: str | None) -> dict[str, str]:
 
 def claim_spec(size: str, storage_class: str | None) -> Manifest:
     """Spec of a PersistentVolumeClaim that one pod at a time can mount."""
-    found: Manifest = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": canonical(size)}}}
-    return found if storage_class is None else {**found, "storageClassName": storage_class}
+    spec: Manifest = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": canonical(size)}}}
+    return spec if storage_class is None else {**spec, "storageClassName": storage_class}
 
 
 def canonical(size: str) -> str:
@@ -38,16 +38,17 @@ def canonical(size: str) -> str:
 
 def fit_claim(claim: Manifest, current: Manifest) -> Manifest:
     """The claim in a form that can be applied to the existing one: it never shrinks or changes its class."""
-    found = current["spec"]
-    sizes = [spec["resources"]["requests"]["storage"] for spec in (found, claim["spec"])]
-    request = {"storage": max(sizes, key=quantity_bytes)}
-    kept = claim_spec(request["storage"], found.get("storageClassName"))
-    fit_to_existing = {**claim, "spec": {**kept, "resources": {"requests": request}}}
-    asked_for = current.get("metadata", {}).get("annotations", {}).get(CLASS_ANNOTATION)
-    if asked_for is not None:
+    existing_spec = current["spec"]
+    sizes = [spec["resources"]["requests"]["storage"] for spec in (existing_spec, claim["spec"])]
+    larger_size = max(sizes, key=quantity_bytes)
+    fitted_spec = claim_spec(larger_size, existing_spec.get("storageClassName"))
+    fitted_claim = {**claim, "spec": {**fitted_spec, "resources": {"requests": {"storage": larger_size}}}}
+
+    original_class = current.get("metadata", {}).get("annotations", {}).get(CLASS_ANNOTATION)
+    if original_class is not None:
         meta = claim["metadata"]
-        fit_to_existing["metadata"] = {**meta, "annotations": {**meta["annotations"], CLASS_ANNOTATION: asked_for}}
-    return fit_to_existing
+        fitted_claim["metadata"] = {**meta, "annotations": {**meta["annotations"], CLASS_ANNOTATION: original_class}}
+    return fitted_claim
 
 
 def has_volume(claim: Manifest) -> bool:
@@ -59,16 +60,19 @@ def with_templates_of(workload: Manifest, current: Manifest) -> Manifest:
 
     The old templates do no harm, because the operator creates the claims itself before the StatefulSet would.
     """
-    found = {each["metadata"]["name"]: each["spec"] for each in current["spec"].get("volumeClaimTemplates", ())}
-    wanted = workload["spec"].get("volumeClaimTemplates", ())
-    if not found or not wanted:
+    existing_specs = {
+        existing_template["metadata"]["name"]: existing_template["spec"]
+        for existing_template in current["spec"].get("volumeClaimTemplates", ())
+    }
+    wanted_templates = workload["spec"].get("volumeClaimTemplates", ())
+    if not existing_specs or not wanted_templates:
         return workload
     fields = ("accessModes", "resources", "storageClassName")
-    kept = []
-    for template in wanted:
-        existing = found[template["metadata"]["name"]]
-        kept.append({**template, "spec": {key: value for key, value in existing.items() if key in fields}})
-    return {**workload, "spec": {**workload["spec"], "volumeClaimTemplates": kept}}
+    templates = []
+    for template in wanted_templates:
+        existing_spec = existing_specs[template["metadata"]["name"]]
+        templates.append({**template, "spec": {key: value for key, value in existing_spec.items() if key in fields}})
+    return {**workload, "spec": {**workload["spec"], "volumeClaimTemplates": templates}}
 
 
 def gains_templates(workload: Manifest, current: Manifest) -> bool:
@@ -82,8 +86,11 @@ def mounted_secrets(workload: Manifest) -> set[str]:
         return set()
     volumes = workload["spec"]["template"]["spec"].get("volumes", ())
     sources = [source for volume in volumes for source in volume.get("projected", {}).get("sources", ())]
-    whole = {volume["secret"]["secretName"] for volume in volumes if "secretName" in volume.get("secret", {})}
-    return whole | {source["secret"]["name"] for source in sources if "secret" in source}
+    mounted_directly = {
+        volume["secret"]["secretName"] for volume in volumes if "secretName" in volume.get("secret", {})
+    }
+    projected = {source["secret"]["name"] for source in sources if "secret" in source}
+    return mounted_directly | projected
 
 
 def mounted_claims(workload: Manifest) -> set[str]:

@@ -74,8 +74,12 @@ class ObjectCache:
         """List the objects again, by default in all scopes. Raises KubeError."""
         now = self.monotonic()
         with self._lock:
-            self._foreign = {key: each for key, each in self._foreign.items() if now < each[0]}
-            self._deleted = {uid: each for uid, each in self._deleted.items() if now - each.time < DELETED_SECONDS}
+            self._foreign = {
+                key: (expires_at, manifest) for key, (expires_at, manifest) in self._foreign.items() if now < expires_at
+            }
+            self._deleted = {
+                uid: deletion for uid, deletion in self._deleted.items() if now - deletion.time < DELETED_SECONDS
+            }
         for scope, kind in itertools.product(scopes or self.scopes, kinds):
             with self._lock_for_listing(kind, scope):
                 self._list_again(kind, scope)
@@ -85,16 +89,18 @@ class ObjectCache:
 
         By default, this applies to all scopes.
         """
-        self._complete = {each for each in self._complete.copy() if scope not in ("", each[1])}
+        self._complete = {
+            (kind, listed_scope) for kind, listed_scope in self._complete.copy() if scope not in ("", listed_scope)
+        }
 
     def receive(self, event: Mapping[str, Any]) -> None:
         """Handle an event of a watch: its type and object."""
-        found = dict(event["object"])
-        self.watched.add(found["kind"])
+        manifest = dict(event["object"])
+        self.watched.add(manifest["kind"])
         if event["type"] == "DELETED":
-            self._forget(found)
+            self._forget(manifest)
         else:
-            self._keep(found["kind"], found)
+            self._keep(manifest["kind"], manifest)
 
     # ---- answered from memory
 
@@ -103,8 +109,10 @@ class ObjectCache:
         with self._lock:
             if found := self._stores[kind].get((namespace, name)):
                 return found
-            if (foreign := self._foreign.get((kind, namespace, name))) and self.monotonic() < foreign[0]:
-                return foreign[1]
+            if foreign := self._foreign.get((kind, namespace, name)):
+                expires_at, manifest = foreign
+                if self.monotonic() < expires_at:
+                    return manifest
         found = self.server.get(kind, namespace, name)
         return found and self._keep(kind, found)
 
@@ -161,6 +169,11 @@ class ObjectCache:
     # ---- memory
 
     def _keep(self, kind: str, found: Manifest) -> Manifest:
+        """Store an object from the server, unless a later version or its deletion is known, and return it.
+
+        An object that does not match its kind's selector is only stored for FOREIGN_SECONDS. Kinds without a selector
+        are not stored.
+        """
         if kind not in SELECTORS:
             return found
         with self._lock:
@@ -183,6 +196,7 @@ class ObjectCache:
         self.on_change(self._stores[kind].put(kept), kept)
 
     def _forget(self, found: Manifest) -> None:
+        """Remove a deleted object, and remember the deletion so that late responses do not bring it back."""
         store = self._stores[found["kind"]]
         uid = found["metadata"]["uid"]
         with self._lock:
@@ -204,9 +218,12 @@ class ObjectCache:
         began = self.monotonic()
         with self._lock:
             unlisted = store.versions(scope)
-        for found in self.server.scan(kind, scope, SELECTORS[kind]):
+
+        for listed in self.server.scan(kind, scope, SELECTORS[kind]):
             with self._lock:
-                self._keep_listed(kind, found, unlisted.pop(name_of(found), None), began)
+                self._keep_listed(kind, listed, unlisted.pop(name_of(listed), None), began)
+
+        # An object was deleted if the list lacks it, and its known version has not changed in the meantime.
         with self._lock:
             for name, _ in unlisted.items() & store.versions(scope).items():
                 if gone := store.get(name):
@@ -222,20 +239,24 @@ class ObjectCache:
         if version_before is None or version_of(found) >= version_before:
             self._keep(kind, found)
             return
+
+        # The server has an older version than the cache, so etcd was restored.
         if not self.has_gone_back:
             self.has_gone_back = True
             self.invalidate()
         self._put(kind, found)
 
     def _recent_events(self, kind: str, namespace: str, labels: str, fields: str) -> Sequence[Manifest]:
-        asked, found = self._events.get((namespace, fields), (float("-inf"), ()))
-        if self.monotonic() - asked >= EVENT_SECONDS:
-            found = self.server.list(kind, namespace, labels, fields)
-            self._events[namespace, fields] = self.monotonic(), found
-        return found
+        """Return the events of a namespace. They are listed again at most every EVENT_SECONDS."""
+        listed_at, events = self._events.get((namespace, fields), (float("-inf"), ()))
+        if self.monotonic() - listed_at >= EVENT_SECONDS:
+            events = self.server.list(kind, namespace, labels, fields)
+            self._events[namespace, fields] = self.monotonic(), events
+        return events
 
 
 def _is_selected(kind: str, found: Manifest) -> bool:
+    """Return whether an object matches the label selector of its kind, which is empty, `KEY` or `KEY=VALUE`."""
     key, _, value = SELECTORS[kind].partition("=")
     labels = found["metadata"].get("labels", {})
     return not key or (key in labels and value in ("", labels[key]))

@@ -48,8 +48,8 @@ class ObjectStore:
         names: Iterable[Name] = self._entries
         if namespace and LABEL_FEDERATION in labels:
             names = self._by_federation.get((namespace, labels[LABEL_FEDERATION]), ())
-        found = (json.loads(self._entries[name].text) for name in sorted(names) if namespace in ("", name[0]))
-        return [each for each in found if labels.items() <= each["metadata"].get("labels", {}).items()]
+        candidates = (json.loads(self._entries[name].text) for name in sorted(names) if namespace in ("", name[0]))
+        return [manifest for manifest in candidates if labels.items() <= manifest["metadata"].get("labels", {}).items()]
 
     def versions(self, namespace: str) -> dict[Name, int]:
         """Return each object's version by its name. An empty namespace means all namespaces."""

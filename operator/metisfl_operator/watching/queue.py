@@ -71,6 +71,7 @@ class ReconcileQueue:
         await asyncio.gather(*self._entries.values(), return_exceptions=True)
 
     async def _serve(self, key: Key) -> None:
+        """Wait for a free slot, make one pass for this key, and schedule the next one."""
         await asyncio.sleep(self._settle_seconds)
         # The priority is decided when passes can begin, which may be days after the request.
         await self._resumed.wait()
@@ -86,6 +87,7 @@ class ReconcileQueue:
             self._timers[key] = asyncio.get_running_loop().call_later(seconds, self.request, key)
 
     async def _pass(self, key: Key) -> float | None:
+        """Call `reconcile`, and return the seconds until the next pass. An error is logged, and causes a retry."""
         self._running.add(key)
         try:
             return await self._reconcile(key)

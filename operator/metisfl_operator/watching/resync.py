@@ -67,20 +67,23 @@ class WatchedFederation:
 
 
 def watched(manifest: Mapping[str, Any]) -> WatchedFederation:
+    """Return the summary of a Federation that the index keeps."""
     generation = manifest["metadata"].get("generation", 0)
     if not is_ours(dict(manifest)):
         return WatchedFederation(generation, state="")
     status = read_status(dict(manifest))
-    true = [each for each in status.conditions if each.status == ConditionStatus.TRUE]
-    queued = next((each.reason for each in true if each.type == ConditionType.QUEUED), "")
-    conditions = tuple((each.type, each.status, each.reason) for each in status.conditions)
-    return WatchedFederation(generation, _state(status.conditions), queued, conditions)
+    true_conditions = [condition for condition in status.conditions if condition.status == ConditionStatus.TRUE]
+    queued_reason = next(
+        (condition.reason for condition in true_conditions if condition.type == ConditionType.QUEUED), ""
+    )
+    conditions = tuple((condition.type, condition.status, condition.reason) for condition in status.conditions)
+    return WatchedFederation(generation, _state(status.conditions), queued_reason, conditions)
 
 
 def _state(conditions: Iterable[Condition]) -> str:
-    true = {condition.type for condition in conditions if condition.status == ConditionStatus.TRUE}
-    found = next((state for state, kind in _STATES.items() if kind in true), None)
-    return found or ("progressing" if ConditionType.PROGRESSING in true else "waiting")
+    true_types = {condition.type for condition in conditions if condition.status == ConditionStatus.TRUE}
+    rest_state = next((state for state, kind in _STATES.items() if kind in true_types), None)
+    return rest_state or ("progressing" if ConditionType.PROGRESSING in true_types else "waiting")
 
 
 @dataclass
@@ -122,14 +125,16 @@ class Resync:
         behind.
         """
         index = self.index()
-        behind = [name_of(each) for each in listed if self.serves(name_of(each)) and _is_missed(each, index)]
-        if not behind and not self.cache.has_gone_back:
+        missed_keys = [
+            name_of(manifest) for manifest in listed if self.serves(name_of(manifest)) and _is_missed(manifest, index)
+        ]
+        if not missed_keys and not self.cache.has_gone_back:
             self._behind_since = None
         elif self._behind_since is None:
             self._behind_since = self.monotonic()
             # After etcd was restored, the watches wait for versions that no longer exist, and only a restart replaces
             # them.
-            what = "all objects" if self.cache.has_gone_back else text.listed(map("/".join, behind), 5)
+            what = "all objects" if self.cache.has_gone_back else text.listed(map("/".join, missed_keys), 5)
             log.warning("the watch is behind the API server for %s", what)
 
     def lag_seconds(self) -> float:
@@ -161,6 +166,7 @@ class Resync:
 
 
 def _is_missed(listed: Manifest, index: Mapping[Key, WatchedFederation]) -> bool:
+    """Return whether the watch has not reported a listed Federation, or only an older generation of it."""
     seen = index.get(name_of(listed))
     return seen is None or seen.generation < listed["metadata"].get("generation", 0)
 

@@ -13,12 +13,12 @@ from metisfl_operator.watching.queue import Key
 def affected(cache: ObjectCache, before: Manifest | None, after: Manifest | None) -> set[Key]:
     """Return the affected federations. `before` is None for a new object, and `after` for a deleted one."""
     keys: set[Key] = set()
-    for found in filter(None, (before, after)):
-        namespace = found["metadata"]["namespace"]
-        name = found["metadata"]["name"]
-        labels = found["metadata"].get("labels", {})
+    for manifest in filter(None, (before, after)):
+        namespace = manifest["metadata"]["namespace"]
+        name = manifest["metadata"]["name"]
+        labels = manifest["metadata"].get("labels", {})
         keys |= {(namespace, labels[key]) for key in (LABEL_FEDERATION, LABEL_QUOTA) if key in labels}
-        if found["kind"] == KIND:
+        if manifest["kind"] == KIND:
             groups = cache.known(KIND, namespace, {LABEL_FEDERATION: name})
             keys |= {(namespace, group["metadata"]["name"]) for group in groups}
             if not _is_status_update(before, after):

@@ -93,26 +93,30 @@ class Gate:
                 return self._without_required_queue(
                     stage, stored_placement, runs_outside=runs_outside, complete=complete
                 )
-            return self._ignored(_NO_KUEUE) if self._queue else self._without_queue(stored_placement)
+            return self._ignore_queue(_NO_KUEUE) if self._queue else self._without_queue(stored_placement)
         if runs_outside and not self._workload:
-            return self._ignored("the federation was already running; suspend and resume it to put it into the queue")
+            return self._ignore_queue(
+                "the federation was already running; suspend and resume it to put it into the queue"
+            )
 
         placement = stored_placement or Placement()
         try:
             if obstacles:
                 # The federation that has the initial model may need this very quota to start its controller.
-                self._leave(Lifecycle.SUSPENDED, complete)
+                self._release_quota(Lifecycle.SUSPENDED, complete)
                 words = f"no quota is requested yet: {obstacles[0].message}"
-                return Admission(Judgement(True, obstacles[0].reason, self._told(words)), placement)
+                return Admission(Judgement(True, obstacles[0].reason, self._with_queue_name(words)), placement)
             if stage.learners_run:
                 return self._admit(placement)
-            return Admission(self._leave(stage, complete), placement)
+            return Admission(self._release_quota(stage, complete), placement)
         except (_UnusableError, ConflictError, KubeError) as error:
             refusal_codes = (400, 403, 422)  # Bad Request, Forbidden and Unprocessable Entity
             # An error of the API server itself must not stop pods that were admitted.
             if isinstance(error, KubeError) and error.code not in refusal_codes:
                 raise
-            return Admission(Judgement(stage.learners_run, Reason.QUEUE_UNUSABLE, self._told(str(error))), placement)
+            return Admission(
+                Judgement(stage.learners_run, Reason.QUEUE_UNUSABLE, self._with_queue_name(str(error))), placement
+            )
 
     def ignored_labels(self) -> list[str]:
         """Return a warning for each of Kueue's labels that had no effect in `admission`."""
@@ -129,25 +133,32 @@ class Gate:
         return [f"{Reason.LABEL_IGNORED}: {warning}" for warning in warnings]
 
     def _without_queue(self, stored: Placement | None) -> Admission:
+        """Return the admission of a federation that names no queue, and delete its Workload if it was in one before."""
         was_queued = stored is not None or find(read_status(self.manifest).conditions, ConditionType.QUEUED)
         if was_queued and self._workload is not None:
             self.kube.delete(self._workload.manifest)
         # The condition stays, because the start deadline counts from the time at which it became false.
-        left = Judgement(False, Reason.NO_QUOTA_NEEDED, f"The federation does not have the label {LABEL_QUEUE}")
-        return Admission(left if was_queued else None)
+        no_quota_needed = Judgement(
+            False, Reason.NO_QUOTA_NEEDED, f"The federation does not have the label {LABEL_QUEUE}"
+        )
+        return Admission(no_quota_needed if was_queued else None)
 
     def _without_required_queue(
         self, stage: Lifecycle, stored: Placement | None, *, runs_outside: bool, complete: bool
     ) -> Admission:
+        """Return the admission if the operator requires a queue, but the label or Kueue itself is missing.
+
+        Pods that already run outside of any quota keep running. No others may start.
+        """
         command = f"kubectl label mfed {self.owner.name} -n {self.owner.namespace} {LABEL_QUEUE}=QUEUE"
         why = _NO_KUEUE if self._queue else f"the federation names none: {command}"
         message = f"The operator requires a queue, and {why}"
         if runs_outside:
             return Admission(Judgement(False, Reason.QUEUE_IGNORED, f"It runs outside of any quota. {message}"))
         if not stage.learners_run:
-            return Admission(self._leave(stage, complete) if stored else None, stored)
+            return Admission(self._release_quota(stage, complete) if stored else None, stored)
         if stored:
-            self._leave(Lifecycle.SUSPENDED, complete)
+            self._release_quota(Lifecycle.SUSPENDED, complete)
         return Admission(Judgement(True, Reason.QUEUE_UNUSABLE, message), stored)
 
     def _admit(self, placement: Placement) -> Admission:
@@ -171,7 +182,9 @@ class Gate:
         else:
             reason = Reason.REQUEUING
             message = "the pods have no admission for this spec; they stop, and then queue"
-        return Admission(Judgement(True, reason, self._told(message)), placement, is_settled=not self._failed_writes)
+        return Admission(
+            Judgement(True, reason, self._with_queue_name(message)), placement, is_settled=not self._failed_writes
+        )
 
     def _run_admitted(self, workload: Workload, pod_sets: list[Manifest], placement: Placement) -> Admission:
         """Tell Kueue whether the pods are ready, and return where they may run."""
@@ -182,22 +195,27 @@ class Gate:
         self._write(self.kube.merge_status, workload.with_readiness(self.now, ready=ready_pods >= needed_pods))
         self._follow_priority(workload, pod_sets)
         cluster_queue = workload.status["admission"].get("clusterQueue")
-        return Admission(Judgement(False, Reason.ADMITTED, self._told(f"admitted by {cluster_queue}")), placement)
+        return Admission(
+            Judgement(False, Reason.ADMITTED, self._with_queue_name(f"admitted by {cluster_queue}")), placement
+        )
 
-    def _leave(self, stage: Lifecycle, complete: bool) -> Judgement:
+    def _release_quota(self, stage: Lifecycle, complete: bool) -> Judgement:
         """Give up the quota of a federation that is suspended or has ended. Serving results needs no quota."""
         workload = self._workload
         is_suspended = stage is Lifecycle.SUSPENDED
         if workload is not None and not workload.holds("Finished"):
             if workload.has_quota and not self._has_stopped(only_learners=not is_suspended):
-                return Judgement(False, Reason.RELEASING_QUOTA, self._told("the quota is held until the pods are gone"))
+                return Judgement(
+                    False, Reason.RELEASING_QUOTA, self._with_queue_name("the quota is held until the pods are gone")
+                )
             if is_suspended:
                 self.kube.delete(workload.manifest)
             else:
                 self.kube.merge_status(workload.finished(self.now, complete=complete))
-        return Judgement(False, Reason.NO_QUOTA_NEEDED, self._told("the federation holds no quota"))
+        return Judgement(False, Reason.NO_QUOTA_NEEDED, self._with_queue_name("the federation holds no quota"))
 
     def _create(self, pod_sets: list[Manifest]) -> Workload:
+        """Create the Workload that asks for quota for these pod sets. Raises _UnusableError if that fails."""
         if len(pod_sets) > MAX_POD_SETS:
             raise _UnusableError(
                 f"Kueue allows {MAX_POD_SETS} pod sets, and the controller and the learner groups need "
@@ -218,7 +236,7 @@ class Gate:
 
         Raises _UnusableError if Kueue has assigned a topology.
         """
-        assigned = {each["name"]: each for each in workload.status["admission"]["podSetAssignments"]}
+        assignments = {entry["name"]: entry for entry in workload.status["admission"]["podSetAssignments"]}
         check_updates = [
             update for check in workload.status.get("admissionChecks", ()) for update in check.get("podSetUpdates", ())
         ]
@@ -226,14 +244,14 @@ class Gate:
         updates = {}
         for pod_set in pod_sets:
             name = pod_set["name"]
-            assignment = assigned[name]
+            assignment = assignments[name]
             if "topologyAssignment" in assignment:
                 raise _UnusableError("topology-aware scheduling is not supported; use flavours without topologyName")
             flavours = sorted(set(assignment.get("flavors", {}).values()))
-            flavour_specs = [self._read("ResourceFlavor", each).get("spec", {}) for each in flavours]
+            flavour_specs = [self._read_required("ResourceFlavor", flavour).get("spec", {}) for flavour in flavours]
             from_flavours = [
-                {"nodeSelector": each.get("nodeLabels"), "tolerations": each.get("tolerations")}
-                for each in flavour_specs
+                {"nodeSelector": spec.get("nodeLabels"), "tolerations": spec.get("tolerations")}
+                for spec in flavour_specs
             ]
             from_checks = [update for update in check_updates if update["name"] == name]
             updates[name] = combined(pod_set, from_flavours + from_checks)
@@ -245,41 +263,45 @@ class Gate:
         As for a Job, they come from the class in the label, or else the first class of a pod, or else the cluster's
         default.
         """
-        of_pods = (each["template"]["spec"].get("priorityClassName") for each in pod_sets)
+        pod_classes = (pod_set["template"]["spec"].get("priorityClassName") for pod_set in pod_sets)
         group = KUEUE
         kind = "WorkloadPriorityClass"
         name = self._labels.get(LABEL_PRIORITY)
         if not name:
             group = "scheduling.k8s.io"
             kind = "PriorityClass"
-            name = next(filter(None, of_pods), None)
+            name = next(filter(None, pod_classes), None)
         if not name:
             defaults = [each for each in self.kube.search(kind, "", "") if each.get("globalDefault")]
             if not defaults:
                 return {"priority": 0}
             name = min(defaults, key=lambda each: each["value"])["metadata"]["name"]
         reference = {"group": group, "kind": kind, "name": name}
-        return {"priority": self._read(kind, name)["value"], "priorityClassRef": reference}
+        return {"priority": self._read_required(kind, name)["value"], "priorityClassRef": reference}
 
     def _follow_priority(self, workload: Workload, pod_sets: list[Manifest]) -> None:
         """Apply a change of the priority label. While quota is reserved, Kueue only lets one class replace another."""
         reference = workload.spec.get("priorityClassRef", {})
-        label = self._labels.get(LABEL_PRIORITY, "")
-        before = reference["name"] if reference.get("group") == KUEUE else ""
-        if before == label:
+        wanted_class = self._labels.get(LABEL_PRIORITY, "")
+        current_class = reference["name"] if reference.get("group") == KUEUE else ""
+        if current_class == wanted_class:
             return
-        stays = f"the priority stays {workload.spec.get('priority', 0)}, because"
-        if workload.has_quota and not (before and label):
-            self._ignored_labels.append(f"{stays} {LABEL_PRIORITY} cannot be added or removed while quota is reserved")
-        elif workload.has_quota and not self.kube.get("WorkloadPriorityClass", "", label):
+
+        warning_start = f"the priority stays {workload.spec.get('priority', 0)}, because"
+        is_added_or_removed = not (current_class and wanted_class)
+        if workload.has_quota and is_added_or_removed:
+            self._ignored_labels.append(
+                f"{warning_start} {LABEL_PRIORITY} cannot be added or removed while quota is reserved"
+            )
+        elif workload.has_quota and not self.kube.get("WorkloadPriorityClass", "", wanted_class):
             # A mistake in the label must not stop pods that were admitted.
-            self._ignored_labels.append(f"{stays} there is no WorkloadPriorityClass {label}")
+            self._ignored_labels.append(f"{warning_start} there is no WorkloadPriorityClass {wanted_class}")
         else:
             self._write(
                 self.kube.overwrite, workload.patch(spec={"priorityClassRef": None, **self._priority(pod_sets)})
             )
 
-    def _read(self, kind: str, name: str) -> Manifest:
+    def _read_required(self, kind: str, name: str) -> Manifest:
         if (found := self.kube.get(kind, "", name)) is None:
             raise _UnusableError(f"there is no {kind} {name}")
         return found
@@ -296,11 +318,12 @@ class Gate:
             elif error.code not in (404, 409):
                 raise
 
-    def _ignored(self, why: str) -> Admission:
+    def _ignore_queue(self, why: str) -> Admission:
+        """Return an admission that lets the pods run outside of any quota, and says why the label has no effect."""
         message = f"the label {LABEL_QUEUE}={self._queue} has no effect, and the pods run outside of any quota: {why}"
         return Admission(Judgement(False, Reason.QUEUE_IGNORED, message))
 
-    def _told(self, words: str) -> str:
+    def _with_queue_name(self, words: str) -> str:
         return f"Queue {self._queue}: {words}" if self._queue else f"No queue: {words}"
 
     @property
@@ -331,5 +354,5 @@ class Gate:
         It is read from the API server instead of the cache, because pods must not start on an admission that has been
         taken back.
         """
-        found = self.kube.get(WORKLOAD, self.owner.namespace, workloads.name_of(self.owner))
-        return None if found is None else Workload(found)
+        manifest = self.kube.get(WORKLOAD, self.owner.namespace, workloads.name_of(self.owner))
+        return None if manifest is None else Workload(manifest)

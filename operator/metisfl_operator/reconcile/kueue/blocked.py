@@ -38,9 +38,10 @@ def while_blocked(
         return unchanged
 
     # Leave admitted pods running.
-    found = kube.get(WORKLOAD, owner.namespace, name_of(owner))
-    workload = None if found is None else Workload(found)
-    if workload and workload.is_admitted and queued.reason == Reason.ADMITTED and not manifest["spec"].get("suspend"):
+    workload_manifest = kube.get(WORKLOAD, owner.namespace, name_of(owner))
+    workload = None if workload_manifest is None else Workload(workload_manifest)
+    is_admitted = workload is not None and workload.is_admitted and queued.reason == Reason.ADMITTED
+    if is_admitted and not manifest["spec"].get("suspend"):
         controller = kube.get("StatefulSet", owner.namespace, names.controller_name(owner.name))
         if controller and controller["spec"]["replicas"]:
             return unchanged

@@ -90,8 +90,8 @@ def combined(pod_set: Manifest, updates: Iterable[Manifest]) -> Manifest:
     updates = list(updates)
     for kind in _MAPS:
         values: dict[str, str] = {}
-        for each in (_placing_fields(pod_set["template"]), *updates):
-            for key, value in (each.get(kind) or {}).items():
+        for source in (_placing_fields(pod_set["template"]), *updates):
+            for key, value in (source.get(kind) or {}).items():
                 if values.setdefault(key, value) != value:
                     both = f"both {key}={values[key]} and {key}={value}"
                     raise ConflictError(f"the pods of {pod_set['name']} would need {both} in their {kind}")
@@ -99,17 +99,18 @@ def combined(pod_set: Manifest, updates: Iterable[Manifest]) -> Manifest:
 
 
 def _placing_fields(template: Manifest) -> Manifest:
+    """Return the metadata and the spec of a pod template in one mapping, which is the form of a pod set update."""
     return {**template["metadata"], **template["spec"]}
 
 
 def _merged(updates: list[Manifest]) -> Manifest:
     """Merge updates of a pod set. Later values replace earlier ones, and each toleration is kept once."""
-    found: Manifest = {kind: {} for kind in _MAPS}
-    found["tolerations"] = []
+    merged: Manifest = {kind: {} for kind in _MAPS}
+    merged["tolerations"] = []
     for update in updates:
         for kind in _MAPS:
-            found[kind].update(update.get(kind) or {})
+            merged[kind].update(update.get(kind) or {})
         for toleration in update.get("tolerations") or ():
-            if toleration not in found["tolerations"]:
-                found["tolerations"].append(toleration)
-    return {kind: value for kind, value in found.items() if value}
+            if toleration not in merged["tolerations"]:
+                merged["tolerations"].append(toleration)
+    return {kind: value for kind, value in merged.items() if value}

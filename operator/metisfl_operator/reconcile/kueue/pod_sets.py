@@ -22,6 +22,7 @@ _MAX_LEVELS = 8
 
 
 def of_learners(group: str) -> str:
+    """Return the name of the pod set with a group's learners."""
     return f"learners-{group}"
 
 
@@ -38,25 +39,30 @@ def pod_sets(
     owner: Owner, federation: Federation, settings: Settings, plan: PartitionPlan, edition: Edition
 ) -> list[Manifest]:
     """Return the federation's pod sets, in the form of `spec.podSets` of a Workload."""
-    found = [_pod_set(CONTROLLER, controller_set(owner, federation, settings, 1, edition))]
-    aggregators = groups_of(federation, plan)
+    all_sets = [_pod_set(CONTROLLER, controller_set(owner, federation, settings, 1, edition))]
+    group_federations = groups_of(federation, plan)
     for group in federation.spec.learner_groups:
         count = group.pods if group.evaluates_only else min(group.pods, plan.room(group.name))
         if group.external or not count:
             continue
         if group.aggregator is None:
             learners = learner_set(owner, federation, group, settings, count, edition)
-            found.append(_pod_set(of_learners(group.name), learners))
+            all_sets.append(_pod_set(of_learners(group.name), learners))
             continue
-        below = aggregators[f"{group.name}-0"]
-        renamed = names_in_parent(group.name)
-        its_owner = replace(owner, name=below.metadata.name)
-        for each in pod_sets(its_owner, below, settings, PartitionPlan.of(below.spec), edition):
-            found.append({**each, "name": renamed[each["name"]], "count": each["count"] * count})
-    return found
+
+        # Build the pod sets behind the group's first aggregator, and count them once for each aggregator.
+        group_federation = group_federations[f"{group.name}-0"]
+        parent_names = names_in_parent(group.name)
+        group_owner = replace(owner, name=group_federation.metadata.name)
+        for pod_set in pod_sets(
+            group_owner, group_federation, settings, PartitionPlan.of(group_federation.spec), edition
+        ):
+            all_sets.append({**pod_set, "name": parent_names[pod_set["name"]], "count": pod_set["count"] * count})
+    return all_sets
 
 
 def _pod_set(name: str, stateful_set: Manifest) -> Manifest:
+    """Return the pod set that asks for quota for the pods of a StatefulSet."""
     template = stateful_set["spec"]["template"]
     pod = template["spec"]
     containers = {kind: [*map(_with_requests, pod[kind])] for kind in ("initContainers", "containers") if kind in pod}

@@ -32,9 +32,9 @@ def stop(kube: Kube, owner: Owner, *, only_learners: bool = False) -> None:
     else:
         changes.append((KIND, "suspend", True))
     for kind, key, value in changes:
-        for each in kube.search(kind, owner.namespace, selector):
-            if owned_by(each, owner) and each["spec"].get(key) != value:
-                meta = {"name": each["metadata"]["name"], "namespace": owner.namespace}
+        for manifest in kube.search(kind, owner.namespace, selector):
+            if owned_by(manifest, owner) and manifest["spec"].get(key) != value:
+                meta = {"name": manifest["metadata"]["name"], "namespace": owner.namespace}
                 kube.overwrite({"kind": kind, "metadata": meta, "spec": {key: value}})
 
 
@@ -48,14 +48,21 @@ def has_stopped(kube: Kube, owner: Owner, now: datetime, *, only_learners: bool 
         selector += _LEARNERS
     elif not all(map(_is_suspended, kube.search(KIND, owner.namespace, selector))):
         return False
-    for each in kube.search("StatefulSet", owner.namespace, selector):
-        if each["spec"]["replicas"] or each["status"].get("observedGeneration", 0) < each["metadata"]["generation"]:
+
+    for stateful_set in kube.search("StatefulSet", owner.namespace, selector):
+        if stateful_set["spec"]["replicas"]:
             return False
+        if stateful_set["status"].get("observedGeneration", 0) < stateful_set["metadata"]["generation"]:
+            return False
+
+    # A pod that is still terminating long after its grace period counts as gone.
     return all(pods.not_terminated(pod, now) for pod in kube.search("Pod", owner.namespace, selector))
 
 
 def _is_suspended(group: Manifest) -> bool:
     """Return whether a group's Federation is suspended, and a pass has seen that."""
     conditions = read_status(group).conditions
-    seen = (each.observed_generation for each in conditions if each.type == ConditionType.PROGRESSING)
-    return bool(group["spec"].get("suspend") and next(seen, 0) >= group["metadata"]["generation"])
+    observed_generations = (
+        condition.observed_generation for condition in conditions if condition.type == ConditionType.PROGRESSING
+    )
+    return bool(group["spec"].get("suspend") and next(observed_generations, 0) >= group["metadata"]["generation"])

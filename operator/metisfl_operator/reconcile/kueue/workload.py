@@ -26,14 +26,15 @@ def name_of(owner: Owner) -> str:
 
 
 def build(owner: Owner, queue: str, pod_sets: list[Manifest], priority: Manifest) -> Manifest:
+    """Return the Workload that asks `queue` for quota for these pod sets. `priority` has its priority fields."""
     labels = {names.LABEL_FEDERATION: owner.name, f"{KUEUE}/job-uid": owner.uid}
-    meta = {**metadata(owner, name_of(owner), labels), "annotations": {_REQUEST: _request(queue, pod_sets)}}
+    meta = {**metadata(owner, name_of(owner), labels), "annotations": {_REQUEST: _request_digest(queue, pod_sets)}}
     spec = {"queueName": queue, "podSets": pod_sets, **priority}
     workload = {"apiVersion": f"{KUEUE}/v1beta2", "kind": WORKLOAD, "metadata": meta, "spec": spec}
     return decorated(workload, owner.labels, owner.annotations)
 
 
-def _request(queue: str, pod_sets: list[Manifest]) -> str:
+def _request_digest(queue: str, pod_sets: list[Manifest]) -> str:
     """Return a digest of the queue and of everything in the pods that affects quota or the choice of flavours.
 
     Other changes, such as a new image, keep the admission.
@@ -41,10 +42,11 @@ def _request(queue: str, pod_sets: list[Manifest]) -> str:
 
     def needs(pod: Manifest) -> object:
         containers = [*pod.get("initContainers", ()), *pod["containers"]]
-        resources = [(each.get("resources"), each.get("restartPolicy")) for each in containers]
+        resources = [(container.get("resources"), container.get("restartPolicy")) for container in containers]
         return resources, [pod.get(key) for key in _SCHEDULING]
 
-    return digest([queue, sorted((each["name"], each["count"], needs(each["template"]["spec"])) for each in pod_sets)])
+    requests = sorted((pod_set["name"], pod_set["count"], needs(pod_set["template"]["spec"])) for pod_set in pod_sets)
+    return digest([queue, requests])
 
 
 @dataclass(frozen=True)
@@ -66,6 +68,7 @@ class Workload:
         return next((each for each in self.status.get("conditions", ()) if each["type"] == kind), {})
 
     def holds(self, kind: str) -> bool:
+        """Return whether the condition of this type is true."""
         return self.condition(kind).get("status") == "True"
 
     @property
@@ -83,7 +86,7 @@ class Workload:
 
     @property
     def admission(self) -> str:
-        """Identifies the present admission."""
+        """A digest that identifies the present admission. It changes if the Workload is admitted again."""
         return digest(
             [
                 self.manifest["metadata"]["uid"],
@@ -100,7 +103,7 @@ class Workload:
         """
         meta = self.manifest["metadata"]
         is_over = self.holds("Finished") or "deletionTimestamp" in meta
-        return not is_over and meta.get("annotations", {}).get(_REQUEST) == _request(queue, pod_sets)
+        return not is_over and meta.get("annotations", {}).get(_REQUEST) == _request_digest(queue, pod_sets)
 
     def why_waiting(self) -> tuple[str, str]:
         """Return the reason and the message that explain why Kueue has not admitted this Workload."""
@@ -110,15 +113,18 @@ class Workload:
 
         evicted = self.condition("Evicted") if self.holds("Evicted") else {}
         if self.has_quota and not evicted:
-            unready_checks = [each for each in self.status.get("admissionChecks", ()) if each.get("state") != "Ready"]
+            unready_checks = [
+                check for check in self.status.get("admissionChecks", ()) if check.get("state") != "Ready"
+            ]
             details = "; ".join(
-                f"admission check {each['name']}: {each.get('message') or each.get('state')}" for each in unready_checks
+                f"admission check {check['name']}: {check.get('message') or check.get('state')}"
+                for check in unready_checks
             )
             return "UnsatisfiedAdmissionChecks", details or "quota is reserved, and Kueue has not admitted it yet"
 
         # An eviction explains more than a pending reservation, so its reason and its message come first.
         pending = {} if self.has_quota else self.condition("QuotaReserved")
-        messages = dict.fromkeys(each["message"] for each in (evicted, pending) if each.get("message"))
+        messages = dict.fromkeys(condition["message"] for condition in (evicted, pending) if condition.get("message"))
         reason = (evicted or pending).get("reason", "")
         is_valid_reason = re.fullmatch("[A-Za-z][A-Za-z0-9]{0,62}", reason) is not None
         if not is_valid_reason:
@@ -132,7 +138,7 @@ class Workload:
         """
         reason = self.condition("Evicted").get("reason", "")
         message = self.condition("Evicted").get("message", "")
-        patch = self._with(
+        patch = self._conditions_patch(
             now,
             ("QuotaReserved", False, "Pending", message),
             ("Admitted", False, "NoReservation", "The workload has no reservation"),
@@ -142,35 +148,38 @@ class Workload:
         return {**patch, "status": {**patch["status"], "admission": None}}
 
     def finished(self, now: datetime, *, complete: bool) -> Manifest:
-        return self._with(now, ("Finished", True, "Succeeded" if complete else "Failed", "The federation has ended"))
+        return self._conditions_patch(
+            now, ("Finished", True, "Succeeded" if complete else "Failed", "The federation has ended")
+        )
 
     def with_readiness(self, now: datetime, *, ready: bool) -> Manifest | None:
         """Return the patch for PodsReady, or None if it stays. Kueue evicts a Workload whose pods stay unready."""
-        before = self.condition("PodsReady").get("reason", "WaitForStart")
+        previous_reason = self.condition("PodsReady").get("reason", "WaitForStart")
         if self.condition("PodsReady") and self.holds("PodsReady") == ready:
             return None
         if ready:
-            reason = "Recovered" if before == "WaitForRecovery" else "Started"
-            return self._with(now, ("PodsReady", True, reason, "All pods are ready"))
+            reason = "Recovered" if previous_reason == "WaitForRecovery" else "Started"
+            return self._conditions_patch(now, ("PodsReady", True, reason, "All pods are ready"))
         reason = "WaitForRecovery" if self.holds("PodsReady") else "WaitForStart"
-        return self._with(now, ("PodsReady", False, reason, "Not all pods are ready"))
+        return self._conditions_patch(now, ("PodsReady", False, reason, "Not all pods are ready"))
 
     def patch(self, **parts: Manifest) -> Manifest:
         """Return a merge patch with the resource version, because Kueue writes to the same object."""
         meta = {key: self.manifest["metadata"][key] for key in ("name", "namespace", "resourceVersion")}
         return {"kind": WORKLOAD, "metadata": meta, **parts}
 
-    def _with(self, now: datetime, *changes: tuple[str, bool, str, str]) -> Manifest:
-        conditions = {each["type"]: each for each in self.status.get("conditions", ())}
+    def _conditions_patch(self, now: datetime, *changes: tuple[str, bool, str, str]) -> Manifest:
+        """Return a patch that sets conditions, each given as `(type, holds, reason, message)`, and keeps the others."""
+        conditions = {condition["type"]: condition for condition in self.status.get("conditions", ())}
         for kind, holds, reason, message in changes:
-            is_same = self.condition(kind).get("status") == str(holds)
-            since = conditions[kind]["lastTransitionTime"] if is_same else f"{now:%Y-%m-%dT%H:%M:%SZ}"
+            has_same_status = self.condition(kind).get("status") == str(holds)
+            transition_time = conditions[kind]["lastTransitionTime"] if has_same_status else f"{now:%Y-%m-%dT%H:%M:%SZ}"
             conditions[kind] = {
                 "type": kind,
                 "status": str(holds),
                 "reason": reason,
                 "message": message,
                 "observedGeneration": self.manifest["metadata"].get("generation", 0),
-                "lastTransitionTime": since,
+                "lastTransitionTime": transition_time,
             }
         return self.patch(status={"conditions": list(conditions.values())})
