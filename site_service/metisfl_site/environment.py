@@ -95,6 +95,7 @@ def _lock(folder: Path) -> None:
 
 
 def _tls(bundle: Bundle, folder: Path) -> dict[str, str]:
+    """Write the bundle's certificates into `folder`, and return the variable that names it. Without TLS, do nothing."""
     tls = bundle.spec.tls
     if tls is None:
         return {}
@@ -112,5 +113,5 @@ def _tls(bundle: Bundle, folder: Path) -> dict[str, str]:
 
 def _ordinal_of_pod(name: str) -> int:
     """The number at the end of a StatefulSet pod's name; 0 outside of a pod."""
-    found = re.search(r"-([0-9]+)$", name)
-    return int(found[1]) if found else 0
+    match = re.search(r"-([0-9]+)$", name)
+    return int(match[1]) if match else 0

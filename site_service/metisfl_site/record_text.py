@@ -45,8 +45,8 @@ def left_lines(state: dict[str, Any]) -> Iterator[str]:
     yield f"  {data}, over all federations ({state['record']}.*)"
     for kind in LIMITS:
         used, limit, left = (state[kind][name] for name in ("used", "limit", "left"))
-        use = "used, no limit" if limit is None else f"of {limit} used, {left} left"
-        yield f"    {NOUNS[kind]:<12} {used} {use}"
+        usage_text = "used, no limit" if limit is None else f"of {limit} used, {left} left"
+        yield f"    {NOUNS[kind]:<12} {used} {usage_text}"
     epsilon = state.get("epsilon")
     if epsilon is None:
         return
@@ -54,5 +54,5 @@ def left_lines(state: dict[str, Any]) -> Iterator[str]:
         yield f"    {'ε':<12} not known for a person, because the data were used with another unit; nothing is left"
     else:
         unit = " for each person" if "unit" in epsilon else ""
-        spent = f"{epsilon['used']:.3g} of {epsilon['limit']:g} spent{unit} with δ {epsilon['delta']:g}"
-        yield f"    {'ε':<12} {spent}, {100 * epsilon['shareLeft']:.0f} % of the budget left"
+        spent_text = f"{epsilon['used']:.3g} of {epsilon['limit']:g} spent{unit} with δ {epsilon['delta']:g}"
+        yield f"    {'ε':<12} {spent_text}, {100 * epsilon['shareLeft']:.0f} % of the budget left"

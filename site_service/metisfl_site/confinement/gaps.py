@@ -55,6 +55,7 @@ class Gap(StrEnum):
 
 
 def in_order(gaps: Collection[Gap]) -> list[Gap]:
+    """Return the gaps in the order in which `Gap` defines them."""
     return [gap for gap in Gap if gap in gaps]
 
 

@@ -37,6 +37,7 @@ def parent_of(process: int) -> int:
     """Return the id of a process's parent, or 0 if the process has no parent or does not exist."""
     with suppress(OSError, IndexError):
         status = Path(f"/proc/{process}/stat").read_bytes()
+        # The format is "PID (NAME) STATE PARENT ...", and the name can contain spaces and parentheses.
         fields_after_name = status.rpartition(b")")[2].split()
         return int(fields_after_name[1])
     return 0

@@ -16,6 +16,8 @@ _CREATE_RULESET = 444
 _ADD_RULE = 445
 _RESTRICT_SELF = 446
 
+_RULE_PATH_BENEATH = 1
+
 # Rights on files.
 _EXECUTE = 1 << 0
 _WRITE_FILE = 1 << 1
@@ -39,12 +41,10 @@ _UNSUPPORTED = (errno.ENOSYS, errno.EOPNOTSUPP, errno.EINVAL, errno.E2BIG, errno
 
 
 def supported() -> tuple[int, int]:
-    """Return the bit masks of the file rights and the scopes that this kernel can restrict; both are 0 without
-    Landlock.
+    """Return the bit masks of the file rights and of the scopes that this kernel can restrict.
 
-    Raises OSError.
-
-    Each is tried, because the version that a kernel reports can promise more, as that of RHEL 9.7 does.
+    Both are 0 without Landlock. Each bit is tried, because the version that a kernel reports can promise more, as that
+    of RHEL 9.7 does. Raises OSError.
     """
     rights = sum(1 << bit for bit in range(WRITE.bit_length()) if _accepts(1 << bit, 0))
     scopes = sum(scope for scope in _SCOPES if _accepts(_EXECUTE, scope))
@@ -56,13 +56,13 @@ def restrict(grants: Iterable[tuple[Path, int]]) -> None:
 
     Rights that the kernel cannot restrict remain. A path that does not exist is skipped. Raises OSError.
     """
-    handled, scopes = supported()
-    if not handled:
+    supported_rights, scopes = supported()
+    if not supported_rights:
         return
-    ruleset = _create_ruleset(handled, scopes)
+    ruleset = _create_ruleset(supported_rights, scopes)
     try:
         for path, rights in grants:
-            _grant(ruleset, path, rights & handled)
+            _grant(ruleset, path, rights & supported_rights)
         call("syscall", _RESTRICT_SELF, ruleset, 0)
     finally:
         os.close(ruleset)
@@ -74,6 +74,7 @@ def _create_ruleset(rights: int, scopes: int) -> int:
 
 
 def _accepts(rights: int, scopes: int) -> bool:
+    """Return whether the kernel can create a ruleset that restricts these rights and scopes."""
     try:
         os.close(_create_ruleset(rights, scopes))
     except OSError as error:
@@ -84,6 +85,7 @@ def _accepts(rights: int, scopes: int) -> bool:
 
 
 def _grant(ruleset: int, path: Path, rights: int) -> None:
+    """Add a rule that allows `rights` on `path` and below it. A path that cannot be opened is skipped."""
     try:
         descriptor = os.open(path, getattr(os, "O_PATH", 0))
     except (FileNotFoundError, NotADirectoryError, PermissionError):
@@ -91,6 +93,6 @@ def _grant(ruleset: int, path: Path, rights: int) -> None:
     try:
         if not stat.S_ISDIR(os.fstat(descriptor).st_mode):
             rights &= _OF_FILES
-        call("syscall", _ADD_RULE, ruleset, 1, struct.pack("=Qi", rights, descriptor), 0)
+        call("syscall", _ADD_RULE, ruleset, _RULE_PATH_BENEATH, struct.pack("=Qi", rights, descriptor), 0)
     finally:
         os.close(descriptor)

@@ -18,7 +18,7 @@ _MAX_CONNECTIONS = 32
 
 def serve(listener: socket.socket, handle: Callable[[socket.socket], None]) -> None:
     """Handle each connection in a thread of its own, until this process ends. An OSError only ends its connection."""
-    free = threading.Semaphore(_MAX_CONNECTIONS)
+    free_slots = threading.Semaphore(_MAX_CONNECTIONS)
 
     def run(connection: socket.socket) -> None:
         try:
@@ -26,15 +26,15 @@ def serve(listener: socket.socket, handle: Callable[[socket.socket], None]) -> N
                 if _is_from_own_process(connection):
                     handle(connection)
         finally:
-            free.release()
+            free_slots.release()
 
     def accept() -> None:
-        while free.acquire() and listener.fileno() >= 0:
+        while free_slots.acquire() and listener.fileno() >= 0:
             try:
                 connection, _ = listener.accept()
                 threading.Thread(target=run, args=(connection,), daemon=True).start()
             except OSError:
-                free.release()
+                free_slots.release()
                 time.sleep(0.1)
 
     threading.Thread(target=accept, daemon=True).start()
@@ -48,6 +48,8 @@ def _is_from_own_process(connection: socket.socket) -> bool:
     process = os.getpid()
     if sys.platform == "linux":
         process, _, _ = struct.unpack("iII", connection.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, 12))
+
+    # Walk up the peer's ancestors, until this process is reached or there is no parent.
     while process not in (0, os.getpid()):
         process = parent_of(process)
     return process != 0

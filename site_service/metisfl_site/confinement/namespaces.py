@@ -70,15 +70,15 @@ def isolate_processes() -> None:
     """
     kernel.call("unshare", _PROCESSES)
     kernel.prctl(kernel.SET_PARENT_DEATH_SIGNAL, signal.SIGKILL)
-    mask = signal.pthread_sigmask(signal.SIG_BLOCK, FORWARDED)
+    previous_mask = signal.pthread_sigmask(signal.SIG_BLOCK, FORWARDED)
     # The first process of a namespace ignores signals that it does not handle, so the learner is the second.
-    first = os.fork()
-    if first == 0:
+    reaper = os.fork()
+    if reaper == 0:
         _reap_orphans()
     child = os.fork()
     if child != 0:
-        _end_with(child, first)
-    signal.pthread_sigmask(signal.SIG_SETMASK, mask)
+        _exit_with_child(child, reaper)
+    signal.pthread_sigmask(signal.SIG_SETMASK, previous_mask)
     kernel.call("mount", b"proc", bytes(PROC), b"proc", _NO_SETUID_OR_DEVICES | _NO_PROGRAMS, None)
 
 
@@ -87,15 +87,22 @@ def make_read_only(writable: Collection[Path]) -> None:
 
     Unlike Landlock, a read-only mount also protects the permissions of files. Devices and sockets remain usable.
     """
-    own = [path for path in writable if path.is_file() or (path.is_dir() and not path.is_relative_to("/dev"))]
-    of_system = [path for path in PROC.iterdir() if not (path.name.isdecimal() or path.is_symlink())]
-    for path in (*own, *of_system):
+    writable_paths = [
+        path for path in writable if path.is_file() or (path.is_dir() and not path.is_relative_to("/dev"))
+    ]
+    kernel_entries = [path for path in PROC.iterdir() if not (path.name.isdecimal() or path.is_symlink())]
+
+    # Read-only is a flag of a mount, so each path that differs from its parent needs a mount of its own.
+    for path in (*writable_paths, *kernel_entries):
         _bind(path, path)
+
+    # The fields of struct mount_attr are the flags to set, the flags to clear, the propagation and a user namespace.
     # Private mounts do not receive what the machine mounts later, which would be writable.
     read_only = struct.pack("QQQQ", _READ_ONLY, 0, _PRIVATE, 0)
     kernel.call("syscall", _MOUNT_SETATTR, _CURRENT_FOLDER, b"/", _RECURSIVE, read_only, len(read_only))
+
     read_write = struct.pack("QQQQ", 0, _READ_ONLY, 0, 0)
-    for path in (*own, SHARED_MEMORY, PROC):
+    for path in (*writable_paths, SHARED_MEMORY, PROC):
         kernel.call("syscall", _MOUNT_SETATTR, _CURRENT_FOLDER, bytes(path), 0, read_write, len(read_write))
 
 
@@ -139,7 +146,12 @@ def _reap_orphans() -> NoReturn:
         signal.pause()
 
 
-def _end_with(child: int, first: int) -> NoReturn:
+def _exit_with_child(child: int, first: int) -> NoReturn:
+    """Forward signals to `child` until it ends, and then exit with its status, or by the signal that ended it.
+
+    `first` is the first process of the PID namespace. Killing it ends all processes that the child has left.
+    """
+
     def forward(number: int, _: object) -> None:
         with suppress(ProcessLookupError):
             os.kill(child, number)
@@ -147,10 +159,12 @@ def _end_with(child: int, first: int) -> NoReturn:
     for number in FORWARDED:
         signal.signal(number, forward)
     signal.pthread_sigmask(signal.SIG_UNBLOCK, FORWARDED)
+
     _, wait_status = os.waitpid(child, 0)
     status = os.waitstatus_to_exitcode(wait_status)
     os.kill(first, signal.SIGKILL)
     os.waitpid(first, 0)
+
     if status < 0:
         with suppress(OSError):  # SIGKILL has no handler.
             signal.signal(-status, signal.SIG_DFL)

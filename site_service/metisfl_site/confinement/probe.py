@@ -40,11 +40,11 @@ def probe() -> Findings:
     try:
         command = [sys.executable, "-P", "-m", _MODULE]
         process = subprocess.run(command, capture_output=True, text=True, timeout=_SECONDS, check=True)
-        found = json.loads(process.stdout)
+        report = json.loads(process.stdout)
     except (OSError, ValueError, subprocess.SubprocessError) as error:
-        why = str(getattr(error, "stderr", None) or error).strip().splitlines()[-1]
-        raise ConfinementError(f"the confinement could not be tested: {why}") from error
-    return Findings(frozenset(map(Gap, found["gaps"])), found["namespaces"], found["isolated"])
+        last_error_line = str(getattr(error, "stderr", None) or error).strip().splitlines()[-1]
+        raise ConfinementError(f"the confinement could not be tested: {last_error_line}") from error
+    return Findings(frozenset(map(Gap, report["gaps"])), report["namespaces"], report["isolated"])
 
 
 def attempts(folder: Path, stack: ExitStack) -> Iterator[tuple[Gap, Callable[[], object]]]:
@@ -53,16 +53,16 @@ def attempts(folder: Path, stack: ExitStack) -> Iterator[tuple[Gap, Callable[[],
     An action that is denied raises OSError. The files and listeners that they use exist until `stack` ends.
     """
     file = folder / "key"
-    own = os.getpid()
+    probe_pid = os.getpid()
     file.write_text("key")
     yield Gap.FILES, file.read_text
     yield Gap.FILES, lambda: file.open("a").close()
     yield Gap.FILES, (folder / "approval").touch
     yield Gap.TRUNCATION, lambda: os.truncate(file, 0)
     yield Gap.PERMISSIONS, lambda: _change_permissions(file)
-    yield Gap.SIGNALS, lambda: os.kill(own, 0)
-    yield Gap.PROCESSES, Path(f"/proc/{own}/environ").read_bytes
-    yield Gap.PROCESSES, lambda: Path(f"/proc/{own}/mem").open("rb").close()
+    yield Gap.SIGNALS, lambda: os.kill(probe_pid, 0)
+    yield Gap.PROCESSES, Path(f"/proc/{probe_pid}/environ").read_bytes
+    yield Gap.PROCESSES, lambda: Path(f"/proc/{probe_pid}/mem").open("rb").close()
     with suppress(OSError):  # A study cannot use shared memory either, if this process cannot.
         shared = stack.enter_context(tempfile.NamedTemporaryFile(dir=SHARED_MEMORY))  # noqa: SIM115
         yield Gap.SHARED_MEMORY, Path(shared.name).read_bytes
@@ -80,6 +80,7 @@ def attempts(folder: Path, stack: ExitStack) -> Iterator[tuple[Gap, Callable[[],
 
 
 def _change_permissions(file: Path) -> None:
+    """Flip a permission bit of the file. Raises OSError if that is denied, or silently ignored."""
     mode = file.stat().st_mode
     file.chmod(mode ^ 0o010)
     if file.stat().st_mode == mode:
@@ -87,6 +88,8 @@ def _change_permissions(file: Path) -> None:
 
 
 def _reaching(listener: socket.socket) -> Callable[[], None]:
+    """Return a function that sends a byte to `listener`, and raises OSError if it cannot be reached."""
+
     def reach() -> None:
         with socket.socket(listener.family, listener.type) as client:
             client.connect(listener.getsockname())
@@ -102,8 +105,8 @@ def _gaps(sandbox: Sandbox) -> list[Gap] | None:
     """Return the gaps that a child finds in this sandbox, or None if the sandbox cannot be entered."""
     with ExitStack() as stack:
         folder = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="metisfl-")))
-        tried = list(attempts(folder, stack))
-        reading, writing = os.pipe()
+        forbidden_actions = list(attempts(folder, stack))
+        read_end, write_end = os.pipe()
         child = os.fork()
         if child == 0:
             try:
@@ -111,14 +114,15 @@ def _gaps(sandbox: Sandbox) -> list[Gap] | None:
                 # Hide the folder, as a site's folder is hidden, because it may lie inside of the readable Python
                 # installation.
                 replace(sandbox, hidden=[folder]).enter()
-                found = [gap for gap, attempt in tried if _succeeds(attempt)]
-                os.write(writing, json.dumps(found).encode())
+                open_gaps = [gap for gap, attempt in forbidden_actions if _succeeds(attempt)]
+                os.write(write_end, json.dumps(open_gaps).encode())
             except OSError as error:
                 print(error, file=sys.stderr, flush=True)
             finally:
                 os._exit(0)
-        os.close(writing)
-        with os.fdopen(reading) as answer:
+
+        os.close(write_end)
+        with os.fdopen(read_end) as answer:
             text = answer.read()
         os.waitpid(child, 0)
     return list(map(Gap, json.loads(text))) if text else None
@@ -132,6 +136,7 @@ def _succeeds(attempt: Callable[[], object]) -> bool:
 
 
 def _main() -> int:
+    """Print the findings as JSON for the strongest sandbox that can be entered, and return the exit status."""
     # Some systems let a user create namespaces, and then deny all that makes them usable.
     # A container that covers parts of /proc allows namespaces, but no new /proc.
     for namespaces, isolated in ((True, True), (True, False), (False, False)):

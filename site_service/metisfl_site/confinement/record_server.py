@@ -82,7 +82,9 @@ class RecordServer:
             self._is_locked = is_locked
 
     def _only_adds(self, path: Path, content: bytes) -> bool:
+        """Return whether writing `content` to this file of the record keeps everything that is already recorded."""
         if path not in self._rules:
+            # This is a row set, which is named after its digest.
             # Sets without an index would count as a damaged record.
             return hashlib.sha256(content).hexdigest() == path.name and (self._sets / INDEX).exists()
         name, grows = self._rules[path]
@@ -92,6 +94,7 @@ class RecordServer:
         return False
 
     def _history_grows(self, _: Any, new: Any) -> bool:
+        """Return whether the `new` index of row sets only appends to the stored one, or is a valid first index."""
         after = RowHistory.of(self._sets, new)
         before = RowHistory.read(self._record)
         if before is None:
@@ -123,8 +126,8 @@ def _accounts_grow(old: Any, new: Any) -> bool:
 
 def _budget_grows(old: Any, new: Any) -> bool:
     """Return whether the accounts grow, and the first one keeps the Rényi order at which the budget is enforced."""
-    orders = [old[0]["order"]] if old else ORDERS.tolist()
-    return _accounts_grow(old, new) and (not new or new[0]["order"] in orders)
+    allowed_orders = [old[0]["order"]] if old else ORDERS.tolist()
+    return _accounts_grow(old, new) and (not new or new[0]["order"] in allowed_orders)
 
 
 def _counts_grow(old: Any, new: Any) -> bool:

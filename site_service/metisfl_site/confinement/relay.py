@@ -15,8 +15,8 @@ from urllib.parse import unquote, urlsplit
 from metisfl.host.proxies import proxy_of_grpc
 
 _CONNECT_SECONDS = 20
-_PIECE = 1 << 20
-_MAX_ANSWER = 16_384
+_PIECE_BYTES = 1 << 20
+_MAX_ANSWER_BYTES = 16_384
 
 
 class Relay:
@@ -46,23 +46,26 @@ class Relay:
         with controller:
             controller.settimeout(None)
             controller.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-            learner.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, _PIECE)
+            learner.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, _PIECE_BYTES)
             downloads = threading.Thread(target=_carry, args=(controller, learner), daemon=True)
             downloads.start()
             _carry(learner, controller)
             downloads.join()
 
     def _connect(self) -> socket.socket:
+        """Open a connection to the controller, directly or through a tunnel of the HTTP proxy."""
         if self._proxy is None:
             host, _, port = self._endpoint.rpartition(":")
             return socket.create_connection((host.strip("[]"), int(port)), _CONNECT_SECONDS)
+
         proxy = urlsplit(self._proxy)
         if proxy.scheme != "http" or not proxy.hostname:
             raise ValueError("its address must begin with http://")
         lines = [f"CONNECT {self._endpoint} HTTP/1.1", f"Host: {self._endpoint}"]
-        if user := proxy.netloc.rpartition("@")[0]:
-            credentials = base64.b64encode(unquote(user).encode()).decode()
+        if user_and_password := proxy.netloc.rpartition("@")[0]:
+            credentials = base64.b64encode(unquote(user_and_password).encode()).decode()
             lines.append(f"Proxy-Authorization: Basic {credentials}")
+
         connection = socket.create_connection((proxy.hostname, proxy.port or 443), _CONNECT_SECONDS)  # as gRPC does
         try:
             connection.sendall("\r\n".join([*lines, "", ""]).encode())
@@ -74,10 +77,11 @@ class Relay:
 
 
 def _await_tunnel(proxy: socket.socket) -> None:
+    """Read the proxy's response to CONNECT. Raises ConnectionError unless it reports success."""
     answer = b""
     # Byte by byte, because the controller's data may follow at once.
     while not answer.endswith((b"\r\n\r\n", b"\n\n")):
-        if len(answer) > _MAX_ANSWER or not (byte := proxy.recv(1)):
+        if len(answer) > _MAX_ANSWER_BYTES or not (byte := proxy.recv(1)):
             raise ConnectionError("its answer is incomplete")
         answer += byte
     status_line = answer.splitlines()[0]
@@ -87,26 +91,27 @@ def _await_tunnel(proxy: socket.socket) -> None:
 
 
 def _carry(source: socket.socket, target: socket.socket) -> None:
+    """Copy bytes from `source` to `target` until either is closed, and then shut both down."""
     with suppress(OSError):
         _copy(source, target)
-    for each in (source, target):
+    for connection in (source, target):
         with suppress(OSError):
-            each.shutdown(socket.SHUT_RDWR)
+            connection.shutdown(socket.SHUT_RDWR)
 
 
 def _copy(source: socket.socket, target: socket.socket) -> None:
     if sys.platform == "linux":
         # Through a pipe, the kernel passes the pages on without copying them.
-        reading, writing = os.pipe()
+        read_end, write_end = os.pipe()
         try:
             with suppress(OSError):
-                fcntl.fcntl(writing, fcntl.F_SETPIPE_SZ, _PIECE)
-            while left := os.splice(source.fileno(), writing, _PIECE):
-                while left:
-                    left -= os.splice(reading, target.fileno(), left)
+                fcntl.fcntl(write_end, fcntl.F_SETPIPE_SZ, _PIECE_BYTES)
+            while bytes_in_pipe := os.splice(source.fileno(), write_end, _PIECE_BYTES):
+                while bytes_in_pipe:
+                    bytes_in_pipe -= os.splice(read_end, target.fileno(), bytes_in_pipe)
         finally:
-            os.close(reading)
-            os.close(writing)
+            os.close(read_end)
+            os.close(write_end)
     else:
-        while piece := source.recv(_PIECE):
+        while piece := source.recv(_PIECE_BYTES):
             target.sendall(piece)

@@ -63,8 +63,8 @@ class Sandbox:
         protected = {Path(os.path.realpath(path)): path for path in (*self.hidden, *self.readable)}
         for writable in self.writable:
             folder = writable.resolve()
-            for real, path in protected.items():
-                if real.is_relative_to(folder):
+            for real_path, path in protected.items():
+                if real_path.is_relative_to(folder):
                     raise ConfinementError(f"a confined study can write {folder}, so {path} must not be in that folder")
 
     def check_links(self, data: Path) -> None:
@@ -107,25 +107,29 @@ class Sandbox:
         if sys.platform == "linux":
             grants = [(path, landlock.OVERWRITE) for path in _outputs()]
             grants.append((PROC if self.names_threads else PROC / "self" / "task", landlock.OVERWRITE))
+
             if self.namespaces:
                 namespaces.enter()
             if self.isolated:
-                here = Path.cwd()
+                current_folder = Path.cwd()
                 namespaces.isolate_processes()
                 namespaces.make_read_only(self.writable)
-                if namespaces.replace_tmp([*self.readable, *self.writable, *self.hidden, here]):
+                if namespaces.replace_tmp([*self.readable, *self.writable, *self.hidden, current_folder]):
                     grants.append((TMP, landlock.WRITE))
-                os.chdir(here)  # A new mount may cover the current folder.
+                os.chdir(current_folder)  # A new mount may cover the current folder.
+
+            # Give up all capabilities for good, and then restrict files and system calls.
             kernel.prctl(kernel.SET_NO_NEW_PRIVILEGES, 1)
             kernel.call("capset", struct.pack("Ii", _CAPABILITIES_VERSION, 0), bytes(24))
             landlock.restrict([*self._grants(), *grants])
-            internet = (socket.AF_INET, socket.AF_INET6, _NETLINK) if self.namespaces or self.network else ()
-            seccomp.restrict((socket.AF_UNIX, *internet), allows_chmod=self.isolated)
+            network_families = (socket.AF_INET, socket.AF_INET6, _NETLINK) if self.namespaces or self.network else ()
+            seccomp.restrict((socket.AF_UNIX, *network_families), allows_chmod=self.isolated)
 
     def _grants(self) -> Iterator[tuple[Path, int]]:
+        """Yield each path that the process may use, with its Landlock rights."""
         hidden = {path.resolve() for path in self.hidden}
         for path in self.readable:
-            yield from _without(Path(os.path.realpath(path)), hidden)
+            yield from _read_grants_without(Path(os.path.realpath(path)), hidden)
         for path in (*self.writable, SHARED_MEMORY):
             yield path, landlock.WRITE
 
@@ -147,27 +151,27 @@ def _outputs() -> Iterator[Path]:
 def _links(folder: Path) -> Iterator[Path]:
     """Yield the links among the first entries below a folder, level by level. A data set can have millions of files."""
     folders = deque([folder])
-    left = _MAX_ENTRIES
-    while folders and left:
+    entries_left = _MAX_ENTRIES
+    while folders and entries_left:
         with suppress(OSError), os.scandir(folders.popleft()) as entries:
-            for entry in islice(entries, left):
-                left -= 1
+            for entry in islice(entries, entries_left):
+                entries_left -= 1
                 if entry.is_symlink():
                     yield Path(entry)
                 elif entry.is_dir():
                     folders.append(Path(entry))
 
 
-def _without(path: Path, hidden: Collection[Path]) -> Iterator[tuple[Path, int]]:
+def _read_grants_without(path: Path, hidden: Collection[Path]) -> Iterator[tuple[Path, int]]:
     """Yield the rights to read `path` except what is hidden.
 
     Landlock has no exceptions, so a folder with a hidden path is granted entry by entry.
     """
-    if not any(each.is_relative_to(path) for each in hidden):
+    if not any(hidden_path.is_relative_to(path) for hidden_path in hidden):
         yield path, landlock.READ
     elif path not in hidden and path.is_dir():
         yield path, landlock.LIST
         with suppress(PermissionError):
             for entry in path.iterdir():
                 if not entry.is_symlink():
-                    yield from _without(entry, hidden)
+                    yield from _read_grants_without(entry, hidden)

@@ -84,13 +84,15 @@ _ARCHITECTURE = 4
 _ARGUMENTS = 16
 
 _MODE_FILTER = 2
+_INSTRUCTION_BYTES = 8
 
 
 def _instruction(code: int, value: int, skip_if_true: int = 0, skip_if_false: int = 0) -> bytes:
     return struct.pack("HBBI", code, skip_if_true, skip_if_false, value)
 
 
-def _answer(error: int) -> bytes:
+def _return_errno(error: int) -> bytes:
+    """Return the instruction that skips the system call and sets this errno. With 0, the call reports success."""
     return _instruction(_RETURN, 0x50000 | error)
 
 
@@ -106,9 +108,12 @@ def restrict(families: Collection[int], *, allows_chmod: bool) -> None:
     has_64_bits = struct.calcsize("P") == 8
     if architecture is None or not has_64_bits:
         return
-    program = _program(*architecture, families, allows_chmod)
+
+    column, audit_id = architecture
+    program = _program(column, audit_id, families, allows_chmod)
+    instruction_count = len(program) // _INSTRUCTION_BYTES
     code = ctypes.create_string_buffer(program)
-    header = ctypes.create_string_buffer(struct.pack("HP", len(program) // 8, ctypes.addressof(code)))
+    header = ctypes.create_string_buffer(struct.pack("HP", instruction_count, ctypes.addressof(code)))
     try:
         kernel.prctl(kernel.SET_SECCOMP, _MODE_FILTER, ctypes.addressof(header))
     except OSError as error:
@@ -122,23 +127,24 @@ def _program(column: int, architecture: int, families: Collection[int], allows_c
     It checks the architecture, and then tries one rule for each system call. Known calls without a rule are allowed.
     `column` selects this architecture's number from each pair.
     """
-    unknown = _answer(errno.ENOSYS)
-    denied = _answer(errno.EACCES)
-    ignored = _answer(0)
-    sockets = _load(0) + b"".join(_when(family, _ALLOW) for family in families) + denied
-    requests = b"".join(_when(request, denied) for request in (*_TYPING_INTO_A_TERMINAL, *_CHANGING_ATTRIBUTES))
+    unknown = _return_errno(errno.ENOSYS)
+    denied = _return_errno(errno.EACCES)
+    ignored = _return_errno(0)
+    socket_rule = _load_argument(0) + b"".join(_when(family, _ALLOW) for family in families) + denied
+    ioctl_denials = b"".join(_when(request, denied) for request in (*_TYPING_INTO_A_TERMINAL, *_CHANGING_ATTRIBUTES))
     rules: dict[tuple[int, int | None], bytes] = {
-        _SOCKET: sockets,
-        _SOCKETPAIR: sockets,
-        _IOCTL: _load(1) + requests + _ALLOW,
+        _SOCKET: socket_rule,
+        _SOCKETPAIR: socket_rule,
+        _IOCTL: _load_argument(1) + ioctl_denials + _ALLOW,
         # The limits of other processes may be read but not set, because a limit on CPU time would end a process.
-        _PRLIMIT: _load(0) + _when(0, _ALLOW) + _if_null(2) + denied,
+        _PRLIMIT: _load_argument(0) + _when(0, _ALLOW) + _allow_if_null(2) + denied,
         # Only the present time may be set, so that a change of a file cannot be hidden.
-        _UTIMENSAT: _if_null(2) + ignored,
-        **dict.fromkeys(_REFUSED.values(), _answer(errno.EPERM)),
+        _UTIMENSAT: _allow_if_null(2) + ignored,
+        **dict.fromkeys(_REFUSED.values(), _return_errno(errno.EPERM)),
         **dict.fromkeys(_CHANGING_MODES.values(), _ALLOW if allows_chmod else ignored),
         **dict.fromkeys(_IGNORED.values(), ignored),
     }
+
     program = _instruction(_LOAD, _ARCHITECTURE) + _instruction(_IF_EQUAL, architecture, skip_if_true=1) + unknown
     program += _instruction(_LOAD, _NUMBER) + _instruction(_IF_AT_LEAST, _FIRST_UNKNOWN, skip_if_false=1) + unknown
     for numbers, rule in rules.items():
@@ -148,14 +154,16 @@ def _program(column: int, architecture: int, families: Collection[int], allows_c
     return program + _ALLOW
 
 
-def _load(argument: int, *, upper_half: bool = False) -> bytes:
+def _load_argument(argument: int, *, upper_half: bool = False) -> bytes:
+    """Return the instruction that loads the lower or upper 32 bits of the 64-bit argument with this index."""
     return _instruction(_LOAD, _ARGUMENTS + 8 * argument + 4 * upper_half)
 
 
 def _when(value: int, then: bytes) -> bytes:
-    return _instruction(_IF_EQUAL, value, skip_if_false=len(then) // 8) + then
+    """Return instructions that run `then` if the loaded value equals `value`, and skip it otherwise."""
+    return _instruction(_IF_EQUAL, value, skip_if_false=len(then) // _INSTRUCTION_BYTES) + then
 
 
-def _if_null(argument: int) -> bytes:
+def _allow_if_null(argument: int) -> bytes:
     """Return the instructions that allow the call if the argument with this index is a null pointer."""
-    return _load(argument) + _when(0, _load(argument, upper_half=True) + _when(0, _ALLOW))
+    return _load_argument(argument) + _when(0, _load_argument(argument, upper_half=True) + _when(0, _ALLOW))

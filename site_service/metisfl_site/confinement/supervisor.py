@@ -110,8 +110,9 @@ def confine(
     """
     machine = probe()
     check_accepted(machine.gaps, confinement.accepted_gaps, "--accept-gap")
-    has_network = is_script and Gap.SCRIPT_NETWORK in machine.gaps & {*confinement.accepted_gaps}
-    if is_script and Gap.SCRIPT_NETWORK in machine.gaps and not has_network:
+    lacks_loopback = is_script and Gap.SCRIPT_NETWORK in machine.gaps
+    has_network = lacks_loopback and Gap.SCRIPT_NETWORK in confinement.accepted_gaps
+    if lacks_loopback and not has_network:
         _say(NO_RANKS)
     description = described(machine.gaps if has_network else machine.gaps - {Gap.SCRIPT_NETWORK})
 
@@ -130,13 +131,13 @@ def confine(
         if record is not None:
             handlers[LearnerVariable.RECORD_KEEPER] = RecordServer(record).handle
         readable = [*system.readable(os.environ), *confinement.readable]
-        if (protected := ledger.protected_file(state_dir)).exists():
-            handlers[LearnerVariable.LEDGER_KEEPER] = LedgerServer(protected).handle
-            readable.append(protected)
-        paths = {name: sockets / str(number) for number, name in enumerate(handlers)}
-        listeners = {name: stack.enter_context(_listener(path)) for name, path in paths.items()}
+        if (ledger_file := ledger.protected_file(state_dir)).exists():
+            handlers[LearnerVariable.LEDGER_KEEPER] = LedgerServer(ledger_file).handle
+            readable.append(ledger_file)
+        socket_paths = {name: sockets / str(number) for number, name in enumerate(handlers)}
+        listeners = {name: stack.enter_context(_listener(path)) for name, path in socket_paths.items()}
 
-        writable = [*system.devices(), *confinement.writable, *paths.values(), state_dir]
+        writable = [*system.devices(), *confinement.writable, *socket_paths.values(), state_dir]
         if confinement.code is not None:
             writable.append(confinement.code)
         sandbox = Sandbox(
@@ -155,7 +156,7 @@ def confine(
 
         if sys.platform == "linux":
             kernel.prctl(kernel.SET_CHILD_SUBREAPER, 1)
-        group = _own_group(stack)
+        group = _start_process_group(stack)
         # Block signals until the parent has installed the handlers that pass them on to the child.
         signal.pthread_sigmask(signal.SIG_BLOCK, FORWARDED)
         child = os.fork()
@@ -173,7 +174,7 @@ def confine(
             _enter(sandbox)
             os.chdir(confinement.code or os.curdir)
             variables = {name: os.environ[name] for name in confinement.variables if name in os.environ}
-            variables |= {str(name): str(path) for name, path in paths.items()}
+            variables |= {str(name): str(path) for name, path in socket_paths.items()}
             return Inside(state_dir, sockets, variables | {LearnerVariable.CONFINEMENT: description})
     sys.exit(_finish(status, state_dir, output))
 
@@ -188,21 +189,21 @@ def _check_reach(sandbox: Sandbox, confinement: Confinement) -> None:
         _say(f"warning: {warning}")
 
 
-def _own_group(stack: ExitStack) -> int:
+def _start_process_group(stack: ExitStack) -> int:
     """Start a watchdog in a new process group for the learner, and return the group's ID.
 
     The group ends with this process. It is separate so that a signal to this process's group reaches the learner only
     once, when this process passes it on.
     """
-    reading, writing = os.pipe()
-    stack.callback(os.close, writing)
+    read_end, write_end = os.pipe()
+    stack.callback(os.close, write_end)
     command = [sys.executable, "-I", "-S", watchdog.__file__]
     try:
         return os.posix_spawn(
-            command[0], command, os.environ, file_actions=[(os.POSIX_SPAWN_DUP2, reading, 0)], setpgroup=0
+            command[0], command, os.environ, file_actions=[(os.POSIX_SPAWN_DUP2, read_end, 0)], setpgroup=0
         )
     finally:
-        os.close(reading)
+        os.close(read_end)
 
 
 def _listener(path: Path) -> socket.socket:
@@ -213,16 +214,17 @@ def _listener(path: Path) -> socket.socket:
 
 
 def _enter(sandbox: Sandbox) -> None:
+    """Unblock signals, enter the sandbox, and replace standard input with /dev/null. Raises ConfinementError."""
     signal.pthread_sigmask(signal.SIG_UNBLOCK, FORWARDED)
     # Keep the learner from inheriting open files, because it could use them despite the confinement.
-    for descriptor in (int(each.name) for each in Path("/dev/fd").iterdir()):
+    for descriptor in (int(entry.name) for entry in Path("/dev/fd").iterdir()):
         if descriptor > 2:
             with suppress(OSError):
                 os.set_inheritable(descriptor, False)
     try:
         sandbox.enter()
-        with Path(os.devnull).open() as nothing:
-            os.dup2(nothing.fileno(), 0)
+        with Path(os.devnull).open() as null_device:
+            os.dup2(null_device.fileno(), 0)
         if sys.platform == "linux":
             kernel.prctl(kernel.SET_PARENT_DEATH_SIGNAL, signal.SIGKILL)
     except OSError as error:
@@ -239,9 +241,9 @@ def _wait(child: int) -> int:
         signal.signal(number, lambda number, _: _signal(child, number))
     signal.pthread_sigmask(signal.SIG_UNBLOCK, FORWARDED)
 
-    ended, wait_status = os.wait()
-    while ended != child:
-        ended, wait_status = os.wait()
+    ended_pid, wait_status = os.wait()
+    while ended_pid != child:
+        ended_pid, wait_status = os.wait()
     for number in FORWARDED:
         signal.signal(number, signal.SIG_IGN)
 
@@ -296,6 +298,7 @@ def _finish(status: int, state_dir: Path, output: Path | None) -> int:
 
 
 def _has_ended(state_dir: Path) -> bool:
+    """Return whether the learner has written an outcome other than that it was stopped."""
     outcome = read_outcome(state_dir / OUTCOME_FILE)
     return outcome is not None and outcome[0] is not JoinOutcome.STOPPED
 

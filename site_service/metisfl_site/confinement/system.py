@@ -40,19 +40,19 @@ def readable(environment: Mapping[str, str]) -> list[Path]:
         if package is not None:
             installation.extend(package.submodule_search_locations or ())
     libraries = environment.get("LD_LIBRARY_PATH", "").split(os.pathsep)
-    named = map(Path, (*installation, *libraries, *mimetypes.knownfiles))
+    candidates = map(Path, (*installation, *libraries, *mimetypes.knownfiles))
     # Leave out the root folder, which can be Python's prefix. Its folders with programs are already in `_SYSTEM`.
-    absolute = (path for path in named if path.is_absolute() and path != path.parent)
-    return [*_found("/", _SYSTEM), *_found("/etc", _SETTINGS), *absolute]
+    absolute = (path for path in candidates if path.is_absolute() and path != path.parent)
+    return [*_matching_paths("/", _SYSTEM), *_matching_paths("/etc", _SETTINGS), *absolute]
 
 
 def devices() -> list[Path]:
     """Return the devices that a learner may use. They include those of GPUs, which has not been tested."""
-    return _found("/dev", _DEVICES)
+    return _matching_paths("/dev", _DEVICES)
 
 
 def has_nvidia_gpu() -> bool:
-    return bool(_found("/dev", "nvidia*"))
+    return bool(_matching_paths("/dev", "nvidia*"))
 
 
 def variables(environment: Mapping[str, str]) -> dict[str, str]:
@@ -65,5 +65,6 @@ def variables(environment: Mapping[str, str]) -> dict[str, str]:
     }
 
 
-def _found(folder: str, patterns: str) -> list[Path]:
+def _matching_paths(folder: str, patterns: str) -> list[Path]:
+    """Return the paths in `folder` that match any of the glob `patterns`, which are separated by spaces."""
     return [path for pattern in patterns.split() for path in Path(folder).glob(pattern)]

@@ -93,16 +93,17 @@ class Account:
         label_by_key = labels(studies)
 
         accounts = []
-        for study in sorted(studies, key=lambda each: each.offer.issued):
+        for study in sorted(studies, key=lambda study: study.offer.issued):
             study_entries = [entry for entry in entries if entry.study == study.id]
             try:
                 sent = sent_phrases(_during(period, _ledger(folder.workplace(study.key), study)))
             except (OSError, ledger.LedgerError) as error:
                 sent = [NOT_KNOWN]
                 problems.append(f"the ledger of {label_by_key[study.key]} cannot be read: {error}")
-            if period.is_limited and not sent and not any(period.includes(entry.at) for entry in study_entries):
-                # The study was not active in the period.
-                continue
+            if period.is_limited:
+                was_active = sent or any(period.includes(entry.at) for entry in study_entries)
+                if not was_active:
+                    continue
             offers = [offer for offer in approved if offer.study_id == study.id]
             state = study.state(now, served=served)
             accounts.append(
@@ -126,7 +127,7 @@ class Account:
             except OfferError as error:
                 problems.append(f"the limits of {dataset} are not known: {error}")
 
-        weakened = [each for each in entries if each.kind is Event.WEAKENED]
+        weakened = [entry for entry in entries if entry.kind is Event.WEAKENED]
         return cls(
             site=site, at=now, studies=accounts, limits=limits_left, problems=problems, weakened=weakened, period=period
         )
@@ -143,16 +144,16 @@ class Account:
         """Yield the account as lines for a terminal. Every line must pass through `summary.escaped`."""
         if self.period.is_limited:
             yield self.coverage
-        for each in self.studies:
-            offer = each.study.offer
-            yield f"{each.label}: {each.state}, on data set {offer.terms.dataset}"
+        for study_account in self.studies:
+            offer = study_account.study.offer
+            yield f"{study_account.label}: {study_account.state}, on data set {offer.terms.dataset}"
             if offer.statement:
                 yield from (f"  {label}: {text}" for label, text in offer.statement.rows())
-            yield from (f"  {decision_line(entry)}" for entry in each.entries)
-            yield f"  sent: {', '.join(each.sent) or 'nothing'}"
-        for dataset, found in self.limits.items():
+            yield from (f"  {decision_line(entry)}" for entry in study_account.entries)
+            yield f"  sent: {', '.join(study_account.sent) or 'nothing'}"
+        for dataset, dataset_limits in self.limits.items():
             yield f"data set {dataset}:"
-            yield from (f"  {limit.name}: {limit.text}" for limit in found)
+            yield from (f"  {limit.name}: {limit.text}" for limit in dataset_limits)
         yield from (f"{when(entry)}: {entry.text}" for entry in self.weakened)
         yield from (f"warning: {problem}" for problem in self.problems)
 
@@ -163,13 +164,14 @@ def _unknown_studies(folder: SiteFolder, studies: list[Study], entries: Iterable
     for entry in entries:
         if entry.study and entry.study not in ids:
             yield f"a study whose offer is no longer stored: {decision_line(entry)}"
-    started = {study.key for study in studies if study.has_started}
-    for place in sorted(folder.root.glob(f"studies/*/state/{ledger.FILE}")):
-        if place.parents[1].name not in started:
-            yield f"{place} belongs to none of these studies; read it with `metisfl ledger`"
+    started_keys = {study.key for study in studies if study.has_started}
+    for ledger_file in sorted(folder.root.glob(f"studies/*/state/{ledger.FILE}")):
+        if ledger_file.parents[1].name not in started_keys:
+            yield f"{ledger_file} belongs to none of these studies; read it with `metisfl ledger`"
 
 
 def when(entry: Entry) -> str:
+    """Return the time of a journal entry as text."""
     return f"{entry.at.astimezone(UTC):%Y-%m-%d %H:%M} UTC" if entry.at else f"time {NOT_KEPT}"
 
 
@@ -188,6 +190,7 @@ def who(entry: Entry) -> str:
 
 
 def what(entry: Entry) -> str:
+    """Return the words that describe the event of a journal entry."""
     return {Event.WAITING: "offered", Event.DATA_CHANGED: "its data changed"}.get(entry.kind, entry.kind)
 
 
@@ -199,20 +202,22 @@ def decision_line(entry: Entry) -> str:
 def sent_phrases(entries: Iterable[ledger.Entry]) -> list[str]:
     """Count the messages in a ledger by their kind, and describe them. Raises LedgerError."""
     counts = Counter[str]()
-    total = 0
+    total_bytes = 0
     for entry in entries:
-        count = entry.get("bytes", 0)
-        if not (isinstance(entry.get("kind"), str) and isinstance(count, int) and 0 <= count <= sys.maxsize):
+        byte_count = entry.get("bytes", 0)
+        has_valid_size = isinstance(byte_count, int) and 0 <= byte_count <= sys.maxsize
+        if not (isinstance(entry.get("kind"), str) and has_valid_size):
             raise ledger.LedgerError("an entry has no valid kind or size")
         # Any other kind counts as a message, so that a kind of a later release is not left out.
         if entry["kind"] not in NOT_SENT:
             counts[_kind_sent(entry)] += 1
-            total += count
+            total_bytes += byte_count
+
     phrases = [f"{counts[kind]} × {text}" for kind, text in _SENT.items() if counts[kind]]
     if counts[""]:
         phrases.append(f"{plural(counts[''], 'other message')}, such as warnings and the code's checksum")
-    if total:
-        phrases.append(f"{size(total)} of data in all")
+    if total_bytes:
+        phrases.append(f"{size(total_bytes)} of data in all")
     return phrases
 
 

@@ -24,6 +24,6 @@ def read_in_child(module: str, question: Mapping[str, Any], failure: str, second
             command, input=json.dumps(question), capture_output=True, text=True, timeout=seconds, check=True
         )
     except subprocess.SubprocessError as error:
-        why = str(getattr(error, "stderr", None) or error).strip().splitlines()[-1]
-        raise OfferError(f"{failure}: {why}") from error
+        last_error_line = str(getattr(error, "stderr", None) or error).strip().splitlines()[-1]
+        raise OfferError(f"{failure}: {last_error_line}") from error
     return json.loads(answer.stdout)

@@ -57,20 +57,18 @@ def remember_gaps(folder: SiteFolder) -> None:
 def gaps_of(site: Site, terms: StudyTerms | None = None, served: SiteFolder | None = None) -> list[Gap]:
     """Return the confinement gaps that a study would have.
 
-    Raises OfferError.
-
     If `served` is given and its service has run, these are the gaps that the service has found. Otherwise, they are the
-    gaps of this process.
+    gaps of this process. Raises OfferError.
     """
-    found = gaps()
+    machine_gaps = gaps()
     if served is not None:
         with suppress(OSError, ValueError):
-            found = frozenset(map(Gap, (served.root / _SERVED_GAPS).read_text(encoding="utf-8").split()))
+            machine_gaps = frozenset(map(Gap, (served.root / _SERVED_GAPS).read_text(encoding="utf-8").split()))
     has_network = Gap.SCRIPT_NETWORK in site.spec.accepted_gaps and (terms is None or terms.script is not None)
     # A launcher can take features of the kernel away, and the learner then starts with any gap that is accepted.
     if site.spec.launcher:
-        found |= {*site.spec.accepted_gaps}
-    return in_order(found if has_network else found - {Gap.SCRIPT_NETWORK})
+        machine_gaps |= {*site.spec.accepted_gaps}
+    return in_order(machine_gaps if has_network else machine_gaps - {Gap.SCRIPT_NETWORK})
 
 
 def applied(site: Site, terms: StudyTerms | None = None) -> str:
@@ -95,19 +93,21 @@ def rights(found: Sequence[Gap] | None) -> Iterator[str]:
 
 
 def of_study(folder: SiteFolder, site: Site, dataset: Dataset, place: Path, *, has_copy: bool = False) -> Confinement:
-    """Return the confinement of a study. With `has_copy`, it reads a copy of the allowed columns in place of the data.
-    Raises OfferError."""
+    """Return the confinement of a study whose folder is `place`.
+
+    With `has_copy`, the study reads a copy of the allowed columns instead of the data. Raises OfferError.
+    """
     check(site)
-    own = _paths(folder, dataset)
-    if folder.root.resolve() in own:
+    readable = _readable_paths(folder, dataset)
+    if folder.root.resolve() in readable:
         raise OfferError(f"a confined study cannot read the site's folder; move its data out of {folder.root}")
-    hidden = [*_of_site(folder), *_of_other_datasets(folder, site, dataset)]
+    hidden = [*_site_paths(folder), *_paths_of_other_datasets(folder, site, dataset)]
     if has_copy and (data := dataset.parameters.get("data")):
         original = (folder.root / data).resolve()
         hidden.append(original)
-        own = [place / allowed_columns.FOLDER, *(path for path in own if path != original)]
+        readable = [place / allowed_columns.FOLDER, *(path for path in readable if path != original)]
     return Confinement(
-        readable=own,
+        readable=readable,
         code=place / working_folder.WORK,
         hidden=hidden,
         accepted_gaps=site.spec.accepted_gaps,
@@ -118,40 +118,45 @@ def of_study(folder: SiteFolder, site: Site, dataset: Dataset, place: Path, *, h
 
 def without_data(folder: SiteFolder, site: Site) -> Confinement:
     """Return the confinement of a learner that only tells its controller that the site takes no part."""
-    return Confinement(hidden=_of_site(folder), accepted_gaps=site.spec.accepted_gaps)
+    return Confinement(hidden=_site_paths(folder), accepted_gaps=site.spec.accepted_gaps)
 
 
-def _of_site(folder: SiteFolder) -> list[Path]:
+def _site_paths(folder: SiteFolder) -> list[Path]:
     """Return the site's folder and its secret parts, each of which can be a link to another disk."""
     parts = (SITE_KEY, folder.settings_file.name, "studies", "offers", "approved")
     return [folder.root, *(folder.root / name for name in parts)]
 
 
-def _of_other_datasets(folder: SiteFolder, site: Site, own: Dataset) -> Iterator[Path]:
-    """Yield the other data sets' paths, which can be in a folder that this study reads, such as /usr/local/share."""
+def _paths_of_other_datasets(folder: SiteFolder, site: Site, own: Dataset) -> Iterator[Path]:
+    """Yield the paths of the other data sets' data and keys, which must be hidden from a study on `own`.
+
+    They can be inside of a folder that this study may read, such as /usr/local/share.
+    """
 
     def resolved(*names: str | Path | None) -> list[Path]:
         return [(folder.root / name).resolve() for name in names if name]
 
-    data = resolved(own.parameters.get("data"))
-    named = _paths(folder, own)
-    keys = resolved(*_keys(own))
+    own_data = resolved(own.parameters.get("data"))
+    own_paths = _readable_paths(folder, own)
+    own_keys = resolved(*_key_files(own))
     # Do not hide what this study needs anyway, such as /usr, even if another data set lists it in `readable`.
-    needed = resolved(*system.readable(os.environ), *keys, own.identity.peers if own.identity else None)
+    needed = resolved(*system.readable(os.environ), *own_keys, own.identity.peers if own.identity else None)
+
     for other in site.spec.datasets.values():
         readable = (path for path in resolved(*other.readable) if path not in needed)
         for path in (*resolved(other.parameters.get("data")), *readable):
             # A path inside of this study's own data stays readable. One inside of another readable folder, such as a
             # folder of models, is hidden.
-            if path not in named and not any(map(path.is_relative_to, data)):
+            if path not in own_paths and not any(map(path.is_relative_to, own_data)):
                 yield path
-        yield from (path for path in resolved(*_keys(other)) if path not in keys)
+        yield from (path for path in resolved(*_key_files(other)) if path not in own_keys)
 
 
-def _paths(folder: SiteFolder, dataset: Dataset) -> list[Path]:
+def _readable_paths(folder: SiteFolder, dataset: Dataset) -> list[Path]:
     """Return the paths that a data set's studies may read. A study's own parameters could name any file."""
     return [(folder.root / name).resolve() for name in (dataset.parameters.get("data"), *dataset.readable) if name]
 
 
-def _keys(dataset: Dataset) -> list[str]:
+def _key_files(dataset: Dataset) -> list[str]:
+    """Return the names of the files with a data set's model key and private identity key, if it has them."""
     return [name for name in (dataset.model_key, dataset.identity and dataset.identity.key) if name]

@@ -26,27 +26,27 @@ def conflicts(policy: PolicySpec, study: StudyTerms, own_parameters: Mapping[str
 
     The size of the site's data and the limits that it has already used are not considered.
     """
-    found = []
+    reasons = []
     # A check ends at its first conflict, so the fields of the policy are also applied one by one.
-    for part in (policy, *(_part(policy, name) for name in sorted(policy.model_fields_set))):
+    for part in (policy, *(_single_field_policy(policy, name) for name in sorted(policy.model_fields_set))):
         for check in _checks(Rules(part, own_parameters), study, whole=part is policy):
             try:
                 check()
             except PolicyError as error:
-                found.append(str(error).removeprefix(f"{POLICY_REFUSAL}, spec."))
-    return list(dict.fromkeys(found))
+                reasons.append(str(error).removeprefix(f"{POLICY_REFUSAL}, spec."))
+    return list(dict.fromkeys(reasons))
 
 
-def _part(policy: PolicySpec, name: str) -> PolicySpec:
+def _single_field_policy(policy: PolicySpec, name: str) -> PolicySpec:
     """Return a policy that has only the field `name`, so that its conflicts can be found separately.
 
     The rules on expressions and row sets are always kept. A privacy budget also keeps the column that identifies
     persons, on which it depends.
     """
     person = policy.table.person if policy.table and name == "differential_privacy" else None
-    column = {"table": TablePolicy(person=person)} if person else {}
-    expressions = {"expressions": policy.expressions, "row_sets": policy.row_sets}
-    return PolicySpec(**{name: getattr(policy, name), **column, **expressions})
+    person_column = {"table": TablePolicy(person=person)} if person else {}
+    always_kept = {"expressions": policy.expressions, "row_sets": policy.row_sets}
+    return PolicySpec(**{name: getattr(policy, name), **person_column, **always_kept})
 
 
 def beyond_record(policy: PolicySpec, study: StudyTerms, record: Record) -> Iterator[str]:
@@ -56,18 +56,18 @@ def beyond_record(policy: PolicySpec, study: StudyTerms, record: Record) -> Iter
     """
     if not (limits := limits_of(policy)):
         return
-    state = left_of(Link("", str(record.folder), policy.dataset, limits))
+    usage = left_of(Link("", str(record.folder), policy.dataset, limits))
     # How often a site is selected or evaluates depends on the controller, so only what is certain is a conflict.
-    needed = {
+    is_needed = {
         "trainings": study.trains,
         "evaluations": study.kind.facts.has_model,
         "statistics": study.has_statistics,
         "sums": bool(study.analyses),
     }
     for kind, name in LIMITS.items():
-        if needed[kind] and state[kind]["left"] == 0:
-            yield f"{name}: all {state[kind]['limit']} {NOUNS[kind]} have been used"
-    if study.trains and "epsilon" in state and state["epsilon"]["shareLeft"] <= 0:
+        if is_needed[kind] and usage[kind]["left"] == 0:
+            yield f"{name}: all {usage[kind]['limit']} {NOUNS[kind]} have been used"
+    if study.trains and "epsilon" in usage and usage["epsilon"]["shareLeft"] <= 0:
         yield "differentialPrivacy.maxEpsilon: the site's privacy budget is spent"
 
 

@@ -93,7 +93,8 @@ def describe(folder: SiteFolder, site: Site, note: Callable[[str], None]) -> Des
                 note(f"{name}: no columns are described: {answer}")
             else:
                 table = Table.model_validate(answer)
-                if any(column.values for column in table.columns) and not (policy.table and policy.table.person):
+                has_person_column = policy.table and policy.table.person
+                if any(column.values for column in table.columns) and not has_person_column:
                     note(f"{name}: if a person can have several rows, set the policy's table.person, and run it again")
         datasets[name] = DatasetDescription(
             table=table,
@@ -131,10 +132,12 @@ def _may_be_a_table(data: Path) -> bool:
 
 def read_descriptions(folder: Path) -> dict[str, Description]:
     """Read the descriptions in a folder, and return them by the names of their sites. Raises OfferError."""
-    found: dict[str, Description] = {}
+    descriptions: dict[str, Description] = {}
     for file in sorted(folder.glob("*.y*ml")):
         if file.name.endswith(SUFFIX) or KIND.encode() in file.read_bytes():
-            each = settings.read(file, Description, KIND)
-            if found.setdefault(each.metadata.name, each) != each:
-                raise OfferError(f"{folder} has two different descriptions of {each.metadata.name}; remove the old one")
-    return found
+            description = settings.read(file, Description, KIND)
+            if descriptions.setdefault(description.metadata.name, description) != description:
+                raise OfferError(
+                    f"{folder} has two different descriptions of {description.metadata.name}; remove the old one"
+                )
+    return descriptions

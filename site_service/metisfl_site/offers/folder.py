@@ -98,8 +98,8 @@ class SiteFolder:
     def parameters(self, dataset: Dataset) -> dict[str, str]:
         """Return a data set's parameters. A relative `data` becomes absolute, as a learner runs in another folder."""
         data = dataset.parameters.get("data")
-        found = {"data": str(self.root / data)} if data and (self.root / data).exists() else {}
-        return {**dataset.parameters, **found}
+        absolute_data = {"data": str(self.root / data)} if data and (self.root / data).exists() else {}
+        return {**dataset.parameters, **absolute_data}
 
     # ---- offers
 
@@ -138,9 +138,10 @@ class SiteFolder:
                 yield f"the offer of {study} is refused: {error}"
 
     def _has_read(self, study: str, listed: str) -> bool:
+        """Return whether a study with this name has already received the file with the checksum `listed`."""
         name = study.partition(".")[0]
-        found = (self._received(key) for key in self.names() if key.partition(".")[0] == name)
-        return any(received and received.knows(listed) for received in found)
+        same_name = (self._received(key) for key in self.names() if key.partition(".")[0] == name)
+        return any(received and received.knows(listed) for received in same_name)
 
     def receive(self, site: Site, study: str, sealed: bytes, now: datetime) -> None:
         """Store an offer or a withdrawal, which the inbox lists under the name or id `study`.
@@ -152,27 +153,28 @@ class SiteFolder:
         with self._locked():
             key = self._key_for(message.study_id)
             if key in self.names():
-                known = self.study(key)
-                if known.received.knows(checksum(sealed)):
+                known_study = self.study(key)
+                if known_study.received.knows(checksum(sealed)):
                     return
-                received = known.after(message, checksum(sealed))
+                received = known_study.after(message, checksum(sealed))
                 self._record_before(key, stops=not isinstance(message, Offer))
             else:
-                earlier = self._read("withdrawals", message.study_id, Withdrawal)
-                if earlier == message:
+                earlier_withdrawal = self._read("withdrawals", message.study_id, Withdrawal)
+                if earlier_withdrawal == message:
                     return
-                if earlier is not None:
-                    check_follows(message, earlier.issued)
+                if earlier_withdrawal is not None:
+                    check_follows(message, earlier_withdrawal.issued)
                 if isinstance(message, Withdrawal):
                     self._write("withdrawals", message.study_id, message)
                     return
                 received = Received(offer=message, checksum=checksum(sealed), digests=[message.digest])
+
             try:
                 self._write_received(key, received)
             except OSError:
                 if isinstance(message, Offer):
                     raise
-                # Renaming needs no space on the disk.
+                # Record the withdrawal's time in the name of the offer's file, because renaming needs no disk space.
                 file = self._offer_files(key)[0]
                 microseconds = (message.issued - _EPOCH) // _MICROSECOND
                 file.replace(file.with_name(f"{key}@{microseconds}.json"))
@@ -187,9 +189,10 @@ class SiteFolder:
         """
         name = study_id.partition(".")[0]
         keys_in_use = self.names()
-        if study_id in keys_in_use or (name in keys_in_use and self.study(name).id != study_id):
+        if study_id in keys_in_use:
             return study_id
-        return name
+        is_name_taken = name in keys_in_use and self.study(name).id != study_id
+        return study_id if is_name_taken else name
 
     def _offer_files(self, key: str) -> list[Path]:
         """Return the files with a study's offer, the newest first. There are several only after a crash."""
@@ -197,6 +200,7 @@ class SiteFolder:
         return [file] if file.exists() else sorted(file.parent.glob(f"{key}@*.json"), reverse=True)
 
     def _received(self, key: str) -> Received | None:
+        """Read a study's newest offer, or return None. A time in the file's name is that of a withdrawal."""
         for file in self._offer_files(key):
             received = self._read("offers", file.stem, Received)
             if received is None:
@@ -223,14 +227,14 @@ class SiteFolder:
 
     def studies(self) -> tuple[list[Study], list[str]]:
         """Return all studies that can be read, and a line for each that cannot."""
-        found = []
+        readable_studies = []
         problems = []
         for key in self.names():
             try:
-                found.append(self.study(key))
+                readable_studies.append(self.study(key))
             except OfferError as error:
                 problems.append(str(error))
-        return found, problems
+        return readable_studies, problems
 
     def find(self, text: str, digest: str = "") -> Study:
         """Return the study that a steward means by a name or an ID.
@@ -243,13 +247,13 @@ class SiteFolder:
     def changed_at(self, key: str) -> tuple[object, ...]:
         """Return a value that differs whenever `study` would return something else."""
         files = [self.root / kind / f"{key}.json" for kind in ("decisions", "progress")]
-        files += [*self._offer_files(key), *self._renamed(key).values()]
+        files += [*self._offer_files(key), *self._full_disk_files(key).values()]
         return tuple((file.name, file.stat().st_ino, file.stat().st_ctime_ns) for file in files if file.exists())
 
     def approved(self) -> list[Offer]:
         """All offers that were ever approved, oldest first."""
-        found = (self._read("approved", file.stem, Offer) for file in self.root.glob("approved/*.json"))
-        return sorted(filter(None, found), key=lambda offer: offer.issued)
+        offers = (self._read("approved", file.stem, Offer) for file in self.root.glob("approved/*.json"))
+        return sorted(filter(None, offers), key=lambda offer: offer.issued)
 
     # ---- decisions
 
@@ -277,16 +281,17 @@ class SiteFolder:
             except OSError:
                 if command not in _STOPPING:
                     raise
-                files = (self.root / "decisions" / f"{key}.json", *self._renamed(key).values())
-                last = next(filter(Path.exists, files), None)
-                if last is None:
+                # Record the command by renaming the last decision's file, which needs no disk space.
+                files = (self.root / "decisions" / f"{key}.json", *self._full_disk_files(key).values())
+                last_decision_file = next(filter(Path.exists, files), None)
+                if last_decision_file is None:
                     raise
-                last.replace(self._renamed(key)[command])
+                last_decision_file.replace(self._full_disk_files(key)[command])
             with suppress(OfferError, OSError):  # The service tries again, and starts no learner before.
                 self._record(key)
             return self.study(key)
 
-    def _renamed(self, key: str) -> dict[str, Path]:
+    def _full_disk_files(self, key: str) -> dict[str, Path]:
         """Return, for each command that stops a study, the file name that records it when the disk is full.
 
         The last decision's file is then renamed to this name, because renaming needs no space.
@@ -294,9 +299,10 @@ class SiteFolder:
         return {command: self.root / "decisions" / f"{key}.{command}" for command in _STOPPING}
 
     def _decision(self, key: str, received: Received) -> Decision | None:
+        """Read a study's last decision, or return None. After a full disk, it may only be in a file's name."""
         if (decision := self._read("decisions", key, Decision)) is not None:
             return decision
-        for command, file in self._renamed(key).items():
+        for command, file in self._full_disk_files(key).items():
             with suppress(FileNotFoundError):
                 at = datetime.fromtimestamp(file.stat().st_ctime, UTC)
                 return Decision(digest=received.offer.digest, state=COMMANDS[command].decides, at=at, command=command)
@@ -304,7 +310,7 @@ class SiteFolder:
 
     def _write_decision(self, key: str, decision: Decision) -> None:
         self._write("decisions", key, decision)
-        for file in self._renamed(key).values():
+        for file in self._full_disk_files(key).values():
             file.unlink(missing_ok=True)
 
     def exceptions(self, offer: Offer) -> list[str]:
@@ -365,12 +371,14 @@ class SiteFolder:
             studies, _ = self.studies()
         else:
             studies = [self.study(key) for key in keys]
-        due = [entry for study in studies for entry in journal.entries_of(study, self.decided(study), now)]
+        due_entries = [entry for study in studies for entry in journal.entries_of(study, self.decided(study), now)]
         if unrecorded_digests:
-            due.sort(key=lambda entry: entry.at or now)
+            due_entries.sort(key=lambda entry: entry.at or now)
 
         # Approved offers that no study accounts for any more get entries of their own.
-        unrecorded_digests -= {entry.offer for entry in due if entry.kind is journal.Event.APPROVED and entry.code}
+        unrecorded_digests -= {
+            entry.offer for entry in due_entries if entry.kind is journal.Event.APPROVED and entry.code
+        }
         earlier_approvals = []
         if unrecorded_digests:
             earlier_approvals = [
@@ -380,7 +388,7 @@ class SiteFolder:
         # Append each entry only once.
         file = LedgerFile(self.root / journal.FILE)
         recorded_keys = {entry.key for entry in recorded}
-        for entry in (*earlier_approvals, *due, *entries):
+        for entry in (*earlier_approvals, *due_entries, *entries):
             if entry.key not in recorded_keys:
                 recorded_keys.add(entry.key)
                 file.append(entry.kind, entry.model_dump(mode="json", exclude_defaults=True, exclude={"kind"}))
@@ -403,8 +411,9 @@ class SiteFolder:
     # ---- locks and files
 
     def is_served(self) -> bool:
-        with self.serving() as free:
-            return not free
+        """Return whether a service is running for this folder."""
+        with self.serving() as has_lock:
+            return not has_lock
 
     @contextmanager
     def serving(self, patience: float = 0) -> Iterator[bool]:

@@ -93,7 +93,7 @@ def entries_of(study: Study, decided: Offer | None, now: datetime) -> Iterator[E
 
     # The offer that waits for a decision. Its key changes each time the site is asked again.
     if study.state(now) is State.WAITING:
-        times = (each.isoformat() for each in (decision and decision.at, received.asked_again) if each)
+        times = (time.isoformat() for time in (decision and decision.at, received.asked_again) if time)
         key = f"{offer.study_id} offered {offer.digest} {' '.join(times)}"
         yield _entry(offer, Event.WAITING, "", offer.issued).model_copy(update={"key": key})
 
@@ -157,17 +157,22 @@ def standing(approved: Sequence[Offer], entries: Sequence[Entry]) -> list[Offer]
     Only these can lead to automatic approvals. Approving code again for one purpose or data set then does not restore
     its approval for another that the site has left.
     """
-    digests: dict[str, Entry] = {}
+    approvals: dict[str, Entry] = {}
     for entry in entries:
         if entry.kind is Event.APPROVED:
-            digests[entry.offer] = entry
+            approvals[entry.offer] = entry
         elif entry.kind in OBJECTIONS:
-            codes = {entry.code, *(each.code for each in digests.values() if each.study == entry.study)}
-            digests = {digest: each for digest, each in digests.items() if each.code not in codes}
-    return [offer for offer in approved if offer.digest in digests]
+            # An objection also applies to all code that was approved for the same study.
+            rejected_codes = {approval.code for approval in approvals.values() if approval.study == entry.study}
+            rejected_codes.add(entry.code)
+            approvals = {
+                digest: approval for digest, approval in approvals.items() if approval.code not in rejected_codes
+            }
+    return [offer for offer in approved if offer.digest in approvals]
 
 
 def _entry(offer: Offer, kind: Event, what: str, at: datetime | None, **more: Any) -> Entry:
+    """Return a journal entry about an offer. Its key consists of the study's ID, `what` and the time `at`."""
     key = f"{offer.study_id} {what} {at.isoformat() if at else ''}"
     about = {"study": offer.study_id, "offer": offer.digest, "code": offer.code_digest}
     return Entry(kind=kind, key=key, at=at, dataset=offer.terms.dataset, **about, **more)

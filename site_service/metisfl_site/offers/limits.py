@@ -39,32 +39,35 @@ def of_dataset(folder: SiteFolder, site: Site, dataset: str) -> list[Limit]:
     policy = site.spec.policy(dataset)
     try:
         record = record_of(folder, site, dataset)
-        state = left_of(Link("", str(record.folder), policy.dataset, limits_of(policy)))
+        usage = left_of(Link("", str(record.folder), policy.dataset, limits_of(policy)))
     except RecordError as error:
         raise OfferError(str(error)) from error
-    found = []
+    dataset_limits = []
     for kind, name in LIMITS.items():
-        used = state[kind]["used"]
-        most = state[kind]["limit"]
-        share_left = 1.0 if most is None else state[kind]["left"] / max(most, 1)
-        found.append(Limit(name, used, most, share_left))
-    if (epsilon := state.get("epsilon")) is not None:
+        used = usage[kind]["used"]
+        maximum = usage[kind]["limit"]
+        share_left = 1.0 if maximum is None else usage[kind]["left"] / max(maximum, 1)
+        dataset_limits.append(Limit(name, used, maximum, share_left))
+    if (epsilon := usage.get("epsilon")) is not None:
         used = epsilon["used"] and round(epsilon["used"], 3)
-        found.append(Limit(EPSILON, used, epsilon["limit"], max(0.0, epsilon["shareLeft"])))
-    return found
+        dataset_limits.append(Limit(EPSILON, used, epsilon["limit"], max(0.0, epsilon["shareLeft"])))
+    return dataset_limits
 
 
 def nearly_spent(folder: SiteFolder, site: Site, dataset: str, now: datetime) -> Iterator[Entry]:
     """Yield a journal entry for each limit of the data set of which at most a fifth is left.
 
-    Raises OfferError.
-
     The entry's key changes when nothing is left, so the journal records each limit twice: nearly spent, and spent.
+    Raises OfferError.
     """
     for limit in of_dataset(folder, site, dataset):
         if limit.most and limit.share_left <= _NEARLY_SPENT:
-            how = "nearly spent" if limit.share_left else "spent"
-            text = f"{limit.name} of data set {dataset} is {how}: {limit.text}"
+            condition = "nearly spent" if limit.share_left else "spent"
+            text = f"{limit.name} of data set {dataset} is {condition}: {limit.text}"
             yield Entry(
-                kind=Event.LIMIT, key=f"{dataset} {limit.name} {limit.most} {how}", at=now, dataset=dataset, text=text
+                kind=Event.LIMIT,
+                key=f"{dataset} {limit.name} {limit.most} {condition}",
+                at=now,
+                dataset=dataset,
+                text=text,
             )

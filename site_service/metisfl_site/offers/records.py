@@ -62,6 +62,7 @@ def remember(folder: SiteFolder, site: Site) -> None:
 
 
 def _location(folder: SiteFolder) -> _Location:
+    """Return the stored location of the records, or discover it if none is stored."""
     try:
         with suppress(FileNotFoundError):
             return _Location.model_validate_json((folder.root / FILE).read_bytes())
@@ -73,7 +74,11 @@ def _location(folder: SiteFolder) -> _Location:
 
 
 def _discover(folder: SiteFolder) -> _Location:
-    """Choose the folder that the latest study has used, and add the records that other studies have used to it."""
+    """Find the folder of the records from the studies' links, and store it if there are any.
+
+    It is the folder that the latest study has used. The records in other folders that studies have used are merged into
+    it. Raises OfferError if the record of a study that has answered is missing.
+    """
     # This is also the default of `metisfl join`, so that both share a data set's limits.
     default = records_folder(os.environ, None) or folder.root / "budgets"
     links = _links(folder)
@@ -107,7 +112,7 @@ def _links(folder: SiteFolder) -> dict[Path, Link]:
     studies = (folder.root / "studies").resolve()
     links = {}
     files = filter(Path.is_file, studies.glob(f"*/state/{LINK}"))
-    for file in sorted(files, key=lambda each: each.stat().st_mtime, reverse=True):
+    for file in sorted(files, key=lambda path: path.stat().st_mtime, reverse=True):
         link = Link.read(file.parent)
         # A study writes this file, and must not move the record to where it can change it.
         if link is not None and not Path(os.path.realpath(link.folder)).is_relative_to(studies):

@@ -64,10 +64,10 @@ def conflicts(folder: SiteFolder, site: Site, offer: Offer, *, started: bool = F
         record = record_of(folder, site, terms.dataset)
     except OfferError as error:
         return [f"dataset: {error}"]
-    found = policy_conflicts(site.spec.policy(terms.dataset), terms, dataset.parameters, record, started=started)
+    reasons = policy_conflicts(site.spec.policy(terms.dataset), terms, dataset.parameters, record, started=started)
     if terms.scheme.facts.encrypted and dataset.model_key is None:
-        found.append(f"spec.datasets.{terms.dataset}.modelKey: models are encrypted; get the key from another site")
-    return found
+        reasons.append(f"spec.datasets.{terms.dataset}.modelKey: models are encrypted; get the key from another site")
+    return reasons
 
 
 def policy_conflicts(
@@ -79,13 +79,13 @@ def policy_conflicts(
     # The learner's rules import NumPy and gRPC, which most commands of a site do not need.
     from metisfl_site.offers import conflicts as rules
 
-    found = rules.conflicts(policy, terms, parameters)
+    reasons = rules.conflicts(policy, terms, parameters)
     if not started:
         try:
-            found.extend(rules.beyond_record(policy, terms, record))
+            reasons.extend(rules.beyond_record(policy, terms, record))
         except RecordError as error:
-            found.append(f"dataset: {error}")
-    return found
+            reasons.append(f"dataset: {error}")
+    return reasons
 
 
 def unbound_columns(folder: SiteFolder, site: Site, offer: Offer) -> list[Lack]:
@@ -131,7 +131,7 @@ def lacking_data(folder: SiteFolder, site: Site, offer: Offer) -> list[Lack]:
     analyses = analyses_json(terms.analyses)
     question = {"table": terms.declaration, "analyses": analyses, "parameters": parameters, "clips": clips}
     try:
-        return [Lack(*each) for each in read_in_child("site_table", question, "the table was not checked")]
+        return [Lack(*texts) for texts in read_in_child("site_table", question, "the table was not checked")]
     except OfferError as error:
         return [Lack("the table could not be checked", str(error))]
 
@@ -172,7 +172,7 @@ def needed_modules(terms: StudyTerms, files: Mapping[str, bytes], *, optional: b
     sources = (content for path, content in files.items() if path.endswith(".py"))
     names.update(name for source in sources for name in _imported(source, optional=optional))
     for name in sorted(names):
-        names.update(_of_adapter(name))
+        names.update(_adapter_imports(name))
 
     if terms.table:
         names.update(TABLES)
@@ -225,16 +225,17 @@ def unmet_requirement(line: str, version: Callable[[str], str] = version) -> str
     `version` returns the version of an installed package, or raises PackageNotFoundError.
     """
     try:
-        wanted = Requirement(line)
-        if wanted.marker is not None and not wanted.marker.evaluate():
+        requirement = Requirement(line)
+        if requirement.marker is not None and not requirement.marker.evaluate():
             return None
-        found = version(wanted.name)
-        return None if wanted.specifier.contains(found, prereleases=True) else f"{line} (this site has {found})"
+        installed = version(requirement.name)
+        is_met = requirement.specifier.contains(installed, prereleases=True)
+        return None if is_met else f"{line} (this site has {installed})"
     except (PackageNotFoundError, ValueError):
         return line
 
 
-def _of_adapter(name: str) -> Iterator[str]:
+def _adapter_imports(name: str) -> Iterator[str]:
     """Yield the modules that a module of `metisfl_learner` imports at its top level, such as an adapter's framework."""
     if name.startswith(f"{_LEARNER}.") and (spec := find_spec(_LEARNER)) and spec.origin:
         path = Path(spec.origin).parent.joinpath(*name.split(".")[1:])
@@ -242,7 +243,7 @@ def _of_adapter(name: str) -> Iterator[str]:
             for imported in _imported(file.read_bytes(), at_once=True):
                 yield imported
                 if imported.startswith(f"{name}.") and file.name == "__init__.py":
-                    yield from _of_adapter(imported)
+                    yield from _adapter_imports(imported)
 
 
 def _imported(source: bytes, *, at_once: bool = False, optional: bool = True) -> Iterator[str]:
@@ -260,9 +261,9 @@ def _imported(source: bytes, *, at_once: bool = False, optional: bool = True) ->
 
     in_try_blocks: set[ast.AST] = set()
     if not optional:
-        for attempt in ast.walk(tree):
-            if isinstance(attempt, ast.Try) and attempt.handlers:
-                in_try_blocks.update(attempt.body)
+        for statement in ast.walk(tree):
+            if isinstance(statement, ast.Try) and statement.handlers:
+                in_try_blocks.update(statement.body)
 
     nodes: Sequence[ast.AST] = tree.body
     if not at_once:

@@ -36,7 +36,7 @@ class Preview(NamedTuple):
         """Return lines for the steward, which quote no cell of the table."""
         if self.doubt:
             return [self.doubt]
-        return [f"rowSets would refuse it: {each}" for each in self.refused]
+        return [f"rowSets would refuse it: {refusal}" for refusal in self.refused]
 
 
 def preview(folder: SiteFolder, site: Site, offer: Offer) -> Preview:
@@ -47,7 +47,7 @@ def preview(folder: SiteFolder, site: Site, offer: Offer) -> Preview:
     terms = offer.terms
     if not (site.spec.policy(terms.dataset).refuses_similar_rows and _has_row_sets(terms)):
         return Preview()
-    if any(each.entrypoint for each in terms.analyses or ()):
+    if any(analysis.entrypoint for analysis in terms.analyses or ()):
         return Preview(doubt=f"{_UNKNOWN}, because its own code chooses rows")
     parameters = folder.parameters(site.spec.datasets[terms.dataset])
     columns = allowed_columns.of_study(site, offer)

@@ -116,7 +116,7 @@ class Received(SpecModel):
 
         # Refuse another offer with the same short digest. Such an offer is easy to construct, and a steward who means
         # to approve the earlier one would approve it instead.
-        if any(each != message.digest and each[:SHORT_DIGEST] == message.short_digest for each in self.digests):
+        if any(digest != message.digest and digest[:SHORT_DIGEST] == message.short_digest for digest in self.digests):
             raise OfferError("it differs from an earlier offer, and its digest begins alike")
 
         # The site is asked again, unless the same offer is only renewed while it is still valid.
@@ -225,19 +225,19 @@ class Study:
         service that was killed could not record that its learners have ended.
         """
         decision = self.in_force
-        expired = self.offer.expires <= now
-        reached = self.result.state if self.result else State.APPROVED
+        is_expired = self.offer.expires <= now
+        reported_state = self.result.state if self.result else State.APPROVED
         if decision is not None and decision.state in REJECTED:
             return decision.state
-        if self.received.withdrawn and reached is not State.ENDED:
+        if self.received.withdrawn and reported_state is not State.ENDED:
             return State.WITHDRAWN
         if decision is None:
-            return State.EXPIRED if expired else State.WAITING
+            return State.EXPIRED if is_expired else State.WAITING
         if decision.state is State.PAUSED:
             return State.PAUSED
-        if reached in FINAL or (served and reached is not State.APPROVED):
-            return reached
-        return State.EXPIRED if expired and not self.has_started else State.APPROVED
+        if reported_state in FINAL or (served and reported_state is not State.APPROVED):
+            return reported_state
+        return State.EXPIRED if is_expired and not self.has_started else State.APPROVED
 
     def remark(self, now: datetime, *, served: bool = True) -> str:
         """Return what a steward should know besides the state, if anything. It can quote the learner's errors."""
@@ -266,6 +266,7 @@ class Study:
         return result.message
 
     def work(self, now: datetime) -> Work | None:
+        """Return what the service has to run for this study now, or None if it has to run nothing."""
         # Cleaning removes the key by which the controller knows the site, so it cannot be told either.
         if self.received.cleaned or (decision := self.in_force) is None:
             return None
@@ -285,7 +286,8 @@ class Study:
             return False
         if progress is None or self.offer.issued > (progress.issued or progress.decided):
             return True
-        return not (progress.state is State.ENDED or (progress is self.result and progress.state in REJECTED))
+        was_told = progress is self.result and progress.state in REJECTED
+        return not (progress.state is State.ENDED or was_told)
 
     def commands(self, now: datetime) -> list[str]:
         """Return the commands that the steward can use."""
@@ -312,7 +314,7 @@ class Study:
         """
         state = self.state(now)
         possible = self.commands(now)
-        wanted = COMMANDS[command].decides
+        new_state = COMMANDS[command].decides
         # An automatic approval must not replace a decision that the steward has just made.
         if command not in possible or (by.automatic and state is not State.WAITING):
             why = f"whose state is {state}"
@@ -321,9 +323,9 @@ class Study:
             raise OfferError(f"cannot {command} {self.key}, {why}; possible commands: {', '.join(possible) or 'none'}")
         if command == "approve" and not self.has_digest(digest):
             raise OfferError(f"the offer of {self.key} has another digest; read it with `metisfl site show {self.id}`")
-        if state is wanted or (wanted is State.APPROVED and state in UNDER_WAY):
+        if state is new_state or (new_state is State.APPROVED and state in UNDER_WAY):
             return None
-        return Decision(digest=self.offer.digest, state=wanted, at=now, command=command, by=by)
+        return Decision(digest=self.offer.digest, state=new_state, at=now, command=command, by=by)
 
     def has_digest(self, beginning: str) -> bool:
         return len(beginning) >= SHORT_DIGEST and self.offer.digest.startswith(beginning.lower())
@@ -336,9 +338,12 @@ class Study:
         received = self.received.followed_by(message, checksum)
         decision = self.decision
         result = self.result
-        ended = result is not None and result.state in FINAL and message.issued > (result.since or result.decided)
-        is_over = ended or self.received.withdrawn is not None or self.in_force is None
-        if isinstance(message, Offer) and is_over and decision is not None and decision.state not in REJECTED:
+        ended_before_message = (
+            result is not None and result.state in FINAL and message.issued > (result.since or result.decided)
+        )
+        is_over = ended_before_message or self.received.withdrawn is not None or self.in_force is None
+        needs_new_decision = isinstance(message, Offer) and is_over
+        if needs_new_decision and decision is not None and decision.state not in REJECTED:
             return received.model_copy(update={"used_up": decision.at})
         return received
 
@@ -346,11 +351,11 @@ class Study:
 def labels(studies: Sequence[Study]) -> dict[str, str]:
     """What a steward calls each study, by its key: the name, or the id if another study has the same name."""
     names = [study.name for study in studies]
-    found = {}
+    label_by_key = {}
     for study in studies:
         is_unique = names.count(study.name) == 1
-        found[study.key] = study.name if is_unique else study.id
-    return found
+        label_by_key[study.key] = study.name if is_unique else study.id
+    return label_by_key
 
 
 def meant(text: str, studies: Sequence[Study], now: datetime, digest: str = "") -> Study:
@@ -369,5 +374,5 @@ def meant(text: str, studies: Sequence[Study], now: datetime, digest: str = "") 
     for candidates in (matching, with_digest, not_closed):
         if len(candidates) == 1:
             return candidates[0]
-    choices = (f"{each.id} ({each.state(now)}, offered on {each.offer.issued:%Y-%m-%d})" for each in matching)
+    choices = (f"{study.id} ({study.state(now)}, offered on {study.offer.issued:%Y-%m-%d})" for study in matching)
     raise OfferError(f"several studies are named {text}; name one of them: {', '.join(choices)}")

@@ -34,14 +34,17 @@ It takes the earlier and the present value, which differ. A value that is not se
 
 
 def _lower(old: Any, new: Any) -> bool:
+    """Return whether a minimum has become lower. One that is not set counts as 0."""
     return Decimal(new or 0) < Decimal(old or 0)
 
 
 def _higher(old: Any, new: Any) -> bool:
+    """Return whether a maximum has become higher, or was removed."""
     return old is not None and (new is None or Decimal(new) > Decimal(old))
 
 
 def _adds(old: Any, new: Any) -> bool:
+    """Return whether the `new` list has an entry that the `old` one lacks."""
     return not set(new or ()) <= set(old or ())
 
 
@@ -51,12 +54,14 @@ def _allows_more(old: Any, new: Any) -> bool:
 
 
 def _allows_more_values(old: Any, new: Any) -> bool:
+    """Return whether any parameter may have more values than before. A mapping that is not set allows everything."""
     if old is None or new is None:
         return new is None
     return any("*" not in old.get(name, ()) and _adds(old.get(name), values) for name, values in new.items())
 
 
 def _was(*strict: object) -> _IsWeaker:
+    """Return a rule by which any change is weaker if the earlier value was one of the `strict` values."""
     return lambda old, _: old in strict
 
 
@@ -123,10 +128,12 @@ def weaker(old: _Settings, new: _Settings, prefix: str = "") -> Iterator[str]:
         elif RULES[path](before, after):
             # Commands may contain tokens.
             is_command = path in ("launcher", "notify")
-            yield f"{path} has changed" if is_command else f"{path} was {_shown(before)} and is {_shown(after)}"
+            yield (
+                f"{path} has changed" if is_command else f"{path} was {_value_text(before)} and is {_value_text(after)}"
+            )
 
 
-def _shown(value: object) -> str:
+def _value_text(value: object) -> str:
     text = "not set" if value is None else json.dumps(value, ensure_ascii=False)
     return text if len(text) <= _MAX_SHOWN else f"{text[:_MAX_SHOWN]}…"
 
@@ -159,9 +166,9 @@ def record(folder: SiteFolder, site: Site) -> None:
 
     # Data that is no longer served is remembered, because it may come back with weaker limits.
     replaced = {
-        f"{name} as it was for {_data(earlier)}": earlier
+        f"{name} as it was for {_data_identity(earlier)}": earlier
         for name, earlier in stored["datasets"].items()
-        if _data(earlier) and _data(earlier) != _data(current["datasets"].get(name, earlier))
+        if _data_identity(earlier) and _data_identity(earlier) != _data_identity(current["datasets"].get(name, earlier))
     }
     datasets = stored["datasets"] | replaced | current["datasets"]
     if (stored.get("site"), stored["datasets"]) != (current["site"], datasets):
@@ -192,7 +199,7 @@ def _settings(folder: SiteFolder, site: Site) -> dict[str, Any]:
     return {"site": spec | {"notify": bool(spec["notify"])}, "datasets": datasets}
 
 
-def _data(dataset: _Settings) -> str:
+def _data_identity(dataset: _Settings) -> str:
     """What identifies the data: its path or, if a learner finds it in another way, all parameters."""
     parameters = dataset["parameters"]
     return str(parameters.get("data") or (json.dumps(parameters, sort_keys=True) if parameters else ""))
@@ -210,12 +217,12 @@ def _changes(old: _Settings, new: _Settings) -> Iterator[tuple[str, list[str]]]:
         yield "", phrases
 
     for name, dataset in new["datasets"].items():
-        data = _data(dataset)
+        data = _data_identity(dataset)
         same_name = old["datasets"].get(name)
         phrases = list(weaker(same_name, dataset)) if same_name else []
-        if data and (same_name is None or _data(same_name) != data):
+        if data and (same_name is None or _data_identity(same_name) != data):
             for earlier_name, earlier in old["datasets"].items():
-                if _data(earlier) == data:
+                if _data_identity(earlier) == data:
                     phrases += [f"compared with {earlier_name}, {phrase}" for phrase in weaker(earlier, dataset)]
         if phrases:
             yield name, phrases

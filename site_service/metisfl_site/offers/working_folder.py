@@ -40,7 +40,7 @@ def folder_of(place: Path) -> Path:
 
 
 def saved(place: Path, code: Collection[str]) -> set[Path]:
-    """Return the entries of the working folder that the study has saved, which hold files not named in `code`."""
+    """Return the top-level entries of the working folder that are or contain files not named in `code`."""
     work = folder_of(place)
     names = (file.relative_to(work) for file in _files(work))
     return {work / name.parts[0] for name in names if name.as_posix() not in code}

@@ -30,7 +30,7 @@ def files_of(archive: bytes) -> dict[str, bytes]:
             if len(entries) > MAX_FILES or sum(entry.file_size for entry in entries) > MAX_BYTES:
                 raise OfferError(f"the code has more than {MAX_FILES} files or {MAX_BYTES // 1_000_000} MB")
             _check_names([entry.orig_filename for entry in entries])
-            return {entry.filename: _content(opened, entry) for entry in entries}
+            return {entry.filename: _read_checked_file(opened, entry) for entry in entries}
     except (zipfile.BadZipFile, zlib.error, EOFError, NotImplementedError, RuntimeError, ValueError) as error:
         raise OfferError("the archive of the code is damaged") from error
 
@@ -66,14 +66,20 @@ def _check_names(names: list[str]) -> None:
         taken.add(path)
 
 
-def _content(archive: zipfile.ZipFile, entry: zipfile.ZipInfo) -> bytes:
+def _read_checked_file(archive: zipfile.ZipFile, entry: zipfile.ZipInfo) -> bytes:
+    """Return the content of a file in the archive.
+
+    Raises OfferError unless it is a regular file with UTF-8 text, and BadZipFile if its compression or name is unusual.
+    """
     name = entry.filename
-    if stat.S_IFMT(entry.external_attr >> 16) not in (0, stat.S_IFREG):
+    unix_mode = entry.external_attr >> 16
+    if stat.S_IFMT(unix_mode) not in (0, stat.S_IFREG):
         raise OfferError(f"{name!r} is a link or a special file")
     # Accept only the compression methods that Python unpacks piece by piece, so that a false size cannot exhaust the
     # memory.
     if entry.compress_type not in (zipfile.ZIP_STORED, zipfile.ZIP_DEFLATED) or name != entry.orig_filename:
         raise zipfile.BadZipFile
+
     with archive.open(entry) as file:
         content = file.read(entry.file_size + 1)
     if PurePosixPath(name).suffix.lower() in _COMPILED or not _is_text(content):
@@ -93,6 +99,7 @@ def _is_text(content: bytes) -> bool:
 def _is_read_as_utf8(source: bytes) -> bool:
     lines = iter(source.splitlines(keepends=True))
     try:
-        return tokenize.detect_encoding(lambda: next(lines, b""))[0] in ("utf-8", "utf-8-sig", "utf8", "ascii")
+        encoding, _ = tokenize.detect_encoding(lambda: next(lines, b""))
+        return encoding in ("utf-8", "utf-8-sig", "utf8", "ascii")
     except SyntaxError:
         return False

@@ -65,25 +65,27 @@ class Inbox:
         A file that is listed without an ID, as release 0.3.0 does, is returned by the study's name. `expected` says
         that the site has had offers before. A missing index is then an error.
         """
-        by_name = self._listed(_BY_NAME)
+        by_name = self._read_index(_BY_NAME)
         if by_name is None:
             if expected:
-                raise InboxError(f"{self._shown}/{_BY_NAME} is not found; ask the coordinator whether it has moved")
+                raise InboxError(
+                    f"{self._redacted_location}/{_BY_NAME} is not found; ask the coordinator whether it has moved"
+                )
             return {}
 
         # A file that both indexes list has the same checksum in both, and is returned once, by its ID.
-        by_id = self._listed(_BY_ID, optional=True) or {}
+        by_id = self._read_index(_BY_ID, optional=True) or {}
         only_by_name = {name: sha256 for name, sha256 in by_name.items() if sha256 not in by_id.values()}
         return only_by_name | by_id
 
     def ids(self, name: str) -> list[str]:
         """Return the ids of the studies with this name or id."""
-        by_id = self._listed(_BY_ID, optional=True) or {}
+        by_id = self._read_index(_BY_ID, optional=True) or {}
         return [study_id for study_id in by_id if name in (study_id, study_id.partition(".")[0])]
 
     def get(self, study: str) -> bytes:
         if (sealed := self._read(f"{study}.offer")) is None:
-            raise InboxError(f"{self._shown}/{study}.offer is in the index, but does not exist")
+            raise InboxError(f"{self._redacted_location}/{study}.offer is in the index, but does not exist")
         return sealed
 
     def put(self, study: str, sealed: bytes, *, withdraws: bool = False) -> None:
@@ -91,9 +93,9 @@ class Inbox:
         if self.location.startswith(_WEB):
             raise OfferError("offers cannot be written to a web address; name the folder or bucket that it serves")
         name = study.partition(".")[0]
-        with self._alone():
-            by_name = self._to_extend(_BY_NAME)
-            by_id = self._to_extend(_BY_ID)
+        with self._locked():
+            by_name = self._read_index_to_extend(_BY_NAME)
+            by_id = self._read_index_to_extend(_BY_ID)
             if study != name:
                 self._add(_BY_ID, study, sealed)
             name_lists_other_study = study in by_id and by_name.get(name) != by_id[study]
@@ -105,13 +107,13 @@ class Inbox:
 
         Another command may have overwritten it.
         """
-        by_name = self._listed(_BY_NAME) or {}
-        by_id = self._listed(_BY_ID) or {}
+        by_name = self._read_index(_BY_NAME) or {}
+        by_id = self._read_index(_BY_ID) or {}
         name_is_listed = withdraws or by_name.get(study.partition(".")[0]) in by_id.values()
         return name_is_listed and by_id.get(study) == checksum(sealed) and self._read(f"{study}.offer") == sealed
 
     @contextmanager
-    def _alone(self) -> Iterator[None]:
+    def _locked(self) -> Iterator[None]:
         """Lock the inbox if it is a folder, so that commands write one after another.
 
         Where there are no locks, as in object stores and some network file systems, the block runs without one.
@@ -125,30 +127,31 @@ class Inbox:
             yield
 
     def _add(self, index: str, study: str, sealed: bytes) -> None:
+        """Upload a study's file, and list it last in this index, which keeps the newest MAX_STUDIES entries."""
         self._write(f"{study}.offer", sealed)
         # Read the index only after the upload, so that another command has little time to change it before it is
         # written.
-        listed = self._listed(index) or {}
+        listed = self._read_index(index) or {}
         entries = [(name, sha256) for name, sha256 in listed.items() if name != study]
         entries.append((study, checksum(sealed)))
         lines = [f"{name} {sha256}\n" for name, sha256 in entries[-MAX_STUDIES:]]
         self._write(index, "".join(lines).encode())
 
-    def _to_extend(self, index: str) -> dict[str, str]:
+    def _read_index_to_extend(self, index: str) -> dict[str, str]:
         """Read an index to which an entry will be added, or return an empty one if it does not exist.
 
         S3 can deny access both to a missing index and to an existing one, which must not be replaced. So if access is
         denied, an empty index is created only if there is none, and is then read again.
         """
         try:
-            return self._listed(index) or {}
+            return self._read_index(index) or {}
         except InboxError as error:
             if not isinstance(error.__cause__, _ForbiddenError):
                 raise
         self._write(index, b"", only_new=True)
-        return self._listed(index) or {}
+        return self._read_index(index) or {}
 
-    def _listed(self, index: str, *, optional: bool = False) -> dict[str, str] | None:
+    def _read_index(self, index: str, *, optional: bool = False) -> dict[str, str] | None:
         """Return an index's checksums by study; None if it does not exist, or is `optional` and may not be read."""
         try:
             content = self._read(index)
@@ -162,15 +165,16 @@ class Inbox:
         lines = content.decode(errors="replace").splitlines()
         matches = [_LINE.fullmatch(line.strip()) for line in lines if line.strip()]
         if not all(matches) or len(matches) > MAX_STUDIES:
-            raise InboxError(f"{self._shown}/{index} is not an index of at most {MAX_STUDIES} offers")
+            raise InboxError(f"{self._redacted_location}/{index} is not an index of at most {MAX_STUDIES} offers")
         # The groups of a match are the study and its checksum.
         return {entry[1]: entry[2] for entry in matches if entry}
 
     @property
-    def _shown(self) -> str:
+    def _redacted_location(self) -> str:
         return f"{redacted(self.location).rstrip('/')}/{self.site}"
 
     def _read(self, name: str) -> bytes | None:
+        """Return the content of one of the site's files in the inbox, or None if it does not exist."""
         try:
             if self.location.startswith(_WEB):
                 content = self._download(name)
@@ -180,7 +184,7 @@ class Inbox:
                 content = self._from_folder(name)
         except (OSError, httpx.HTTPError, httpx.InvalidURL) as error:
             why = getattr(error, "strerror", None) or redacted(str(error)) or type(error).__name__
-            raise InboxError(f"{self._shown}/{name} cannot be read: {why}") from error
+            raise InboxError(f"{self._redacted_location}/{name} cannot be read: {why}") from error
         if content is not None and len(content) > MAX_BYTES:
             raise OfferError(TOO_LARGE)
         return content
@@ -202,8 +206,8 @@ class Inbox:
         """
         base = httpx.URL(self.location)
         # The raw path, because %2F is not a slash.
-        path, mark, query = base.raw_path.partition(b"?")
-        url = base.copy_with(raw_path=path.rstrip(b"/") + f"/{self.site}/{name}".encode() + mark + query)
+        path, question_mark, query = base.raw_path.partition(b"?")
+        url = base.copy_with(raw_path=path.rstrip(b"/") + f"/{self.site}/{name}".encode() + question_mark + query)
         content = bytearray()
         deadline = time.monotonic() + _DOWNLOAD_SECONDS
         headers = {"Accept-Encoding": "identity", "Cache-Control": "no-cache"}
@@ -232,7 +236,9 @@ class Inbox:
             with replacing(Path(self.location, self.site, name)) as file:
                 file.write(content)
         except OSError as error:
-            raise InboxError(f"{self._shown}/{name} cannot be written: {error.strerror or error}") from error
+            raise InboxError(
+                f"{self._redacted_location}/{name} cannot be written: {error.strerror or error}"
+            ) from error
 
 
 def _in_store(url: str, name: str, content: bytes | None = None, *, only_new: bool = False) -> bytes | None:

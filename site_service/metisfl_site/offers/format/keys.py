@@ -50,12 +50,12 @@ def fingerprint(key: Ed25519PublicKey | X25519PublicKey) -> str:
 
 def new_signing_key(file: Path) -> Ed25519PublicKey:
     """Write `file` and `file`.pub. Raises OfferError if one of them exists, and OSError."""
-    public = file.with_name(f"{file.name}.pub")
-    if file.exists() or public.exists():
-        raise OfferError(f"{file} or {public} exists, and sites may trust it; choose another name")
+    public_file = file.with_name(f"{file.name}.pub")
+    if file.exists() or public_file.exists():
+        raise OfferError(f"{file} or {public_file} exists, and sites may trust it; choose another name")
     key = Ed25519PrivateKey.generate()
     write_private(file, key.private_bytes(Encoding.PEM, PrivateFormat.OpenSSH, NoEncryption()))
-    write_text(public, f"{public_line(key.public_key())}\n")
+    write_text(public_file, f"{public_line(key.public_key())}\n")
     return key.public_key()
 
 

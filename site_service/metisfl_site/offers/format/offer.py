@@ -37,9 +37,9 @@ SHORT_DIGEST = 8
 """The number of hexadecimal digits that a steward types."""
 
 _FORMAT = b"metisfl-offer 1\n"
-_KEY = 32
-_SIGNATURE = 64
-_HEADER = len(_FORMAT) + 3 * _KEY
+_KEY_BYTES = 32
+_SIGNATURE_BYTES = 64
+_HEADER_BYTES = len(_FORMAT) + 3 * _KEY_BYTES
 _NONCE = bytes(12)
 _CLOCK_ERROR = timedelta(days=1)
 
@@ -99,8 +99,8 @@ class Offer(SpecModel):
     @property
     def is_built_in(self) -> bool:
         """Whether the study runs only MetisFL's own statistics and analyses. Raises OfferError."""
-        is_custom = any(each.entrypoint for each in self.terms.analyses or ())
-        return self.terms.entrypoint == BUILT_IN and not self.files and not is_custom
+        has_custom_analysis = any(analysis.entrypoint for analysis in self.terms.analyses or ())
+        return self.terms.entrypoint == BUILT_IN and not self.files and not has_custom_analysis
 
     @cached_property
     def digest(self) -> str:
@@ -111,13 +111,13 @@ class Offer(SpecModel):
         """
         # Without defaults, so that it stays the same when a later release adds a field.
         terms = self.terms.model_dump(mode="json", by_alias=True, exclude_defaults=True)
-        stated = [self.statement.model_dump(by_alias=True, exclude_none=True)] if self.statement else []
-        return _digest([terms, self._file_digests, *stated])
+        statements = [self.statement.model_dump(by_alias=True, exclude_none=True)] if self.statement else []
+        return _digest([terms, self._file_digests, *statements])
 
     @property
     def code_digest(self) -> str:
         """The digest of the files, or of the class and the analyses if the study only uses installed code."""
-        analyses = [each.model_dump(mode="json", exclude_defaults=True) for each in self.terms.analyses or ()]
+        analyses = [analysis.model_dump(mode="json", exclude_defaults=True) for analysis in self.terms.analyses or ()]
         return _digest(self._file_digests or [self.terms.entrypoint, analyses])
 
     @property
@@ -159,11 +159,12 @@ def _check_date(issued: datetime, now: datetime) -> None:
 
 
 def seal(offer: Offer | Withdrawal, coordinator: Ed25519PrivateKey, site: X25519PublicKey) -> bytes:
-    once = X25519PrivateKey.generate()
-    keys = (coordinator.public_key(), site, once.public_key())
+    """Encrypt an offer or a withdrawal for the site, and sign it. Return the content of its file."""
+    ephemeral_key = X25519PrivateKey.generate()
+    keys = (coordinator.public_key(), site, ephemeral_key.public_key())
     header = _FORMAT + b"".join(key.public_bytes_raw() for key in keys)
     content = offer.model_dump_json(by_alias=True, exclude_none=True).encode()
-    signed = header + _cipher(once.exchange(site), header).encrypt(_NONCE, content, header)
+    signed = header + _cipher(ephemeral_key.exchange(site), header).encrypt(_NONCE, content, header)
     return signed + coordinator.sign(signed)
 
 
@@ -171,21 +172,23 @@ def unseal(sealed: bytes, coordinator: Ed25519PublicKey, site: X25519PrivateKey)
     """Verify a file's signature, and only then decrypt and parse it. Raises OfferError."""
     if len(sealed) > MAX_BYTES:
         raise OfferError(TOO_LARGE)
-    if not sealed.startswith(_FORMAT) or len(sealed) < _HEADER + _SIGNATURE:
+    if not sealed.startswith(_FORMAT) or len(sealed) < _HEADER_BYTES + _SIGNATURE_BYTES:
         raise OfferError("it is damaged, or has the format of a later release")
 
     # The header is the format's marker and three public keys. The signature is at the file's end.
-    header = sealed[:_HEADER]
-    signed = sealed[:-_SIGNATURE]
-    signer, recipient, ephemeral_key = (header[start : start + _KEY] for start in range(len(_FORMAT), _HEADER, _KEY))
+    header = sealed[:_HEADER_BYTES]
+    signed = sealed[:-_SIGNATURE_BYTES]
+    signer, recipient, ephemeral_key = (
+        header[start : start + _KEY_BYTES] for start in range(len(_FORMAT), _HEADER_BYTES, _KEY_BYTES)
+    )
     if signer != coordinator.public_bytes_raw():
         raise OfferError("it is not signed with the key in spec.coordinator")
     try:
-        coordinator.verify(sealed[-_SIGNATURE:], signed)
+        coordinator.verify(sealed[-_SIGNATURE_BYTES:], signed)
         if recipient != site.public_key().public_bytes_raw():
             raise OfferError("it is encrypted for another site's key")
         cipher = _cipher(site.exchange(X25519PublicKey.from_public_bytes(ephemeral_key)), header)
-        content = cipher.decrypt(_NONCE, signed[_HEADER:], header)
+        content = cipher.decrypt(_NONCE, signed[_HEADER_BYTES:], header)
     except (InvalidSignature, InvalidTag, ValueError) as error:
         raise OfferError("it is damaged, or was changed after it was signed") from error
 
@@ -198,4 +201,4 @@ def unseal(sealed: bytes, coordinator: Ed25519PublicKey, site: X25519PrivateKey)
 
 
 def _cipher(secret: bytes, header: bytes) -> AESGCM:
-    return AESGCM(HKDF(hashes.SHA256(), 32, None, header).derive(secret))
+    return AESGCM(HKDF(hashes.SHA256(), length=32, salt=None, info=header).derive(secret))

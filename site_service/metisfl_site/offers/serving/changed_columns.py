@@ -58,15 +58,20 @@ def admit(folder: SiteFolder, site: Site, study: Study) -> bool:
 
 
 def _is_affected(folder: SiteFolder, site: Site, study: Study, before: list[str] | None, now: list[str] | None) -> bool:
+    """Return whether a change of the allowed columns from `before` to `now` can make the study's results wrong.
+
+    That needs a study that has already sent results, and a column of the table that is added or removed.
+    """
     terms = study.offer.terms
     if before == now or not has_answered(folder.workplace(study.key) / "state"):
         return False
     if terms.table is not None and terms.table.person:  # It finds columns by their headings, and holds out persons.
         return False
     parameters = folder.parameters(site.spec.datasets[terms.dataset])
-    table = allowed_columns.locate(parameters, sorted({*(before or ()), *(now or ())}))
-    return any(_allows(before, names) != _allows(now, names) for names in table)
+    names_by_column = allowed_columns.locate(parameters, sorted({*(before or ()), *(now or ())}))
+    return any(_allows(before, names) != _allows(now, names) for names in names_by_column)
 
 
 def _allows(allowed: list[str] | None, names: list[str]) -> bool:
+    """Return whether a column with these `names` is allowed. If `allowed` is None, all columns are."""
     return allowed is None or any(name in allowed for name in names)

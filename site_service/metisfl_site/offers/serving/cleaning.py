@@ -18,9 +18,10 @@ _RECORD = (ledger.FILE, budget_file.FILE, OWN_BUDGET, LINK)
 
 def is_over(study: Study, now: datetime, *, served: bool) -> bool:
     """Return whether the study has run and is finished for good, so that no learner runs now or will be started."""
-    stopping = served and study.progress is not None and study.progress.state in (State.RUNNING, State.UNREACHABLE)
-    closed = study.state(now) in CLOSED or study.received.cleaned is not None
-    return study.has_started and closed and study.work(now) is None and not stopping
+    has_learner = study.progress is not None and study.progress.state in (State.RUNNING, State.UNREACHABLE)
+    is_stopping = served and has_learner
+    is_closed = study.state(now) in CLOSED or study.received.cleaned is not None
+    return study.has_started and is_closed and study.work(now) is None and not is_stopping
 
 
 def removable(folder: SiteFolder, study: Study, *, model: bool) -> list[Path]:
@@ -29,20 +30,22 @@ def removable(folder: SiteFolder, study: Study, *, model: bool) -> list[Path]:
     Links are listed, and not followed, because a study's code can have made them.
     """
     place = folder.workplace(study.key)
-    state = place / "state"
+    state_dir = place / "state"
     saved = working_folder.saved(place, study.offer.files)
-    kept = {ledger.protected_file(state), *(state / name for name in _RECORD)}
+    paths_to_keep = {ledger.protected_file(state_dir), *(state_dir / name for name in _RECORD)}
     if not model:
-        kept |= {place / MODEL_FILE, place / BEST_FILE, *saved}
-    listed_by_entry = {state, *(path.parent for path in saved)}
-    found = []
+        paths_to_keep |= {place / MODEL_FILE, place / BEST_FILE, *saved}
+
+    # These folders can contain paths to keep, so their entries are listed instead of the folders.
+    folders_to_expand = {state_dir, *(path.parent for path in saved)}
+    candidates = []
     for path in _inside(place):
-        if path in listed_by_entry and not path.is_symlink():
-            found.extend(_inside(path))
+        if path in folders_to_expand and not path.is_symlink():
+            candidates.extend(_inside(path))
         else:
-            found.append(path)
-    found.sort(key=lambda path: path not in saved)  # A shortened list still names what the study has saved.
-    return [path for path in found if path not in kept]
+            candidates.append(path)
+    candidates.sort(key=lambda path: path not in saved)  # A shortened list still names what the study has saved.
+    return [path for path in candidates if path not in paths_to_keep]
 
 
 def remove(folder: SiteFolder, study: Study, paths: list[Path]) -> None:
@@ -54,4 +57,5 @@ def remove(folder: SiteFolder, study: Study, paths: list[Path]) -> None:
 
 
 def _inside(path: Path) -> list[Path]:
+    """Return the sorted entries of a folder, or an empty list for a file or a link."""
     return sorted(path.iterdir()) if path.is_dir() and not path.is_symlink() else []

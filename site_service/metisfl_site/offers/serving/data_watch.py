@@ -80,16 +80,13 @@ class DataWatch:
             return
 
         path = self._path(site, study)
-        content = b"" if path is None else _content(path).encode()
-        is_identical = bool(content) and content_file.exists() and content_file.read_bytes() == content
-        if (
-            identity != earlier_identity
-            and not is_identical
-            and has_answered(self._folder.workplace(study.key) / "state")
-        ):
+        content_digest = b"" if path is None else _content_digest(path).encode()
+        is_identical = bool(content_digest) and content_file.exists() and content_file.read_bytes() == content_digest
+        has_changed = identity != earlier_identity and not is_identical
+        if has_changed and has_answered(self._folder.workplace(study.key) / "state"):
             self.tell(study)
 
-        write_private(content_file, content)
+        write_private(content_file, content_digest)
         write_private(identity_file, identity)
 
     def tell(self, study: Study) -> None:
@@ -118,36 +115,39 @@ class DataWatch:
             changed_at = -math.inf
             if seen is not None:
                 changed_at = seen.changed_at if identity == seen.identity else began
-            pause = _PAUSE_FACTOR * (time.monotonic() - began) if identity and path.is_dir() else 0
-            seen = self._seen[path] = _Seen(identity, changed_at, began + pause)
+            cache_seconds = _PAUSE_FACTOR * (time.monotonic() - began) if identity and path.is_dir() else 0
+            seen = self._seen[path] = _Seen(identity, changed_at, began + cache_seconds)
         return seen
 
 
 def _entries(data: Path) -> dict[Path, os.stat_result]:
-    """Return a file, or a folder and its first entries, level by level."""
+    """Return the status of `data` and, for a folder, of the paths below it, breadth first and up to _MAX_ENTRIES."""
     paths = [data]
-    found = {}
-    for path in paths:
+    statuses = {}
+    for path in paths:  # The list grows during the loop.
         with suppress(OSError):
-            found[path] = path.stat()
+            statuses[path] = path.stat()
             if path.is_dir():
                 with os.scandir(path) as entries:
                     paths.extend(map(Path, islice(entries, _MAX_ENTRIES - len(paths))))
-    return found
+    return statuses
 
 
 def _identity(data: Path) -> str:
     """Return a digest of the inodes, sizes and times of the entries, or an empty text if there are none."""
-    found = sorted((status.st_ino, status.st_size, status.st_mtime_ns) for status in _entries(data).values())
-    return hashlib.sha256(repr(found).encode()).hexdigest() if found else ""
+    versions = sorted((status.st_ino, status.st_size, status.st_mtime_ns) for status in _entries(data).values())
+    return hashlib.sha256(repr(versions).encode()).hexdigest() if versions else ""
 
 
-def _content(data: Path) -> str:
+def _content_digest(data: Path) -> str:
     """Return a digest of the names and the content of all files, or an empty text if they cannot all be read."""
     entries = _entries(data)
     files = sorted(path for path, status in entries.items() if stat.S_ISREG(status.st_mode))
-    if not files or len(entries) >= _MAX_ENTRIES or sum(entries[path].st_size for path in files) > _MAX_COMPARED_BYTES:
+    total_bytes = sum(entries[path].st_size for path in files)
+    is_too_large = len(entries) >= _MAX_ENTRIES or total_bytes > _MAX_COMPARED_BYTES
+    if not files or is_too_large:
         return ""
+
     digest = hashlib.sha256()
     try:
         for path in files:

@@ -105,7 +105,7 @@ class Plan:
         launcher = _launcher(site, paths, terms.dataset)
         # A launcher need not pass variables on, and a learner with other records would begin its limits anew.
         variables = ("env", f"{LearnerVariable.BUDGET_DIR}={records}", "PYTHONDONTWRITEBYTECODE=1")
-        command = (*launcher, *variables, *_join(workplace), *options)
+        command = (*launcher, *variables, *_join_command(workplace), *options)
         return cls(command=command, policy=policy_file(folder, site, offer), records=records, confinement=confinement)
 
     @classmethod
@@ -119,7 +119,7 @@ class Plan:
             confinement = confining.without_data(folder, site).model_dump_json(by_alias=True)
             options.append(f"--confinement={place / _CONFINEMENT}")
         return cls(
-            command=(*_join(place), *options),
+            command=(*_join_command(place), *options),
             policy=None,
             records=None,
             reason=None if declines else "Left",
@@ -128,6 +128,7 @@ class Plan:
 
 
 def _key_options(folder: SiteFolder, dataset: Dataset, terms: StudyTerms) -> list[str]:
+    """Return the options of `metisfl join` for the keys that the study needs and the data set has."""
     options = []
     if terms.scheme.facts.encrypted and dataset.model_key:
         options.append(f"--key={folder.root / dataset.model_key}")
@@ -164,7 +165,7 @@ def _script_launcher(site: Site) -> list[str]:
     return [shutil.which(program, path=Path(sys.executable).parent) or program, *arguments]
 
 
-def _join(place: Path) -> tuple[str, ...]:
+def _join_command(place: Path) -> tuple[str, ...]:
     # With -P, the study's files cannot replace modules of the command line.
     return (sys.executable, "-P", "-m", "metisfl", "join", str(place / "bundle.yaml"), f"--state-dir={place / 'state'}")
 
@@ -182,6 +183,7 @@ class Ending:
 
     @property
     def has_told(self) -> bool:
+        """Whether the process has told the controller that the site takes no part."""
         return self.message == TOLD
 
 
@@ -200,6 +202,7 @@ class Learner:
             # A launcher, or an empty entry of PYTHONPATH or LD_LIBRARY_PATH, loads files from the current folder.
             directory = place / _EMPTY
             directory.mkdir(exist_ok=True)
+
         with ExitStack() as stack:
             stack.callback(shutil.rmtree, place / allowed_columns.FOLDER, ignore_errors=True)
             # In a pod, people look for the output in `kubectl logs`.
@@ -280,6 +283,7 @@ class Learner:
         return Ending(None if may_succeed_later else State.FAILED, message)
 
     def _show_output(self) -> None:
+        """Copy the learner's new output to the service's log, if the service runs in a pod."""
         if self._output is None:
             return
         with suppress(OSError):
@@ -292,7 +296,8 @@ class Learner:
 
         A launcher reports the signal N as the exit status 128 + N.
         """
-        if status is None or 0 <= status <= 128 or status >= 128 + signal.NSIG:
+        was_killed = status is not None and (status < 0 or 128 < status < 128 + signal.NSIG)
+        if status is None or not was_killed:
             return "".join(last_lines(self._process.log, 1))
         number = -status if status < 0 else status - 128
         advice = ", probably for lack of memory; raise the site's memory limit" if number == signal.SIGKILL else ""

@@ -40,7 +40,9 @@ def notice(site: str, entry: Entry, later: Sequence[Entry]) -> dict[str, str] | 
     """
     if entry.kind is Event.APPROVED and not (entry.by and entry.by.automatic):
         return None
-    if entry.kind is Event.WAITING and any(each.study == entry.study and each.kind in _ANSWERS for each in later):
+    if entry.kind is Event.WAITING and any(
+        later_entry.study == entry.study and later_entry.kind in _ANSWERS for later_entry in later
+    ):
         return None
     text = entry.text or _TEXTS.get(entry.kind, "").format(entry.name, entry.study)
     if not text:
@@ -62,17 +64,20 @@ def similar_rows(folder: SiteFolder, site: Site, dataset: str) -> Iterator[Entry
     if not history.notices:
         return
     studies, _ = folder.studies()
-    offered = {study.name for study in studies}
-    for each in history.notices:
-        time = each.time
-        outcome = each.outcome
-        if each.study in offered:
-            study = f"the study {each.study}"
-            see = f"site show {each.study}"
+    offered_names = {study.name for study in studies}
+
+    for finding in history.notices:
+        time = finding.time
+        outcome = finding.outcome
+        if finding.study in offered_names:
+            study = f"the study {finding.study}"
+            command = f"site show {finding.study}"
         else:  # `metisfl join` shares the record, and there the controller chooses any name.
             study = "a study"
-            see = "ledger"
-        text = f"{study} has nearly the rows of another analysis of {dataset}, and was {outcome}; see: metisfl {see}"
+            command = "ledger"
+        text = (
+            f"{study} has nearly the rows of another analysis of {dataset}, and was {outcome}; see: metisfl {command}"
+        )
         key = f"{dataset} similar rows of {study} {outcome} {time}"
         yield Entry(kind=Event.SIMILAR_ROWS, key=key, at=datetime.fromisoformat(time), dataset=dataset, text=text)
 
@@ -85,18 +90,18 @@ def deliver(folder: SiteFolder, site: Site) -> None:
     """
     file = folder.root / "notified"
     entries = folder.entries()
-    told = set[str]()
+    delivered_keys = set[str]()
     with suppress(FileNotFoundError):
-        told = set(file.read_text(encoding="utf-8", errors="replace").splitlines())
+        delivered_keys = set(file.read_text(encoding="utf-8", errors="replace").splitlines())
     for number, entry in enumerate(entries):
-        if entry.key in told:
+        if entry.key in delivered_keys:
             continue
         # Written first, so that a full disk does not make the command run again and again.
-        write_private(file, "\n".join(sorted(told)).encode())
+        write_private(file, "\n".join(sorted(delivered_keys)).encode())
         if site.spec.notify and (event := notice(site.metadata.name, entry, entries[number + 1 :])):
             send(site.spec.notify, event, folder)
-        told.add(entry.key)
-        write_private(file, "\n".join(sorted(told)).encode())
+        delivered_keys.add(entry.key)
+        write_private(file, "\n".join(sorted(delivered_keys)).encode())
 
 
 def send(command: Sequence[str], event: dict[str, str], folder: SiteFolder) -> None:
@@ -104,7 +109,7 @@ def send(command: Sequence[str], event: dict[str, str], folder: SiteFolder) -> N
     # A file instead of a pipe, which a program that the command leaves behind would keep open.
     with tempfile.TemporaryFile() as output:
         try:
-            done = subprocess.run(
+            process = subprocess.run(
                 command,
                 input=f"{json.dumps(event)}\n".encode(),
                 stdout=output,
@@ -116,7 +121,9 @@ def send(command: Sequence[str], event: dict[str, str], folder: SiteFolder) -> N
         except subprocess.TimeoutExpired:
             # The text of the exception has the command, which may contain a token.
             raise OfferError(f"{command[0]} has not ended within {_SECONDS} s; it will be tried again") from None
-        if done.returncode:
+        if process.returncode:
             output.seek(0)
-            said = " ".join(output.read(300).decode(errors="replace").split())
-            raise OfferError(f"{command[0]} has ended with status {done.returncode} ({said}); it will be tried again")
+            first_output = " ".join(output.read(300).decode(errors="replace").split())
+            raise OfferError(
+                f"{command[0]} has ended with status {process.returncode} ({first_output}); it will be tried again"
+            )

@@ -73,8 +73,9 @@ class Problems:
         Raises OfferError and OSError if `spec.notify` fails. The next call then tries again.
         """
         current = self._current.copy()
-        threshold = time.monotonic() - min(_LASTING_POLLS * site.spec.poll_seconds, _MAX_WAIT_SECONDS)
-        lasting = {subject: each.message for subject, each in current.items() if each.since <= threshold}
+        lasting_seconds = min(_LASTING_POLLS * site.spec.poll_seconds, _MAX_WAIT_SECONDS)
+        threshold = time.monotonic() - lasting_seconds
+        lasting = {subject: problem.message for subject, problem in current.items() if problem.since <= threshold}
         self._store(site=site.metadata.name, notify=site.spec.notify, lasting=lasting)
         for subject in lasting:
             self._tell(subject, "metisfl site list")
@@ -82,7 +83,7 @@ class Problems:
         if self._began <= threshold:
             for subject in sorted(set(self._stored.told) - current.keys()):
                 self._send("resolved", subject, f"the problem with {subject} is resolved")
-                self._store(told=[each for each in self._stored.told if each != subject])
+                self._store(told=[other for other in self._stored.told if other != subject])
 
     def deliver_failed_start(self) -> None:
         """Tell the steward that the service has failed to start.
@@ -93,6 +94,7 @@ class Problems:
             self._tell(_START, "the service's log")
 
     def _tell(self, subject: str, source: str) -> None:
+        """Notify the steward of a problem, unless that has been done. `source` says where to find the details."""
         if self._stored.notify and subject not in self._stored.told:
             self._send("problem", subject, f"there is a lasting problem with {subject}; see: {source}")
             self._store(told=[*self._stored.told, subject])
@@ -105,6 +107,7 @@ class Problems:
             notices.send(self._stored.notify, event, self._folder)
 
     def _store(self, **changes: object) -> None:
+        """Change fields of the stored state, and write it if it differs. A failed write is ignored."""
         earlier = self._stored
         self._stored = self._stored.model_copy(update=changes)
         if self._stored != earlier:

@@ -103,6 +103,8 @@ class Service:
             self._compare_settings()
         with self._reporting(records.FILE):
             records.remember(self._folder, self._site)
+
+        # Collect the learners that have ended, and stop those whose study cannot be read.
         studies = {}
         now = datetime.now(UTC)
         for key in {*self._folder.names(), *self._learners}:
@@ -111,9 +113,10 @@ class Service:
                 studies[key] = self._study(key)
         for key in self._learners.keys() - studies.keys():
             self._learners[key].learner.stop()
-        for study in sorted(studies.values(), key=self._turn):
+
+        for study in sorted(studies.values(), key=self._start_order):
             line = f"{study.key}: {study.state(now)} ({study.offer.short_digest})"
-            self._say(f"state of {study.key}", line, logging.INFO)
+            self._log_if_changed(f"state of {study.key}", line, logging.INFO)
             self._note_silence(study, now)
             # Stopping comes first, because it must not depend on anything being written.
             with self._reporting(f"study {study.key}"):
@@ -124,7 +127,7 @@ class Service:
                     self._start_if_due(study, now)
                     self._save(study.key)
 
-    def _turn(self, study: Study) -> tuple[float, datetime]:
+    def _start_order(self, study: Study) -> tuple[float, datetime]:
         """Return the sort key that decides the order in which studies are started.
 
         All sites start the oldest offer first, so that sites with a limit on running studies choose the same ones.
@@ -134,6 +137,7 @@ class Service:
         return last_contact, study.offer.issued
 
     def _note_silence(self, study: Study, now: datetime) -> None:
+        """Record a problem while the study's controller is unreachable, and clear it otherwise."""
         subject = f"the controller of {study.key}"
         if study.state(now) is State.UNREACHABLE:
             self._problems.note(subject, "it does not answer, or another server has its address", _SILENT_SECONDS)
@@ -143,15 +147,15 @@ class Service:
     def _read_settings(self) -> None:
         """Read site.yaml if it has changed. While it is invalid, learners keep their settings, and no study starts."""
         try:
-            changed = self._folder.settings_file.stat().st_mtime_ns
-            site = self._site if changed == self._settings_read else self._folder.settings()
+            modified_ns = self._folder.settings_file.stat().st_mtime_ns
+            site = self._site if modified_ns == self._settings_read else self._folder.settings()
         except (OfferError, OSError):
             self._has_valid_settings = False
             raise
         self._has_valid_settings = True
         if site is not self._site:
             self._site = site
-            self._settings_read = changed
+            self._settings_read = modified_ns
             self._folder.publish(site)
             _log.info("site.yaml has changed")
             _checked(self._folder, site)
@@ -165,10 +169,11 @@ class Service:
             self._compared = self._site
 
     def _study(self, key: str) -> Study:
-        changed = self._folder.changed_at(key)
-        if key not in self._studies or self._studies[key][0] != changed:
-            self._studies[key] = changed, self._folder.study(key)
-        study = self._studies[key][1]
+        """Return a study, including progress that is not written yet. Its files are only read if they have changed."""
+        files_version = self._folder.changed_at(key)
+        if key not in self._studies or self._studies[key][0] != files_version:
+            self._studies[key] = files_version, self._folder.study(key)
+        _, study = self._studies[key]
         return replace(study, progress=self._unwritten[key]) if key in self._unwritten else study
 
     def _save(self, key: str) -> None:
@@ -176,10 +181,10 @@ class Service:
         if key in self._unwritten:
             self._folder.report(key, self._unwritten[key])
             del self._unwritten[key]
-        changed = self._folder.changed_at(key)
-        if self._recorded.get(key) != changed:
+        files_version = self._folder.changed_at(key)
+        if self._recorded.get(key) != files_version:
             self._folder.record(key)
-            self._recorded[key] = changed
+            self._recorded[key] = files_version
 
     def _follow(self, study: Study, now: datetime) -> None:
         """Stop a learner that is outdated, or else report how it is doing."""
@@ -206,7 +211,10 @@ class Service:
                 self._report(study, State.RUNNING)
 
     def _follow_data(self, running: _Started) -> None:
-        """Stop a learner whose data has changed, so that the next one reads the data as it is."""
+        """Stop a learner whose data has changed, so that the next one reads the new data.
+
+        If the study can write to its data itself, its learner keeps running, and the change is only recorded.
+        """
         study = running.study
         if self._data.can_be_written(self._site, study):
             if not self._data.is_changing(self._site, study):
@@ -240,25 +248,27 @@ class Service:
         # No learner is needed, so a stored state that says that one runs is out of date.
         if work is not Work.LEARN and progress and progress.state in (State.RUNNING, State.UNREACHABLE):
             self._unwritten[study.key] = progress.model_copy(update={"state": State.APPROVED, "message": ""})
-        if work is None or time.monotonic() < self._not_before.get(_attempt(study), 0):
+        if work is None or time.monotonic() < self._not_before.get(_attempt_key(study), 0):
             return
 
         if work is Work.LEARN:
             if not self._has_valid_settings:
-                self._report(study, _without_learner(study), "it waits, because site.yaml is invalid")
+                self._report(study, _idle_state(study), "it waits, because site.yaml is invalid")
                 return
             try:
                 self._check_ready(study)
             except OfferError as error:
-                self._report(study, _without_learner(study), str(error))
+                self._report(study, _idle_state(study), str(error))
                 raise
 
-        running = {key: each.learner for key, each in sorted(self._learners.items()) if each.work is Work.LEARN}
+        running = {
+            key: started.learner for key, started in sorted(self._learners.items()) if started.work is Work.LEARN
+        }
         if work is Work.TELL or len(running) < self._site.spec.max_running:
             self._start(study, work)
             return
         why = f"spec.maxRunning is reached; it waits for {' or '.join(running)} to end or be paused"
-        self._report(study, _without_learner(study), why)
+        self._report(study, _idle_state(study), why)
         self._free_a_place(running)
 
     def _free_a_place(self, running: dict[str, Learner]) -> None:
@@ -321,7 +331,9 @@ class Service:
         running = self._learners.pop(key)
         study = running.study
         if time.monotonic() - running.at > _STEADY_SECONDS:
-            del self._failures[_attempt(study)]
+            del self._failures[_attempt_key(study)]
+
+        # If the service has stopped the learner, its end only counts if it has finished its work.
         if not running.learner.is_stopping or ending.state is State.ENDED or ending.has_told:
             self._ended(study, running.work, ending)
         elif running.work is Work.LEARN:
@@ -334,7 +346,7 @@ class Service:
     def _ended(self, study: Study, work: Work, ending: Ending) -> None:
         """Report how a study's process has ended, or schedule another attempt if that leaves its state open."""
         assert study.decision is not None
-        attempt = _attempt(study)
+        attempt = _attempt_key(study)
 
         # Decide the study's new state. None means that the work is tried again.
         state = ending.state
@@ -350,7 +362,7 @@ class Service:
 
         _log.info("%s", escaped(f"{study.key}: {ending.message[:_MAX_MESSAGE]}"))
         if work is Work.LEARN:
-            self._report(study, state or _without_learner(self._study(study.key)), ending.message)
+            self._report(study, state or _idle_state(self._study(study.key)), ending.message)
         elif state is not None:
             self._report(study, state)
 
@@ -360,7 +372,7 @@ class Service:
         """Note a study's progress for `_save`. `uid` is the federation whose learner uses its folder from now on."""
         assert study.decision is not None
         earlier = self._study(study.key).progress
-        lasts = earlier is not None and (earlier.decided, earlier.state) == (study.decision.at, state)
+        is_same_state = earlier is not None and (earlier.decided, earlier.state) == (study.decision.at, state)
         started_uid = uid
         if started_uid is None:
             started_uid = earlier.started_uid if earlier else ""
@@ -369,7 +381,7 @@ class Service:
             state=state,
             message=message[:_MAX_MESSAGE],
             started_uid=started_uid,
-            since=earlier.since if earlier and lasts else datetime.now(UTC),
+            since=earlier.since if earlier and is_same_state else datetime.now(UTC),
             issued=study.offer.issued,
             confinements=None if uid == "" else _confinements(earlier, confinement),
         )
@@ -403,15 +415,15 @@ class Service:
 
         See `SiteFolder.fetch` for `refused`.
         """
-        earlier = {study for study, _ in refused}
+        refused_before = {study for study, _ in refused}
         with self._reporting("the inbox", Exception):
             if problems := list(self._folder.fetch(self._site, refused)):
                 raise OfferError("; ".join(problems))
         # An offer that was refused is not read again, but remains a problem until it is replaced.
-        present = {study for study, _ in refused}
-        for study in present:
+        refused_now = {study for study, _ in refused}
+        for study in refused_now:
             self._problems.note(f"the offer of {study}", "it is refused")
-        for study in earlier - present:
+        for study in refused_before - refused_now:
             self._problems.clear(f"the offer of {study}")
 
     def attend(self) -> None:
@@ -466,15 +478,16 @@ class Service:
         """
         offer = study.offer
         studies, unreadable = self._folder.studies()
-        self._folder.record(*(each.key for each in studies))
+        self._folder.record(*(other.key for other in studies))
         entries = self._folder.entries()
 
-        paused = (each for each in studies if each.decision and each.decision.state is State.PAUSED)
-        paused_offers = (self._folder.decided(each) or each.offer for each in paused)
-        if unreadable or any(
-            each.terms.study == study.name or each.code_digest == offer.code_digest for each in paused_offers
-        ):
+        if unreadable:
             return False
+        for other in studies:
+            if other.decision and other.decision.state is State.PAUSED:
+                paused_offer = self._folder.decided(other) or other.offer
+                if paused_offer.terms.study == study.name or paused_offer.code_digest == offer.code_digest:
+                    return False
 
         standing = journal.standing(self._folder.approved(), entries)
         return not journal.is_objected_to(offer, entries) and review.is_known(offer, standing)
@@ -489,13 +502,13 @@ class Service:
         try:
             yield
         except caught as error:
-            self._say(subject, f"{subject}: {error}", logging.WARNING)
+            self._log_if_changed(subject, f"{subject}: {error}", logging.WARNING)
             self._problems.note(subject, str(error))
         else:
             self._problems.clear(subject)
             self._said.pop(subject, None)
 
-    def _say(self, subject: str, line: str, level: int) -> None:
+    def _log_if_changed(self, subject: str, line: str, level: int) -> None:
         if self._said.get(subject) != line:
             self._said[subject] = line
             _log.log(level, "%s", escaped(line))
@@ -529,7 +542,7 @@ def _confinements(earlier: Progress | None, new: str | None) -> list[str] | None
     return None if applied in ([], [NOT_CONFINED]) else applied
 
 
-def _attempt(study: Study) -> object:
+def _attempt_key(study: Study) -> object:
     """Return the key by which failures are counted. A new decision or a renewed offer is tried at once."""
     return study.key, study.decision and study.decision.at, study.offer.issued
 
@@ -538,5 +551,6 @@ def _is_unreachable(study: Study) -> bool:
     return study.result is not None and study.result.state is State.UNREACHABLE
 
 
-def _without_learner(study: Study) -> State:
+def _idle_state(study: Study) -> State:
+    """Return the state of an approved study while it has no learner."""
     return State.UNREACHABLE if _is_unreachable(study) else State.APPROVED

@@ -47,10 +47,12 @@ def described(parameters: Mapping[str, str], policy: PolicySpec) -> dict[str, An
     rules = policy.table or TablePolicy()
 
     # Read the headings, and guess the type of each column.
-    drafted = {comparable(each["name"]): each for each in draft(file, None, options, _ignore)["columns"]}
+    drafted = {comparable(column["name"]): column for column in draft(file, None, options, _ignore)["columns"]}
     sheet = examples_of(file, Request([], options, _ignore, _ignore, logged(_ignore)), [])
-    renamed = {comparable(each.heading): each.name for each in options.columns.values() if each.heading}
-    names = [renamed.get(comparable(each)) or " ".join(each.split()) for each in sheet.headings if each.strip()]
+    renamed = {comparable(column.heading): column.name for column in options.columns.values() if column.heading}
+    names = [
+        renamed.get(comparable(heading)) or " ".join(heading.split()) for heading in sheet.headings if heading.strip()
+    ]
     if _may_be_a_record(names, drafted):
         raise TableError("a heading looks like a value, so the first row may be data; if it is, set table.names")
 
@@ -90,13 +92,13 @@ def _may_be_a_record(names: Sequence[str], drafted: Mapping[str, Any]) -> bool:
     It may be if a heading is a number. If the table has no numeric column, it may also be if a heading occurs among its
     own column's values.
     """
-    has_numbers = any(all(map(_NUMBER.fullmatch, each.get("values", ()))) for each in drafted.values())
-    repeats = any(name in map(comparable, each.get("values", ())) for name, each in drafted.items())
-    return any(map(_NUMBER.fullmatch, names)) or (repeats and not has_numbers)
+    has_numeric_column = any(all(map(_NUMBER.fullmatch, column.get("values", ()))) for column in drafted.values())
+    heading_is_among_values = any(name in map(comparable, column.get("values", ())) for name, column in drafted.items())
+    return any(map(_NUMBER.fullmatch, names)) or (heading_is_among_values and not has_numeric_column)
 
 
 def _persons(sheet: Sheet, converted: Columns, position: Callable[[str], int], person: str | None) -> Digests:
-    """Return the ID of each row's person, with one line for each column that may identify persons: shape (ways, rows).
+    """Return the ID of each row's person, with one line for each column that may identify persons: shape (lines, rows).
 
     If the policy names that column, there is one line. Otherwise, the first line treats each row as a person. Further
     lines are for each column that is named like an identifier, or has many values of which none fills more than a
@@ -107,14 +109,15 @@ def _persons(sheet: Sheet, converted: Columns, position: Callable[[str], int], p
 
     if person is not None:
         return row_digests(sheet, converted, position, person)[np.newaxis]
-    ways = [np.arange(len(sheet.rows), dtype=np.uint64)]
+    candidate_ids = [np.arange(len(sheet.rows), dtype=np.uint64)]
     for heading, cells in zip(sheet.headings, sheet.columns, strict=True):
         digests = cell_digests(cells)
         _, counts = np.unique(digests, return_counts=True)
-        is_named = names_identifier(heading) and len(counts) > 2
-        if is_named or (len(counts) > _MOST_CODES and 4 * counts.max() <= len(digests)):
-            ways.append(digests)
-    return np.stack(ways)
+        is_named_like_id = names_identifier(heading) and len(counts) > 2
+        has_many_rare_values = len(counts) > _MOST_CODES and 4 * counts.max() <= len(digests)
+        if is_named_like_id or has_many_rare_values:
+            candidate_ids.append(digests)
+    return np.stack(candidate_ids)
 
 
 def _are_many(persons: Digests, rows: NDArray[np.intp], least: int) -> bool:
@@ -123,12 +126,13 @@ def _are_many(persons: Digests, rows: NDArray[np.intp], least: int) -> bool:
     The first rows are tried first, because they are usually enough.
     """
     first_rows = rows[: 20 * least]
-    return all(len(np.unique(way[first_rows])) >= least or len(np.unique(way[rows])) >= least for way in persons)
+    return all(len(np.unique(ids[first_rows])) >= least or len(np.unique(ids[rows])) >= least for ids in persons)
 
 
 def size_of(rows: int) -> dict[str, int]:
     """Return the range of a number of rows, to one significant digit, and no finer than in steps of 50."""
-    step = max(_LEAST_STEP, 10 ** (len(str(rows)) - 1))
+    digit_count = len(str(rows))
+    step = max(_LEAST_STEP, 10 ** (digit_count - 1))
     at_least = rows // step * step
     return {"atLeast": at_least, "below": at_least + step}
 

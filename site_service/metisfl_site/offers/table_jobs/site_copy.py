@@ -44,30 +44,32 @@ def copy_columns(parameters: Mapping[str, str], columns: Sequence[str], folder: 
     options = FileOptions().overridden_by(parameters)
     headings = headings_of(columns, options)
     warnings: list[str] = []
-    before = source.stat()
+    status_before = source.stat()
     with naming(str(source)):
         sheet = examples_of(source, Request(headings, options, ignore, ignore, logged(warnings.append)), [])
-        renamed = [each.name for each in options.columns.values() if each.heading]
+        renamed = [column.name for column in options.columns.values() if column.heading]
         check_options(options, [*columns, *renamed, *sheet.headings])
-        kept = _allowed_positions(sheet, headings)
-        part = _part(sheet, kept, options)
-        write = _writer(source, sheet, kept)
+        positions = _allowed_positions(sheet, headings)
+        selection = _select_columns(sheet, positions, options)
+        write = _writer(source, sheet, positions)
         if warnings and write is not _write_unchanged:
             raise TableError(warnings[0])  # The learner would not find their cause in the copy.
     if folder is None:
         return dict(parameters)
+
     target = Path(folder, source.name)
     target.parent.mkdir(mode=0o700, exist_ok=True)
-    write(source, target, part, options)
-    after = source.stat()
+    write(source, target, selection, options)
+    status_after = source.stat()
     # In a file that was replaced between the two readings, a forbidden column can have the position of an allowed one.
-    if (after.st_ino, after.st_mtime_ns) != (before.st_ino, before.st_mtime_ns):
+    if (status_after.st_ino, status_after.st_mtime_ns) != (status_before.st_ino, status_before.st_mtime_ns):
         target.unlink()
         raise TableError(f"{source}: it was replaced while it was copied; resume the study")
-    changed = {"data": str(target)}
+
+    new_parameters = {"data": str(target)}
     if options.names:
-        changed[f"{PREFIX}names"] = "|".join(part.headings)
-    return _without_other_options(parameters, [*columns, *part.headings]) | changed
+        new_parameters[f"{PREFIX}names"] = "|".join(selection.headings)
+    return _without_other_options(parameters, [*columns, *selection.headings]) | new_parameters
 
 
 def headings_of(columns: Sequence[str], options: FileOptions) -> list[str]:
@@ -81,29 +83,39 @@ def _allowed_positions(sheet: Sheet, headings: Sequence[str]) -> list[int]:
     return [index for index, heading in enumerate(sheet.headings) if comparable(heading) in allowed]
 
 
-def _part(sheet: Sheet, kept: Sequence[int], options: FileOptions) -> Sheet:
+def _select_columns(sheet: Sheet, kept: Sequence[int], options: FileOptions) -> Sheet:
+    """Return the sheet with only the columns at the positions `kept`.
+
+    Raises TableError if there are none, or if the sheet has a row of totals.
+    """
     if not kept:
         raise TableError("it has none of the columns that the policy allows")
-    part = replace(sheet, headings=[sheet.headings[at] for at in kept], columns=[sheet.columns[at] for at in kept])
+    selection = replace(
+        sheet,
+        headings=[sheet.headings[position] for position in kept],
+        columns=[sheet.columns[position] for position in kept],
+    )
     # Without the column that labels it, a row of totals would look like a patient.
     dropped = {index: () for index in range(len(sheet.columns)) if index not in kept}
-    numbers = [legible_numbers(cells, options.decimal or sheet.usual_decimal) for cells in part.columns]
-    refuse_summaries(sheet, dropped, [each for each in numbers if not np.isnan(each).all()], options)
-    return part
+    numbers = [legible_numbers(cells, options.decimal or sheet.usual_decimal) for cells in selection.columns]
+    refuse_summaries(sheet, dropped, [values for values in numbers if not np.isnan(values).all()], options)
+    return selection
 
 
 def _without_other_options(parameters: Mapping[str, str], columns: Sequence[str]) -> dict[str, str]:
     """Drop the options of columns that are not copied, because a learner refuses those for a column that it lacks."""
-    keys = set(map(column_key, columns))
-    kept = {}
+    copied_keys = set(map(column_key, columns))
+    remaining = {}
     for name, value in parameters.items():
         column = name.removeprefix(PREFIX).partition(".")[2]
-        if not (name.startswith(PREFIX) and column) or column_key(column) in keys:
-            kept[name] = value
-    return kept
+        is_column_option = name.startswith(PREFIX) and column
+        if not is_column_option or column_key(column) in copied_keys:
+            remaining[name] = value
+    return remaining
 
 
 def _writer(source: Path, sheet: Sheet, kept: Sequence[int]) -> _Writer:
+    """Return the function that writes the copy in the format of `source`. Raises TableError if there is none."""
     suffix = source.suffix.lower()
     if source.is_dir() or suffix in (".parquet", ".pq"):
         return _write_parquet
@@ -163,11 +175,11 @@ def _workbook_rows(source: Path, kept: Sequence[int], sheet: Sheet, options: Fil
 
     if not options.names:
         yield sheet.headings
-    wanted = set(sheet.rows.tolist())
+    row_numbers = set(sheet.rows.tolist())
     with closing(load_workbook(source, read_only=True, data_only=True)) as book:
-        rows = book[sheet.title].iter_rows(max_row=max(wanted), max_col=max(kept) + 1, values_only=True)
+        rows = book[sheet.title].iter_rows(max_row=max(row_numbers), max_col=max(kept) + 1, values_only=True)
         for number, row in enumerate(rows, 1):
-            if number in wanted:
+            if number in row_numbers:
                 yield [row[index] for index in kept]
 
 

@@ -29,29 +29,33 @@ _MAX_PROBLEMS = 5
 def problems(
     table: TableSpec, parameters: Mapping[str, str], *, clips: bool, analyses: Sequence[AnalysisSpec] = ()
 ) -> list[tuple[str, str]]:
-    """Return the problems of the table. Reading ends at the first one, so it is repeated without that column."""
-    found: list[tuple[str, str]] = []
+    """Return up to _MAX_PROBLEMS problems of the table, each as a summary and a detail that can quote a cell.
+
+    Reading ends at the first problem, so it is repeated without the column that has it.
+    """
+    column_problems: list[tuple[str, str]] = []
     read: Callable[..., Rows] = partial(read_clipped, outcomes=table.outcomes) if clips else read_rows
     columns = list(recipe_of(table).table.columns)
     names = [table.person, *(column.name for column in columns)]
-    while columns and len(found) < _MAX_PROBLEMS:
+    while columns and len(column_problems) < _MAX_PROBLEMS:
         try:
             options = FileOptions().overridden_by(parameters)
             identify = partial(row_digests, person=table.person)
             rows = read(parameters["data"], columns, options, lambda _: None, identify=identify, others=names)
-            return found or _of_expressions(rows, table, analyses, clips=clips)
+            return column_problems or _expression_problems(rows, table, analyses, clips=clips)
         except TableError as error:
             subject = "the table" if error.column is None else f"column '{error.column}'"
-            found.append((f"{subject} is missing, or is not as the study declares it", str(error)))
+            column_problems.append((f"{subject} is missing, or is not as the study declares it", str(error)))
             if error.column not in [column.name for column in columns]:
                 break
             columns = [column for column in columns if column.name != error.column]
-    return found
+    return column_problems
 
 
-def _of_expressions(
+def _expression_problems(
     rows: Rows, table: TableSpec, analyses: Sequence[AnalysisSpec], *, clips: bool
 ) -> list[tuple[str, str]]:
+    """Return a problem if the study's derived columns and row criteria cannot be applied to these rows."""
     try:
         derivation = Derivation(rows, recipe_of(table), analyses, clips=clips)
         if analyses:

@@ -98,6 +98,7 @@ def _message_or_none(dataset: Dataset) -> str:
 
 
 def _ready(terms: StudyTerms) -> Iterator[str]:
+    """Yield the rows that describe what a learner reports about its data and model when it is ready."""
     if not terms.analyses:
         yield row("sizes", "the numbers of training and test examples, and the names and shapes of tensors")
     if terms.kind.facts.has_model:
@@ -118,8 +119,8 @@ def _sums(terms: StudyTerms, dataset: Dataset) -> Iterator[str]:
     """Yield the rows that describe the sums which the study's analyses send, and what their results can show."""
     if not terms.analyses or terms.table is None:
         return
-    how = f"masked among {terms.min_contributors} or more sites" if terms.scheme.facts.masked else "not masked"
-    yield row("sums", f"exact, {how}; table.minCount is {terms.table.min_count}")
+    masking = f"masked among {terms.min_contributors} or more sites" if terms.scheme.facts.masked else "not masked"
+    yield row("sums", f"exact, {masking}; table.minCount is {terms.table.min_count}")
     yield row("", "the number of rows, and which columns have values")
     yield from (row("", f"{entry.name}: {_SUMS[entry.type]}") for entry in terms.analyses)
     if any(entry.weights for entry in terms.analyses):
@@ -137,7 +138,9 @@ def _sums(terms: StudyTerms, dataset: Dataset) -> Iterator[str]:
 
 def _statistics(terms: StudyTerms) -> Iterator[str]:
     """Yield the rows that describe what the study's criteria and column statistics reveal about the site's table."""
-    if (terms.where and terms.has_statistics) or any(terms.where or each.where for each in terms.analyses or ()):
+    has_filtered_statistics = terms.where and terms.has_statistics
+    has_filtered_analysis = any(terms.where or analysis.where for analysis in terms.analyses or ())
+    if has_filtered_statistics or has_filtered_analysis:
         yield row("criteria", "how many rows each has excluded, even if few; results merge small counts")
     if not terms.has_statistics or terms.table is None:
         return
@@ -155,6 +158,7 @@ def _statistics(terms: StudyTerms) -> Iterator[str]:
 
 
 def _metrics(terms: StudyTerms, dataset: Dataset) -> Iterator[str]:
+    """Yield the rows that describe the metrics which the study's evaluations send."""
     if terms.differential_privacy is not None and (versions := terms.differential_privacy.private_evaluations):
         yield row("metrics", f"a histogram of predictions with noise from this site, for {plural(versions, 'version')}")
         return
@@ -184,6 +188,7 @@ def _results(terms: StudyTerms, dataset: Dataset) -> str:
 
 
 def _noise(terms: StudyTerms) -> str:
+    """Describe the noise that differential privacy adds to the updates, if any."""
     privacy = terms.differential_privacy
     values = {"unit": privacy.unit.lower(), "budget": f"ε {privacy.epsilon}, δ {privacy.delta}"} if privacy else {}
     return noise_of(privacy).facts.summary.format(**values, colluders=privacy and privacy.colluders)

@@ -106,11 +106,11 @@ def study_page(reading: Reading, now: datetime) -> str:
     offer = reading.study.offer
     site = reading.site.metadata.name
     terms = offer.terms
-    problems = [f"It breaks a rule of this site: {each.summary}" for each in reading.conflicts]
-    problems += [f"The data do not fit: {each.summary}" for each in reading.lacking]
-    problems += [f"Software is missing: {each}" for each in reading.packages]
+    problems = [f"It breaks a rule of this site: {problem.summary}" for problem in reading.conflicts]
+    problems += [f"The data do not fit: {problem.summary}" for problem in reading.lacking]
+    problems += [f"Software is missing: {problem}" for problem in reading.packages]
     problems += [
-        f"Compared with earlier analyses: {each}" for each in (*reading.similar_rows, *reading.preview.lines())
+        f"Compared with earlier analyses: {problem}" for problem in (*reading.similar_rows, *reading.preview.lines())
     ]
     # A site's own parameters can contain passwords.
     asked = summary.asked(offer, dict.fromkeys(reading.dataset.parameters, "…"))
@@ -124,7 +124,7 @@ def study_page(reading: Reading, now: datetime) -> str:
             f", and can be approved until {offer.expires:%Y-%m-%d}." if reading.can_approve else ".",
         ),
         _tag("h2", "Who asks, and why"),
-        _facts(_stated(offer)),
+        _facts(_statement_rows(offer)),
         _tag("p", _tag("small", "The coordinator has written and signed this. Nobody has checked it for you.")),
         _tag("h2", "What is asked"),
         _facts([("Task", _task(terms)), ("Data", _data(terms)), ("Program", _program(offer))]),
@@ -145,16 +145,17 @@ def study_page(reading: Reading, now: datetime) -> str:
 
 
 def report_page(account: Account) -> str:
+    """Return the HTML page with a site's account of all its studies and limits."""
     parts = []
     if account.period.is_limited:
         parts.append(_tag("p", account.coverage))
     if account.problems:
         parts += [_tag("h2", "This account is incomplete"), _list(account.problems)]
     parts += [_tag("h2", "Overview"), _overview(account)]
-    parts.extend(_limits(account))
+    parts.extend(_limits_section(account))
     parts.append(_tag("h2", "Who decided what, and what was sent"))
     for study in account.studies:
-        parts.extend(_study(study))
+        parts.extend(_study_section(study))
     footnote = f"What was sent is taken from each study's ledger. {_TRUST_IN_REPORT} {_DIGEST}"
     parts.append(_tag("p", _tag("small", footnote)))
     title = f"Studies at {account.site.metadata.name} {account.period}".rstrip()
@@ -164,15 +165,15 @@ def report_page(account: Account) -> str:
 def _overview(account: Account) -> _Markup:
     if not account.studies:
         return _tag("p", "No study was active." if account.period.is_limited else "No study has been offered.")
-    rows = [(each.label, each.study.offer.terms.dataset, each.state, each.has_sent) for each in account.studies]
+    rows = [(item.label, item.study.offer.terms.dataset, item.state, item.has_sent) for item in account.studies]
     return _table(("Study", "Data set", "State", "Was anything sent?"), rows)
 
 
-def _limits(account: Account) -> Iterator[_Markup]:
+def _limits_section(account: Account) -> Iterator[_Markup]:
     rows = [
         (dataset, _LIMITS.get(limit.name, limit.name), limit.text, _remaining(limit))
-        for dataset, found in account.limits.items()
-        for limit in found
+        for dataset, dataset_limits in account.limits.items()
+        for limit in dataset_limits
     ]
     yield _tag("h2", "What remains of each limit")
     yield _tag("p", "This site's limits hold for a data set, over all studies together.")
@@ -182,13 +183,13 @@ def _limits(account: Account) -> Iterator[_Markup]:
         yield _list(f"{when(entry)}: {entry.text}" for entry in account.weakened)
 
 
-def _study(account: StudyAccount) -> Iterator[_Markup]:
+def _study_section(account: StudyAccount) -> Iterator[_Markup]:
     """Yield a study's section. It describes each approved version, because the newest offer may never have run."""
     yield _tag("h3", account.label)
     yield _tag("p", _STATES[account.state])
     for offer in account.approved or [account.study.offer]:
         version = ("Approved digest" if account.approved else "Offered digest", offer.short_digest)
-        stated = [row for row in _stated(offer) if offer.statement or row[0] == "Purpose"]
+        stated = [row for row in _statement_rows(offer) if offer.statement or row[0] == "Purpose"]
         terms = offer.terms
         protection = " ".join([*_sums(terms), *_updates(terms), *_statistics(terms), *_metrics(terms)])
         yield _facts(
@@ -207,6 +208,7 @@ def _study(account: StudyAccount) -> Iterator[_Markup]:
 
 
 def _trust(gaps: Sequence[Gap] | None) -> str:
+    """Return the caveat about what a study's program can do. `gaps` is None if it is not confined."""
     if gaps is None:
         return _TRUST
     return " ".join([_TRUST_IF_CONFINED, *(f"On this computer, it can also {gap.effect}." for gap in gaps)])
@@ -221,14 +223,16 @@ def _remaining(limit: limits.Limit) -> str:
     return f"{left:.0f}"
 
 
-def _stated(offer: Offer) -> list[tuple[str, str]]:
+def _statement_rows(offer: Offer) -> list[tuple[str, str]]:
     stated = dict(offer.statement.rows()) if offer.statement else {}
     return [(label, stated.get(name, "Not stated.")) for name, label in _STATED.items()]
 
 
 def _task(terms: StudyTerms) -> str:
     if terms.analyses:
-        return f"Compute statistics together with other sites: {', '.join(each.name for each in terms.analyses)}."
+        return (
+            f"Compute statistics together with other sites: {', '.join(analysis.name for analysis in terms.analyses)}."
+        )
     target = f" that predicts “{terms.table.target}”" if terms.table and terms.table.target else ""
     if terms.trains:
         return f"Train a model{target} together with other sites, in up to {plural(terms.rounds, 'round')}."
@@ -236,10 +240,11 @@ def _task(terms: StudyTerms) -> str:
 
 
 def _data(terms: StudyTerms) -> str:
+    """Describe in plain words which columns and rows the study reads."""
     if terms.table is None:
         return f"The data set “{terms.dataset}”. The study names no columns, so its program decides what it reads."
     person = f" The column “{terms.table.person}” tells persons apart, and stays here." if terms.table.person else ""
-    derived = "".join(f" The column “{each.name}” is computed as {each.value}." for each in terms.derived or ())
+    derived = "".join(f" The column “{column.name}” is computed as {column.value}." for column in terms.derived or ())
     where = f" Only rows are used where {terms.where}." if terms.where else ""
     for analysis in terms.analyses or ():
         if analysis.where:
@@ -337,6 +342,7 @@ def _in_plain_words(kind: Message, terms: StudyTerms, dataset: Dataset) -> Itera
 
 
 def _history(entries: Sequence[Entry], *, named: bool) -> _Markup:
+    """Return a table of journal entries. With `named`, each event begins with the name of its study."""
     rows = []
     for entry in entries:
         event = f"{entry.name}: {what(entry)}" if named else what(entry)
@@ -350,6 +356,7 @@ def _rows(lines: Iterable[str]) -> list[tuple[str, str]]:
 
 
 def _facts(rows: Iterable[tuple[str, str]]) -> _Markup:
+    """Return a table with a label and a text in each row."""
     body = [_tag("tr", _tag("th", label), _tag("td", text)) for label, text in rows]
     return _tag("table", _tag("tbody", *body))
 
@@ -369,6 +376,7 @@ def _list(items: Iterable[str]) -> _Markup:
 
 
 def _tag(name: str, *content: str) -> _Markup:
+    """Return an HTML element with this content. Content that is not already markup is escaped."""
     inner = "".join(map(_as_markup, content))
     return _Markup(f"<{name}>{inner}</{name}>")
 
@@ -380,6 +388,7 @@ def _as_markup(content: str) -> str:
 def _text(text: str) -> str:
     """Escape text for HTML. The invisible joiners between the letters of Persian and Indic words are kept."""
     parts = _JOINER.split(text)
+    # The joiners are at the odd indices, and the text between them at the even ones.
     parts[::2] = map(summary.escaped, parts[::2])
     return html.escape("".join(parts))
 

@@ -65,13 +65,13 @@ class Reading:
         can_approve = "approve" in study.commands(now) and state not in UNDER_WAY
         refusals = review.conflicts(folder, site, offer, started=study.has_started)
         unbound_columns = review.unbound_columns(folder, site, offer)
-        conflicts = [*(review.Lack(each, each) for each in refusals), *unbound_columns]
+        conflicts = [*(review.Lack(refusal, refusal) for refusal in refusals), *unbound_columns]
 
         # Describe what the study may do at this site.
         gaps = confining.gaps_of(site, offer.terms, folder) if site.spec.confines else None
         is_confined = gaps is not None and Gap.FILES not in gaps
         rights = [summary.ONLY_BUILT_IN] if offer.is_built_in else list(confining.rights(gaps))
-        rights += _applied(study)
+        rights += _past_confinement_lines(study)
         if not unbound_columns:
             rights += _about_copy(folder, site, offer, is_confined=is_confined)
 
@@ -149,21 +149,22 @@ def _section(title: str, lines: list[str]) -> Iterator[str]:
 
 
 def _about_copy(folder: SiteFolder, site: Site, offer: Offer, *, is_confined: bool) -> Iterator[str]:
+    """Yield the lines that describe the copy of the allowed columns, if the study's code gets one."""
     columns = allowed_columns.of_study(site, offer)
     if columns is None:
         return
-    table = allowed_columns.locate(folder.parameters(site.spec.datasets[offer.terms.dataset]), columns)
-    found = [name for names in table for name in names]
-    yield f"The code gets a copy of the table with only the allowed columns: {', '.join(found)}."
-    absent = sorted(set(columns) - set(found))
+    names_by_column = allowed_columns.locate(folder.parameters(site.spec.datasets[offer.terms.dataset]), columns)
+    present = [name for names in names_by_column for name in names]
+    yield f"The code gets a copy of the table with only the allowed columns: {', '.join(present)}."
+    absent = sorted(set(columns) - set(present))
     if absent:
         yield f"The policy also lists columns that the table does not have: {', '.join(absent)}."
-    if offer.terms.table is None and not all(table):
+    if offer.terms.table is None and not all(names_by_column):
         yield "Check that the code finds columns by their headings, because their positions can differ in the copy."
     if not is_confined:
         yield "As it is not confined, it could still open the original."
 
 
-def _applied(study: Study) -> Iterator[str]:
+def _past_confinement_lines(study: Study) -> Iterator[str]:
     if study.has_started and study.progress is not None:
         yield f"This study has run {'; and '.join(study.progress.confinements or [NOT_CONFINED])}."

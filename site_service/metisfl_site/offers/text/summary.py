@@ -101,7 +101,7 @@ def code(offer: Offer, earlier: Offer | None, *, whole: bool) -> Iterator[str]:
 
 def changed_terms(terms: StudyTerms, earlier: StudyTerms) -> list[str]:
     """Return the names of the fields in which the terms differ, apart from the study's name and UID."""
-    new, old = (each.model_dump(by_alias=True, exclude={"study", "federation_uid"}) for each in (terms, earlier))
+    new, old = (version.model_dump(by_alias=True, exclude={"study", "federation_uid"}) for version in (terms, earlier))
     changed = [name for name in new if new[name] != old[name]]
     return [_SHOWN_NAMES.get(name, name) for name in changed]
 
