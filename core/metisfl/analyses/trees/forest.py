@@ -94,7 +94,8 @@ class Forest:
         if not level:
             return nodes
         parents = (nodes - 1) // 2
-        return nodes[self.feature[-1, parents] >= 0]
+        has_split_parent: NDArray[np.bool_] = self.feature[-1, parents] >= 0
+        return nodes[has_split_parent]
 
     def smaller_siblings(self, level: int) -> NDArray[np.intp]:
         """Return, for each pair of open siblings at a level below the root, the node with the smaller cover."""
