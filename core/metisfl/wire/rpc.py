@@ -14,8 +14,7 @@ TLS, that gains too little to justify custom protocol code on the port that remo
 
 The settings of gRPC have these reasons:
 
-- Buffers, windows and frame sizes are the defaults. Larger read buffers are no faster, and take memory for every idle
-  connection.
+- Windows and frame sizes are the defaults. Read buffers are limited, because larger ones are no faster.
 - Messages have 1 MiB, the fastest size that does not double the memory of a stream.
 - 100,000 calls may wait, for up to 10 minutes. By default, gRPC cancels calls at random once 1,000 are waiting, and a
   task for thousands of learners causes that many downloads within a second.
@@ -51,9 +50,15 @@ that arrive meanwhile do not count as its answer. With 30 s, transfers at 1 Mbit
 MAX_SILENCE_SECONDS = _PING_SECONDS + _PING_TIMEOUT_SECONDS
 """A learner's calls fail at most this long after the other side has stopped answering."""
 
+_READ_BUFFER_BYTES = 256 << 10
+"""The largest read buffer of a connection. By default, gRPC enlarges it to several MiB during a transfer, and keeps it
+while the connection is idle, so a controller would hold that much for every learner that has uploaded a model. Releases
+of grpcio that do not know this option ignore it."""
+
 _COMMON_OPTIONS: tuple[tuple[str, int], ...] = (
     ("grpc.max_receive_message_length", MAX_MESSAGE_BYTES),
     ("grpc.max_send_message_length", MAX_MESSAGE_BYTES),
+    ("grpc.experimental.tcp_max_read_buffer_size", _READ_BUFFER_BYTES),
     # keepalive_timeout_ms does not end a connection whose packets a proxy still acknowledges. This does.
     ("grpc.http2.ping_timeout_ms", 1000 * _PING_TIMEOUT_SECONDS),
 )
