@@ -10,6 +10,9 @@ import numpy as np
 
 from metisfl.wire.layout import Buffer, aligned_zeros
 
+REUSED_RESULT_BYTES = 64 << 20
+"""The memory of larger training results is not reused, because keeping it would raise the peak during training."""
+
 
 class ReusedMemory:
     """Hands out the same memory again if nothing refers to it any more. The user's code may keep received weights."""

@@ -13,7 +13,7 @@ from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.wire.layout import Buffer
 from metisfl_learner.connection.held_model import HeldModel, OtherHeldError
 from metisfl_learner.connection.persistent_transfers import PersistentTransfers, RefusedError
-from metisfl_learner.connection.reused_memory import ReusedMemory
+from metisfl_learner.connection.reused_memory import REUSED_RESULT_BYTES, ReusedMemory
 from metisfl_learner.connection.transfers import (
     Download,
     FrozenDownload,
@@ -34,9 +34,6 @@ from metisfl_learner.user_code.frozen import FederationCopy
 from metisfl_learner.user_code.worker import Worker
 
 T = TypeVar("T")
-
-_REUSED_RESULT_BYTES = 64 << 20
-"""The memory of larger results is not reused, because keeping it would raise the peak during training."""
 
 
 @dataclass(eq=False)
@@ -92,7 +89,7 @@ class TaskHandlers:
         """Checksum of the frozen tensors that have replaced the learner's own."""
         self._memory = ReusedMemory()
         self._held = HeldModel()
-        self._result_memory = ReusedMemory(_REUSED_RESULT_BYTES)
+        self._result_memory = ReusedMemory(REUSED_RESULT_BYTES)
         self._download_seconds = 0.0
         """How long the last download of a model took, without frozen tensors, which are only transferred once."""
         self._handlers: dict[pb.TaskKind.ValueType, Handler] = {

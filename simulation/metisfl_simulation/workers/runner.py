@@ -17,6 +17,7 @@ from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.wire.capabilities import announced
 from metisfl.wire.layout import Buffer, aligned_zeros
 from metisfl.wire.limits import ALIGNMENT
+from metisfl_learner.connection.reused_memory import REUSED_RESULT_BYTES, ReusedMemory
 from metisfl_learner.context.devices import free_memory_of, step_deviation
 from metisfl_learner.exits import FatalError
 from metisfl_learner.learner import Learner, LearnerContext, Reusable, TaskCancelled
@@ -59,6 +60,7 @@ class Runner:
         self._states_after_import: dict[GlobalGenerator, object] = {}
         """The states of the global generators after the import of a `Reusable` class."""
         self._model: ReceivedModel | None = None
+        self._result_memory = ReusedMemory(REUSED_RESULT_BYTES)
         self._learner = ""
 
     def run(self, job: jobs.Job, model: ReceivedModel | None = None) -> jobs.Answer:
@@ -193,7 +195,7 @@ class Runner:
             if job.evaluate:
                 done.evaluation = steps.evaluate(received.model)
             if job.train:
-                done.uploads = _uploads(steps.train(received, job.charge))
+                done.uploads = _uploads(steps.train(received, job.charge, self._result_memory.allocate))
             elif job.task.kind == pb.TASK_KIND_TRAIN:
                 done.charge = steps.charge()
                 return  # Another job finishes the task.

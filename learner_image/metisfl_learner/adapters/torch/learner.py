@@ -381,7 +381,10 @@ class TorchLearner(ModuleLearner):
         pooling.add_predicted_classes(pooled, loss, scores, targets)
 
     def _evaluation_size(self) -> int:
-        return evaluation_size(self._example_bytes, self._training_batch_size)
+        # Measuring an example takes a forward pass, which a simulated client would repeat in each of its tasks.
+        fit_training_batch = self._test.examples <= (self._training_batch_size or 1)
+        example_bytes = 0 if fit_training_batch else self._example_bytes
+        return evaluation_size(example_bytes, self._training_batch_size)
 
     @cached_property
     def _example_bytes(self) -> int:

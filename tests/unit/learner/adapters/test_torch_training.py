@@ -110,6 +110,14 @@ def test_large_activations_are_evaluated_in_batches_of_the_trainings_size(make_c
     assert max(sizes) == size
 
 
+def test_examples_that_fit_a_training_batch_are_evaluated_in_one_forward_pass(make_context):
+    model, sizes = network(), []
+    model.register_forward_pre_hook(lambda _, inputs: sizes.append(len(inputs[0])))
+    learner = TorchLearner(make_context(), model, DATA, DATA)
+    learner.evaluate_before_training(learner.initial_weights(), task(batch_size=23))
+    assert sizes == [23]
+
+
 def test_a_float16_model_is_converted_only_for_an_optimizer_that_needs_it(make_context):
     def train(model, inputs, optimizer):
         learner = TorchLearner(make_context(), model, (inputs, LABELS), None, optimizer=optimizer)
