@@ -82,7 +82,8 @@ def _lines(file: Path, including: tuple[Path, ...] = (), constrains: bool = Fals
         raise SubmissionError(f"{file} cannot be read: {getattr(error, 'strerror', None) or error}") from error
 
     continued = ""  # The earlier lines that end with a backslash.
-    for number, raw_line in enumerate(text.splitlines(), 1):
+    # The added empty line completes a last line that ends with a backslash.
+    for number, raw_line in enumerate([*text.splitlines(), ""], 1):
         without_comment = re.sub(r"(^|\s)#.*", "", continued + raw_line)
         line = " ".join(without_comment.split())
         if line.endswith("\\"):

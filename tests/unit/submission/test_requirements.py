@@ -40,6 +40,11 @@ def test_installed_versions_are_pinned_with_their_dependencies(project: Write, e
     assert not {"httpx", "h2"} & pinned.dependencies.keys(), "h2 is only in an extra"
 
 
+def test_a_last_line_that_ends_with_a_backslash_is_a_requirement(project: Write) -> None:
+    pinned = pin(project({"requirements.txt": "click \\\n"}) / "requirements.txt")
+    assert pinned.requirements == [f"click=={version('click')}"]
+
+
 @pytest.mark.parametrize(
     ("line", "error", "words"),
     [
