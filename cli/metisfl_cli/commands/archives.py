@@ -102,9 +102,8 @@ def restore(
     The archive is unpacked in a temporary pod, which the API server must reach on port 8080. In a namespace that denies
     all incoming traffic, add a NetworkPolicy for pods with the label app.kubernetes.io/name=metisfl-restore.
 
-    A temporary pod unpacks the archive. The archive is verified before it is sent and again in the pod. If anything
-    fails, no claim is left behind. You need permission to create, get and delete pods and persistentvolumeclaims, and
-    to update pods/proxy.
+    The archive is verified before it is sent and again in the pod. If anything fails, no claim is left behind. You need
+    permission to create, get and delete pods and persistentvolumeclaims, and to update pods/proxy.
 
     \b
     Examples:
