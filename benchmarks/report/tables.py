@@ -53,11 +53,12 @@ def flower_seconds(others: Comparison, row: plan.Lines) -> float | None:
 
 
 def large(results: Path) -> str:
-    head = ["Learners × parameters", "Model", "Budget", "Memory limit", "Round", "Peak memory"]
+    head = ["Learners × parameters", "Model", "Connections", "Budget", "Memory limit", "Round", "Peak memory"]
 
     def cells(result: Result) -> list[str]:
         return [
             words.bytes_(result["model_bytes"]),
+            _connections(result),
             result["memory_budget"] or "default",
             f"{result['memory_limit'] >> 20}Mi" if result["memory_limit"] else "none",
             words.seconds(result["round_seconds_median"]),
@@ -69,6 +70,12 @@ def large(results: Path) -> str:
         for which, (learners, size, _, _) in plan.LARGE.items()
     ]
     return words.table(head, rows)
+
+
+def _connections(result: Result) -> str:
+    if result["shared_connection"]:
+        return "one for all"
+    return "one each, mutual TLS" if result["tls"] else "one each"
 
 
 def codecs(results: Path) -> str:

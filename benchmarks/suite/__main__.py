@@ -26,7 +26,7 @@ SECONDS = 4500.0
 def main(only: tuple[str, ...], listed: bool, output: Path) -> None:
     """Run the benchmarks of docs/measurements/benchmarks.md and write what each of them printed to a file of its name.
 
-    It takes about fifteen minutes, and needs root for memory limits and shaped links, and 45 GB of disk. Nothing else
+    It takes about half an hour, and needs root for memory limits and shaped links, and 45 GB of disk. Nothing else
     should run meanwhile.
     """
     chosen = [each for each in measurements() if not only or _matches(each.name, only)]

@@ -42,8 +42,12 @@ LINES = (
     Lines(8, "10M", (100,), 60, 2, masked=True),
 )
 
+_STRESS_TEST = ("--layout", "housing", "--connection", "own", "--no-stream")
+
 LARGE = {
-    "200x10M": (200, "10M", 2, ("--no-stream",)),
+    "20x10M": (20, "10M", 5, _STRESS_TEST),
+    "200x10M": (200, "10M", 2, _STRESS_TEST),
+    "500x10M": (500, "10M", 1, (*_STRESS_TEST, "--memory-limit", "2Gi", "--tls")),
     # A budget, and a memory cgroup of 512 MiB more.
     "10x100M": (10, "100M", 5, ("--memory-budget", "3Gi", "--memory-limit", "3584Mi", "--no-stream")),
     "4x1B": (4, "1B", 1, ("--memory-budget", "2Gi", "--memory-limit", "2560Mi", "--no-stream")),

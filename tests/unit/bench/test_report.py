@@ -41,6 +41,8 @@ FANIN = {
 }
 LARGE = {
     "model_bytes": 40_000_000,
+    "shared_connection": True,
+    "tls": False,
     "memory_budget": None,
     "memory_limit": None,
     "round_seconds_median": 2.0,
@@ -77,12 +79,14 @@ def test_figures_come_from_the_files(tmp_path: Path) -> None:
 def test_large_models_show_their_limits_and_memory(tmp_path: Path) -> None:
     limited = {**LARGE, "model_bytes": 400_000_000, "memory_budget": "3Gi", "memory_limit": 3584 << 20}
     write(tmp_path, "large-10x100M", limited)
-    write(tmp_path, "large-200x10M", LARGE)
+    write(tmp_path, "large-200x10M", {**LARGE, "shared_connection": False})
+    write(tmp_path, "large-500x10M", {**LARGE, "shared_connection": False, "tls": True})
 
     table = tables.large(tmp_path)
 
-    assert row(table, "10 × 100M")[1:] == ["400 MB", "3Gi", "3584Mi", "2 s", "512 MB"]
-    assert row(table, "200 × 10M")[1:] == ["40 MB", "default", "none", "2 s", "512 MB"]
+    assert row(table, "10 × 100M")[1:] == ["400 MB", "one for all", "3Gi", "3584Mi", "2 s", "512 MB"]
+    assert row(table, "200 × 10M")[1:] == ["40 MB", "one each", "default", "none", "2 s", "512 MB"]
+    assert row(table, "500 × 10M")[2] == "one each, mutual TLS"
 
 
 def test_what_is_missing_or_failed_says_so(tmp_path: Path) -> None:
