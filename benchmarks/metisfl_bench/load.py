@@ -39,6 +39,10 @@ FINISH = pb.DownloadResponse(finish=model_pb2.Finish(section_checksums=[1])).Ser
 JOINING = 32
 """Learners of one process that connect at a time: thousands at once would overrun the listening socket's queue."""
 
+RECONNECTIONS = 3
+"""How often a learner connects again. Hundreds of learners in one process can leave a connection unread for so long
+that the controller closes it."""
+
 
 @dataclass(frozen=True)
 class Load:
@@ -109,6 +113,18 @@ class LoadLearner:
         self._held = b"" if transport.holds else None
 
     async def work(self) -> None:
+        """Do tasks until STOP. If the connection is lost, the learner connects again and repeats its task."""
+        for _ in range(RECONNECTIONS):
+            try:
+                await self._do_tasks()
+            except grpc.aio.AioRpcError as error:
+                if error.code() is not grpc.StatusCode.UNAVAILABLE:
+                    raise
+            else:
+                return
+        await self._do_tasks()
+
+    async def _do_tasks(self) -> None:
         """Report Ready, and do tasks until STOP."""
         tasks = self._tasks()
         ready = pb.Ready(lease_id=self._lease, train_examples=100, test_examples=10, layout=self._layout.to_proto())
