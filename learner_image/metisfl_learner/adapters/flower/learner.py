@@ -85,10 +85,10 @@ class FlowerLearner(Learner):
 
         partition = context.partition
         node_config = {"partition-id": partition.index, "num-partitions": partition.count}
-        self._flower_context = Context(
+        self.__flower_context = Context(
             run_id=_NODE, node_id=_NODE, node_config=node_config, state=RecordDict(), run_config={}
         )
-        self._kept_state = KeptState(context)
+        self.__kept_state = KeptState(context)
         self._last_reported_examples = 0
 
         placeholders = TrainingTask(round=0, epochs=1, batch_size=_BATCH_WITHOUT_TASK, learning_rate=0.0, seed=0)
@@ -120,7 +120,7 @@ class FlowerLearner(Learner):
 
     def personal_weights(self) -> Weights:
         arrays: dict[str, Any] = {}
-        for record_name, record in self._kept_state.load().array_records.items():
+        for record_name, record in self.__kept_state.load().array_records.items():
             arrays |= {f"{record_name}.{name}": array.numpy() for name, array in record.items()}
         return {name: array for name, array in arrays.items() if array.dtype.name in DTYPES}
 
@@ -139,7 +139,7 @@ class FlowerLearner(Learner):
         warn_of_unsent(unsent, self.context.warn)
 
         trained = in_dtypes_of(weights, reply.weights)
-        self._kept_state.save(self._flower_context.state, trained=True)
+        self.__kept_state.save(self.__flower_context.state, trained=True)
         check_steps(self, task, weights, trained)
         self._last_reported_examples = reply.examples
         batches = task.batch_count(reply.examples)
@@ -152,7 +152,7 @@ class FlowerLearner(Learner):
 
     def evaluate(self, weights: Weights) -> Evaluation:
         reply = self._evaluate_on_client(weights)
-        self._kept_state.save(self._flower_context.state, trained=False)
+        self.__kept_state.save(self.__flower_context.state, trained=False)
         return Evaluation(reply.examples, _numeric_metrics(reply.metrics, self.context))
 
     def config(self, task: TrainingTask) -> Config:
@@ -229,10 +229,10 @@ class FlowerLearner(Learner):
         The client starts from the saved `context.state`. This method does not save the state afterwards.
         """
         config = self.config(task)
-        self._flower_context.state = self._kept_state.load()
-        self._flower_context.run_config = config
+        self.__flower_context.state = self.__kept_state.load()
+        self.__flower_context.run_config = config
         content = self._send(kind, self._records.request(kind, weights, config), task.round)
-        if self._flower_context.state.array_records:
+        if self.__flower_context.state.array_records:
             self.has_personal_weights = True
         return self._records.reply(kind, content, weights)
 
@@ -240,7 +240,7 @@ class FlowerLearner(Learner):
         """Return the arrays of the client's `get_parameters`, or an empty list if it does not have that method."""
         if not isinstance(self._records, ClientRecords):
             return []
-        self._flower_context.run_config = self.config(self._task)
+        self.__flower_context.run_config = self.config(self._task)
         request = RecordDict({"getparametersins.config": ConfigRecord()})
         content = self._send("get_parameters", request, server_round=0)
         if content["getparametersres.status"]["code"]:  # Any code but 0 means that the call did not succeed.
@@ -264,7 +264,7 @@ class FlowerLearner(Learner):
             ttl=float("inf"),
             message_type=kind,
         )
-        reply = self._app(Message(content=content, metadata=metadata), self._flower_context)
+        reply = self._app(Message(content=content, metadata=metadata), self.__flower_context)
         if reply.has_error():
             raise RuntimeError(
                 f"the ClientApp's {kind} function returned error {reply.error.code}: {reply.error.reason}"

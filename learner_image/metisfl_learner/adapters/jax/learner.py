@@ -138,7 +138,7 @@ class JaxLearner(Learner):
     def train(self, weights: Weights, task: TrainingTask) -> TrainingResult:
         seed = seed_generators(self.context, task.seed)
         self._batch_size = task.batch_size
-        current = self._initial_train_state(weights, task, seed)
+        current = self.__initial_train_state(weights, task, seed)
 
         # With shared noise, the learner takes no step. It only submits the clipped gradients of one batch.
         if task.privacy is not None and task.privacy.is_shared:
@@ -182,7 +182,7 @@ class JaxLearner(Learner):
         params, state = load_model(self._params, self._state, weights)
         return self._held_out.evaluate(params, state, self._batch_size, self.context.warn)
 
-    def _initial_train_state(self, weights: Weights, task: TrainingTask, seed: int) -> TrainState:
+    def __initial_train_state(self, weights: Weights, task: TrainingTask, seed: int) -> TrainState:
         """Return the state before a task's first step: the received weights, and a new or restored optimiser."""
         params, state = load_model(self._params, self._state, weights)
         start = self._steps.start(params, reseeded(state, seed), task.learning_rate)

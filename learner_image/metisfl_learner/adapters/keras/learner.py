@@ -171,7 +171,7 @@ class KerasLearner(Learner):
         without_terms = () if self._terms is None or self._terms.applied else trained
         check_steps(self, task, weights, trained, without_terms)
 
-        reported = self._metrics_to_report(logs, "train_")
+        reported = self.__metrics_to_report(logs, "train_")
         logged_examples = self._fitting.logged_examples
         metric_examples = dict.fromkeys(reported, logged_examples) if logged_examples else {}
         return TrainingResult(
@@ -189,7 +189,7 @@ class KerasLearner(Learner):
         if "loss" in logs and (loss := mean_over_tokens(self.model, self._test, size)) is not None:
             logs["loss"] = loss
         sums = pooled_sums(self.model, self._pooled_metrics, self._test, size)
-        return Evaluation(self.test_examples, self._metrics_to_report(logs), sums=sums)
+        return Evaluation(self.test_examples, self.__metrics_to_report(logs), sums=sums)
 
     def export_model(self, weights: Weights, folder: Path, *, merge: bool = False) -> None:
         """Save the model in Keras's format. LoRA weights are always merged into their layers, regardless of `merge`."""
@@ -197,7 +197,7 @@ class KerasLearner(Learner):
         inputs = examples.first_inputs(self._train if self.train_examples else self._test)
         export_keras(self.model, folder, inputs, self.context.warn)
 
-    def _metrics_to_report(self, logs: Mapping[str, Any], prefix: str = "") -> dict[str, float]:
+    def __metrics_to_report(self, logs: Mapping[str, Any], prefix: str = "") -> dict[str, float]:
         """Convert Keras's logs to metrics whose names begin with `prefix`. An accuracy that is wrong is left out."""
         left_out = metrics.ACCURACY if self._accuracy_fault else ()
         reported = {name: value for name, value in logs.items() if name not in left_out}
