@@ -11,9 +11,9 @@ from typing import TypeAlias, TypeVar
 
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.wire.layout import Buffer
+from metisfl.wire.reused_memory import REUSED_RESULT_BYTES, ReusedMemory
 from metisfl_learner.connection.held_model import HeldModel, OtherHeldError
 from metisfl_learner.connection.persistent_transfers import PersistentTransfers, RefusedError
-from metisfl_learner.connection.reused_memory import REUSED_RESULT_BYTES, ReusedMemory
 from metisfl_learner.connection.transfers import (
     Download,
     FrozenDownload,

@@ -17,7 +17,7 @@ from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.wire.capabilities import announced
 from metisfl.wire.layout import Buffer, aligned_zeros
 from metisfl.wire.limits import ALIGNMENT
-from metisfl_learner.connection.reused_memory import REUSED_RESULT_BYTES, ReusedMemory
+from metisfl.wire.reused_memory import REUSED_RESULT_BYTES, ReusedMemory
 from metisfl_learner.context.devices import free_memory_of, step_deviation
 from metisfl_learner.exits import FatalError
 from metisfl_learner.learner import Learner, LearnerContext, Reusable, TaskCancelled

@@ -9,7 +9,7 @@ import numpy as np
 import pytest
 import torch
 
-from metisfl_learner.connection.reused_memory import ReusedMemory
+from metisfl.wire.reused_memory import ReusedMemory
 
 
 @pytest.mark.parametrize("nbytes", [1024, 4 << 20])
