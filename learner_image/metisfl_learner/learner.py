@@ -747,8 +747,8 @@ class Reusable(ABC):
     - The constructor uses `learner_id`, `partition`, `state_dir` or `table` of its context.
     - Two newly created instances differ, for example because the constructor uses an unseeded random generator.
       Differences in weights that the global model overwrites do not count.
-    - The instance refers to an object that cannot be reset, such as an open file, an iterator, a quantised tensor, or
-      an object of a framework other than NumPy and PyTorch.
+    - The instance refers to an object that cannot be reset, such as an open file, an iterator, a quantised tensor, a
+      layer with `torch.nn.utils.parametrizations`, or an object of a framework other than NumPy and PyTorch.
     - The instance, or an object that it refers to, has a method that is decorated with `functools.cache` or
       `lru_cache`.
     - A task has made a change that cannot be undone, such as resizing an array in place with `resize`.
