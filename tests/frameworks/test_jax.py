@@ -403,3 +403,18 @@ def test_the_guides_batch_norm_trains_and_loads_its_statistics(make_context: Con
     assert site.evaluate(trained).metrics["accuracy"] == pytest.approx((logits.argmax(axis=1) == y).mean())
     save_file(dict(trained), tmp_path / "model.safetensors")
     np.testing.assert_allclose(guide["trained_model"](tmp_path / "model.safetensors")(x), logits, atol=1e-3)
+
+
+@pytest.mark.parametrize("change", [0.0, 0.5])
+def test_training_after_an_evaluation_starts_from_the_weights_that_it_gets(
+    make_context: Context, change: float
+) -> None:
+    mine = learner(make_context())
+    weights = {name: np.array(array) for name, array in mine.initial_weights().items()}
+    mine.evaluate_before_training(weights, task())
+    weights["layers.1.bias"][0] += change
+
+    trained = mine.train(weights, task()).weights
+
+    for name, expected in learner(make_context()).train(weights, task()).weights.items():
+        np.testing.assert_array_equal(trained[name], expected)

@@ -664,3 +664,19 @@ def test_the_size_of_a_tf_dataset_is_that_of_a_whole_pass(name: str) -> None:
     size = TrainingData(dataset).size
     assert size.batch_sizes == tuple(len(x) for x, _ in dataset)
     assert size.is_counted != is_inferred
+
+
+@pytest.mark.parametrize("change", [0.0, 0.5])
+def test_training_after_an_evaluation_starts_from_the_weights_that_it_gets(
+    make_context: Context, change: float
+) -> None:
+    learner = KerasLearner(make_context(), compiled(), (X, Y), (X, Y))
+    weights = learner.initial_weights()
+    learner.evaluate_before_training(weights, task())
+    weights["dense_1/bias"][0] += change
+
+    trained = learner.train(weights, task()).weights
+
+    without_evaluation = KerasLearner(make_context(), compiled(), (X, Y), (X, Y))
+    for name, expected in without_evaluation.train(weights, task()).weights.items():
+        np.testing.assert_array_equal(trained[name], expected)

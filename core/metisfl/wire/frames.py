@@ -30,8 +30,10 @@ from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, replace
 from typing import Generic, Self, TypeAlias, TypeVar
 
+import numpy as np
 import xxhash
 from google.protobuf.message import DecodeError, Message
+from numpy.typing import ArrayLike
 
 from metisfl.proto.v1 import controller_pb2, model_pb2
 from metisfl.wire.compression import CompressionError, Zstd, unpack
@@ -129,6 +131,11 @@ def section_checksum(content: memoryview) -> int:
     return combined_checksum(
         checksum(content[offset : offset + CHUNK_BYTES]) for offset in range(0, len(content), CHUNK_BYTES)
     )
+
+
+def array_checksum(array: ArrayLike) -> int:
+    """A checksum of an array's values, in any memory order."""
+    return section_checksum(np.ascontiguousarray(array).reshape(-1).view(np.uint8).data)
 
 
 def combined_checksum(checksums: Iterable[int]) -> int:

@@ -9,7 +9,7 @@ from typing import Any, Protocol
 
 import numpy as np
 
-from metisfl.wire.frames import section_checksum
+from metisfl.wire.frames import array_checksum
 from metisfl.wire.layout import TensorSpec
 from metisfl_learner.adapters.buffers import buffers
 from metisfl_learner.checks.training_checks import has_large_integers
@@ -155,7 +155,7 @@ class Arrays:
                     # The script has assigned a result of its framework, such as np.asarray() of a JAX array.
                     self._arrays[name] = np.array(self._arrays[name])
                 self._arrays[name][...] = values
-            elif _checksum(values) != _checksum(self._arrays[name]):
+            elif array_checksum(values) != array_checksum(self._arrays[name]):
                 self._load_frozen(name, values)
         for name, first in self.ties.items():
             if self._arrays[name] is not self._arrays[first]:
@@ -209,7 +209,7 @@ class Arrays:
         for name, first in self.ties.items():
             if self._arrays[name] is self._arrays[first]:
                 continue
-            if _checksum(self._arrays[name]) != _checksum(self._arrays[first]):
+            if array_checksum(self._arrays[name]) != array_checksum(self._arrays[first]):
                 raise ValueError(
                     f"'{name}' and '{first}' were one array when the loop began, so only one is sent, but now they "
                     "differ; give each name an array of its own"
@@ -219,7 +219,7 @@ class Arrays:
         return None
 
     def _checksums(self, names: Collection[str]) -> dict[str, int]:
-        return {name: _checksum(self._arrays[name]) for name in names}
+        return {name: array_checksum(self._arrays[name]) for name in names}
 
     def _load_frozen(self, name: str, values: Array) -> None:
         """Overwrite a frozen array, which may be read-only, and update the checksums of all its names."""
@@ -246,7 +246,3 @@ def _ties(arrays: dict[str, Any]) -> dict[str, str]:
 
 def _is_writable(array: Any) -> bool:
     return isinstance(array, np.ndarray) and array.flags.writeable
-
-
-def _checksum(array: Array) -> int:
-    return section_checksum(np.ascontiguousarray(array).reshape(-1).view(np.uint8).data)

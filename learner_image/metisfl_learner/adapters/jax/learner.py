@@ -13,6 +13,7 @@ from metisfl_learner.adapters.common import ExampleMeans, class_labels, warn_of_
 from metisfl_learner.adapters.jax.devices import placed
 from metisfl_learner.adapters.jax.evaluation import HeldOut
 from metisfl_learner.adapters.jax.examples import Examples, as_arrays, count, take
+from metisfl_learner.adapters.jax.loader import ModelLoader
 from metisfl_learner.adapters.jax.loss import Loss
 from metisfl_learner.adapters.jax.pooling import Pooling
 from metisfl_learner.adapters.jax.private_steps import PrivateSteps
@@ -21,7 +22,6 @@ from metisfl_learner.adapters.jax.weights import (
     STATE,
     Tree,
     array_like,
-    load_model,
     load_tree,
     named_arrays,
     reseeded,
@@ -99,6 +99,7 @@ class JaxLearner(Learner):
     ) -> None:
         super().__init__(context)
         self._params, self._state = placed(context, (params, state))
+        self.__loader = ModelLoader(self._params, self._state)
         declare(self, "input_names", column_names(train, test))
         self._train = as_arrays(train)
         self.__test = test = as_arrays(test)
@@ -179,12 +180,12 @@ class JaxLearner(Learner):
         return self.evaluate(weights)
 
     def evaluate(self, weights: Weights) -> Evaluation:
-        params, state = load_model(self._params, self._state, weights)
+        params, state = self.__loader.for_evaluation(weights)
         return self._held_out.evaluate(params, state, self._batch_size, self.context.warn)
 
     def __initial_train_state(self, weights: Weights, task: TrainingTask, seed: int) -> TrainState:
         """Return the state before a task's first step: the received weights, and a new or restored optimiser."""
-        params, state = load_model(self._params, self._state, weights)
+        params, state = self.__loader.for_training(weights)
         start = self._steps.start(params, reseeded(state, seed), task.learning_rate)
         if self._kept_optimizer is None:
             return start

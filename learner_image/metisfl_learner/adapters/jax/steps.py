@@ -59,7 +59,7 @@ class Steps:
 
     def in_model_dtypes(self, params: Tree) -> Tree:
         """Return the parameters converted back to the model's own dtypes."""
-        return jax.tree.map(lambda leaf, dtype: leaf.astype(dtype), params, self._dtypes)
+        return jax.tree.map(_in_dtype, params, self._dtypes)
 
     def step(self, current: TrainState, batch: Examples, number: int, settings: Settings) -> tuple[TrainState, Any]:
         """Return the state after step `number` of a task, and the batch's loss."""
@@ -97,3 +97,8 @@ def has_schedule(optimizer_state: Tree) -> bool:
         return type(node).__name__ in ("ScaleByScheduleState", "WrappedScheduleState")
 
     return any(map(is_schedule, jax.tree.leaves(optimizer_state, is_leaf=is_schedule)))
+
+
+def _in_dtype(array: Any, dtype: Any) -> Any:
+    # `astype` is slow even if it changes nothing.
+    return array if array.dtype == dtype else array.astype(dtype)

@@ -41,6 +41,10 @@ def load_weights(model: keras.Model, weights: Weights) -> None:
         if (shape := np.shape(weights[name])) != tuple(variable.shape):
             raise ValueError(f"tensor '{name}' has shape {shape} in the trained model, not {tuple(variable.shape)}")
 
+    # Training follows an evaluation of the same weights, and comparing them is faster than assigning them again.
+    if all(np.array_equal(array_of(variable), weights[name]) for name, variable in variables.items()):
+        return
+
     normalizations = [layer for layer in model._flatten_layers() if isinstance(layer, keras.layers.Normalization)]
     statistics_before = _weight_bytes(normalizations)
     for name, variable in variables.items():
