@@ -13,6 +13,8 @@ from benchmarks.compare.training.cases import FEW, SYSTEMS, TIMED_TASKS, Case
 from benchmarks.compare.training.records import Run
 from benchmarks.report import words
 
+_SINGLE_RUN = "†"
+
 
 @dataclass(frozen=True)
 class Training:
@@ -40,14 +42,16 @@ class Training:
 
     def repeats(self) -> str:
         """A sentence that says of how many runs the figures are medians."""
-        counts = Counter((run.case, run.system) for run in self.runs).values()
-        fewest = min(counts)
-        most = max(counts)
-        if most == 1:
+        counts = self._run_counts().values()
+        repeated = [count for count in counts if count > 1]
+        if not repeated:
             return "Each figure is from one run."
-        if fewest == most:
-            return f"Each figure is the median of {most} runs."
-        return f"Each figure is the median of {fewest} to {most} runs."
+
+        fewest = min(repeated)
+        most = max(repeated)
+        runs = str(most) if fewest == most else f"{fewest} to {most}"
+        exception = f", or from one run if it is marked with {_SINGLE_RUN}" if 1 in counts else ""
+        return f"Each figure is the median of {runs} runs{exception}."
 
     def agreement(self) -> str:
         """A sentence that says whether the systems have ended with the same model."""
@@ -64,6 +68,15 @@ class Training:
         cases = {run.case for run in self.runs}
         return sorted(cases, key=lambda case: (case.learners > FEW, models.index(case.model), case.learners))
 
+    def _run_counts(self) -> Counter[tuple[Case, str]]:
+        return Counter((run.case, run.system) for run in self.runs)
+
+    def _marked(self, text: str, case: Case, *systems: str) -> str:
+        """Mark a figure that depends on a single run of one of these systems, unless all figures do."""
+        counts = self._run_counts()
+        has_single_run = any(counts[case, system] == 1 for system in systems)
+        return f"{text} {_SINGLE_RUN}" if has_single_run and max(counts.values()) > 1 else text
+
     def _median(self, case: Case, system: str, figure: str) -> float | None:
         values = [getattr(run, figure) for run in self.runs if run.case == case and run.system == system]
         return statistics.median(values) if values else None
@@ -72,7 +85,7 @@ class Training:
         cells = []
         for system in SYSTEMS:
             median = self._median(case, system, figure)
-            cells.append(words.MISSING if median is None else spoken(median))
+            cells.append(words.MISSING if median is None else self._marked(spoken(median), case, system))
         return cells
 
     def _flower_over(self, system: str, case: Case) -> str:
@@ -80,7 +93,7 @@ class Training:
         own = self._median(case, system, "round_seconds")
         if flower is None or own is None:
             return words.MISSING
-        return f"{flower / own:.2f} ×"
+        return self._marked(f"{flower / own:.2f} ×", case, "flower", system)
 
     def _of_few_learners(self, title: str, figure: str, spoken: Callable[[float], str]) -> str:
         cases = [case for case in self._cases() if case.learners <= FEW]

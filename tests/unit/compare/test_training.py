@@ -106,12 +106,12 @@ def test_the_tables_show_medians_and_leave_gaps_for_missing_runs():
     training = Training([*others, *own])
 
     assert rows(training.rounds()) == [
-        "| 10 × 1M | 500 ms | 250 ms | 1 s | — | 2.00 × | 4.00 × |",
-        "| 50 × 100k | — | — | — | 8 s | — | — |",
+        "| 10 × 1M | 500 ms | 250 ms † | 1 s † | — | 2.00 × † | 4.00 × † |",
+        "| 50 × 100k | — | — | — | 8 s † | — | — |",
     ]
-    assert rows(training.cpu()) == ["| 10 × 1M | 1.8 × | 1.8 × | 1.8 × | — |"]
-    assert rows(training.start()) == ["| 10 × 1M | 12 s | 12 s | 12 s | — |"]
-    assert training.repeats() == "Each figure is the median of 1 to 3 runs."
+    assert rows(training.cpu()) == ["| 10 × 1M | 1.8 × | 1.8 × † | 1.8 × † | — |"]
+    assert rows(training.start()) == ["| 10 × 1M | 12 s | 12 s † | 12 s † | — |"]
+    assert training.repeats() == "Each figure is the median of 3 runs, or from one run if it is marked with †."
 
 
 @pytest.mark.parametrize(
