@@ -82,6 +82,7 @@ def venv(release: Path, tmp_path: Path) -> Path:
     return folder
 
 
+@pytest.mark.slow
 @pytest.mark.timeout(600)
 def test_the_wheel_installs_and_trains_outside_of_the_checkout(venv: Path, tmp_path: Path) -> None:
     metisfl = venv / "bin" / "metisfl"

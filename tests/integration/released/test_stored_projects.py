@@ -43,7 +43,8 @@ def reasons_of(summary):
     return {each["reason"] for each in summary["warnings"]}
 
 
-@pytest.mark.parametrize("name", ["regression", slow("classification"), slow("images")])
+@pytest.mark.slow
+@pytest.mark.parametrize("name", ["regression", "classification", "images"])
 def test_a_new_run_divides_the_data_and_learns_as_before(machine):
     run_project(machine, PROJECT_ROUNDS, "--output", "again", "--set", "training.seed=1")
     before = summary_of(machine, "trained")
