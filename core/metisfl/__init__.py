@@ -21,7 +21,7 @@ __all__ = [
     "submit",
 ]
 
-__version__ = "0.5.0"
+__version__ = "0.6.0"
 
 if original_is_installed():
     raise ImportError(MIXED)
