@@ -13,6 +13,7 @@ from benchmarks.report import page
 
 
 @pytest.mark.slow
+@pytest.mark.timeout(600)  # It starts a benchmark for each part and set-up.
 def test_this_project_is_compared_with_itself(tmp_path: Path) -> None:
     outcome = CliRunner().invoke(main, ["--quick", "--only", "metisfl", "--output", str(tmp_path)])
     assert outcome.exit_code == 0, outcome.output
