@@ -19,6 +19,9 @@ from urllib3.exceptions import HTTPError
 from metisfl.spec.reading.documents import yaml_text
 from metisfl_driver.cluster.forwarding import ForwardedPort, ForwardingError
 
+FIELD_MANAGER = "metisfl"
+"""The name under which the API server records the fields that `Cluster.apply` sets."""
+
 _CHUNK_BYTES = 1 << 20
 _CONNECT_SECONDS = 10
 _READ_SECONDS = 60
@@ -78,7 +81,7 @@ class Cluster:
 
     def apply(self, path: str, manifest: Json, *, dry_run: bool = False) -> Any:
         """Create or change an object with a server-side apply. Raises as `get`."""
-        query = {"fieldManager": "metisfl", "force": "true"}
+        query = {"fieldManager": FIELD_MANAGER, "force": "true"}
         if dry_run:
             query["dryRun"] = "All"
         headers = {"Content-Type": "application/apply-patch+yaml"}

@@ -7,9 +7,11 @@ from datetime import UTC, datetime
 from metisfl.federation.names import LABEL_FEDERATION, RESTORED_ANNOTATION, controller_name
 from metisfl.spec import API_GROUP, API_VERSION, PLURAL, SpecError, parse_federation
 from metisfl_driver.cluster.access import Cluster, ClusterError, Json, RefusedError
+from metisfl_driver.cluster.field_managers import taken_over
 from metisfl_driver.cluster.formatting import condition, holds, state_loss
 
 _GROUP = f"/apis/{API_GROUP}/{API_VERSION}"
+_TAKE_OVER_ATTEMPTS = 5
 
 
 def federation(cluster: Cluster, name: str) -> Json:
@@ -113,6 +115,25 @@ def apply(cluster: Cluster, manifest: Json, *, dry_run: bool = False) -> Json:
             raise _not_installed(cluster) from error
         raise ClusterError(f"Federation '{name}' was refused in {cluster.location}: {error}") from error
     return applied
+
+
+def take_over(cluster: Cluster, name: str) -> None:
+    """Let `apply` replace a spec that kubectl has sent, if the Federation exists. Raises ClusterError."""
+    path = _path(cluster, name)
+    for attempt in range(1, _TAKE_OVER_ATTEMPTS + 1):
+        try:
+            resource = cluster.get(path)
+            if entries := taken_over(resource):
+                version = resource["metadata"]["resourceVersion"]
+                cluster.merge(path, {"metadata": {"managedFields": entries, "resourceVersion": version}})
+            return
+        except RefusedError as error:
+            # A pipeline may submit without permission to read. If it may not write either, `apply` says so.
+            if error.code in (403, 404):
+                return
+            # The operator causes a conflict if it writes the status between the two requests.
+            if error.code != 409 or attempt == _TAKE_OVER_ATTEMPTS:
+                raise ClusterError(f"Federation '{name}' in {cluster.location} cannot be changed: {error}") from error
 
 
 def delete(cluster: Cluster, name: str, uid: str) -> None:

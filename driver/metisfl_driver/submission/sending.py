@@ -90,6 +90,7 @@ def dockerfile(project: Project) -> str:
 def send(cluster: Cluster, submission: Submission) -> Json:
     """Create the objects, or change them if they exist. Returns the Federation. Raises ClusterError."""
     _check_key_secret(cluster, submission.project.federation)
+    federations.take_over(cluster, submission.federation["metadata"]["name"])
     # A dry run comes first, so that a Federation that is refused leaves no ConfigMap behind.
     federations.apply(cluster, submission.federation, dry_run=True)
     for config_map in submission.config_maps:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import subprocess
 from pathlib import Path
 from typing import Any
 
@@ -9,6 +10,8 @@ import pytest
 
 import metisfl
 from metisfl.api import FederationState
+from metisfl_driver.cluster.access import Cluster
+from tests.integration.operator.conftest import need
 from tests.integration.operator.editions import end, look, pod_spec
 from tests.integration.operator.world import World
 from tests.support.pod_security import violations
@@ -61,6 +64,60 @@ def test_a_project_is_submitted_changed_retried_and_deleted(world: World, folder
     assert handle.status().state == "WaitingForController"
     handle.delete()
     eventually(lambda: source not in world.space.names("configmaps"), "the code is deleted with its federation", 60)
+
+
+def send_with_kubectl(world: World, folder: Path, command: str, more_spec: str = "") -> None:
+    """Send the project's Federation with a second learner group."""
+    text = (folder / "federation.yaml").read_text().replace(
+        "{name: a}", "{name: a}, {name: b, replicas: 3}"
+    ) + more_spec
+    arguments = [need("kubectl"), "-n", world.space.name, *command.split(), "-f", "-"]
+    subprocess.run(arguments, input=text, text=True, check=True, timeout=60)
+
+
+@pytest.mark.parametrize(
+    ("was_submitted", "command"),
+    [(False, "apply"), (False, "apply --server-side"), (False, "create"), (True, "apply"), (True, "replace")],
+)
+def test_a_submitted_file_replaces_the_spec_from_kubectl(
+    world: World, folder: Path, was_submitted: bool, command: str
+) -> None:
+    if was_submitted:
+        metisfl.submit(folder, namespace=world.space.name)
+    send_with_kubectl(world, folder, command, "  termination: {maxDurationSeconds: 60}")
+    world.space.patch("federations", "demo", {"spec": {"suspend": True}})
+
+    metisfl.submit(folder, namespace=world.space.name)
+
+    spec = world.space.get("federations", "demo")["spec"]
+    assert [group["name"] for group in spec["learnerGroups"]] == ["a"]
+    assert "maxDurationSeconds" not in spec.get("termination", {})
+    assert spec["suspend"] is True
+
+
+@pytest.mark.usefixtures("judging_server")
+def test_a_submitted_file_cannot_remove_masks_that_kubectl_has_set(world: World, folder: Path) -> None:
+    send_with_kubectl(world, folder, "apply", "  privacy: {secureAggregation: {type: Masks}}")
+    before = world.space.get("federations", "demo")["spec"]
+    with pytest.raises(metisfl.RunError, match=r"was refused.*privacy"):
+        metisfl.submit(folder, namespace=world.space.name)
+    assert world.space.get("federations", "demo")["spec"] == before
+
+
+def test_a_status_that_changes_meanwhile_does_not_fail_a_submission(
+    world: World, folder: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    send_with_kubectl(world, folder, "apply")
+    merge = Cluster.merge
+
+    def merge_after_the_operator(*arguments: Any) -> Any:
+        monkeypatch.setattr(Cluster, "merge", merge)
+        world.reconcile()
+        return merge(*arguments)
+
+    monkeypatch.setattr(Cluster, "merge", merge_after_the_operator)
+    metisfl.submit(folder, namespace=world.space.name)
+    assert len(world.space.get("federations", "demo")["spec"]["learnerGroups"]) == 1
 
 
 def test_restricted_egress_is_not_widened(world: World, folder: Path) -> None:
