@@ -28,6 +28,8 @@ from metisfl_driver.display.interface import Display, Snapshot
 POLL_SECONDS = 1.0
 PATIENCE_SECONDS = 60.0
 """How long the API server may be unreachable while a federation is followed."""
+FIRST_STATUS_SECONDS = 10.0
+"""How long a federation may have no status before the user is told. A new federation has none."""
 
 
 class Source(Protocol):
@@ -81,7 +83,8 @@ class Watch:
         while True:
             if (loss := state_loss(federation)) and is_current(federation):
                 raise ClusterError(loss)
-            self._show(federation)
+            if "status" in federation or self.monotonic() - began >= FIRST_STATUS_SECONDS:
+                self._show(federation)
             if has_ended(federation):
                 return federation
             if seconds is not None and self.monotonic() - began >= seconds:

@@ -398,6 +398,16 @@ def test_watch_ends_with_the_federation() -> None:
     ]
 
 
+@pytest.mark.parametrize(("polls", "asks"), [(3, False), (30, True)])
+def test_watch_gives_the_operator_time_for_the_first_status(polls: int, asks: bool) -> None:
+    new = {key: value for key, value in federation().items() if key != "status"}
+    complete = federation(SERVING, ("Complete", "True", "MaxRoundsReached", "done"))
+    display = Told()
+    pauses: list[float] = []
+    Watch(Story(*[new] * polls, complete), display, pauses.append, lambda: sum(pauses)).run()
+    assert ("no status yet: is the operator running?" in display.lines) is asks
+
+
 def test_watch_does_not_wait_for_ever_for_a_silent_cluster() -> None:
     now = [0.0]
 
