@@ -107,5 +107,5 @@ def _next_step(applied: dict[str, Any], watches: bool) -> str:
     if holds(applied, "Complete"):
         advice_with_rounds = ", and only continues if termination now allows more rounds; to train from the beginning"
         advice = advice_with_rounds if has_rounds(applied) else "; to repeat it"
-        return f"it was complete{advice}, first run: kubectl delete mfed {name_arguments}\n"
+        return f"it was complete{advice}, first delete it with its models: kubectl delete mfed {name_arguments}\n"
     return "" if watches else f"follow it with: metisfl watch {name_arguments}\n"

@@ -97,6 +97,8 @@ def _source_lines(project: Project, config_map: str) -> Iterator[str]:
         yield "not sent, unless named with --include:"
     for reason, left_out in by_reason.items():
         yield f"  {', '.join(shortened(left_out, _SHOWN_LEFT_OUT))} ({reason})"
+    for path in project.data_outside():
+        yield f"not sent: {path}, which is outside of the project; pods need it on a volume or in their image"
 
     records = [name for name, file in project.selection.sent.items() if has_records(file)]
     if records:

@@ -97,6 +97,20 @@ class Project:
         file = self.folder / workspace.REQUIREMENTS
         return file if file.is_file() else None
 
+    def data_outside(self) -> list[str]:
+        """Return the values of the parameter `data` that are local paths outside of the project and of all volumes.
+
+        They are not refused, because the learners' image may have the same paths.
+        """
+        spec = self.federation.spec
+        outside = set()
+        for group in spec.learner_groups:
+            data = {**spec.learner.parameters, **group.parameters}.get("data", "")
+            is_outside = not _path_in_pods(data).is_relative_to(workspace.DIRECTORY)
+            if group.pods and is_outside and not _is_mounted(data, group) and (self.folder / data).exists():
+                outside.add(data)
+        return sorted(outside)
+
     def dockerfile(self, base: str) -> str:
         """Return a Dockerfile that adds the project's files and requirements to the learner image `base`."""
         folders = defaultdict(list)

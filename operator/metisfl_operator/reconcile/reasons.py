@@ -83,7 +83,7 @@ class Reason(StrEnum):
     STATE_UNUSABLE = "StateUnusable"
     """The controller cannot use its volume."""
     ENTRYPOINT_INVALID = "EntrypointInvalid"
-    """spec.learner.entrypoint cannot be imported, or is not a learner class."""
+    """spec.learner.entrypoint cannot be imported or is not a learner class, or the learner cannot use its table."""
     LEARNER_CODE_FAILED = "LearnerCodeFailed"
     """The learner's class raised an exception. The message contains the end of the stack trace."""
     LEARNER_REFUSED = "LearnerRefused"

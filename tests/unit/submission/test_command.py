@@ -68,6 +68,18 @@ def test_code_in_the_federation_file_is_sent_as_a_local_run_uses_it(project: Wri
     assert "with kubectl: PersistentVolumeClaim scans\n" in submit(folder, "--dry-run").stderr
 
 
+@pytest.mark.parametrize("is_mounted", [False, True])
+def test_data_outside_of_the_project_is_listed_unless_it_is_mounted(
+    project: Write, tmp_path_factory: pytest.TempPathFactory, is_mounted: bool
+) -> None:
+    data = tmp_path_factory.mktemp("photos")
+    mounts = f"[{{mountPath: {data}}}]" if is_mounted else "[]"
+    group = f"{{name: a, parameters: {{data: {data}}}, volumeMounts: {mounts}}}"
+    result = submit(project({"federation.yaml": FEDERATION.replace("{name: a}", group)}), "--dry-run")
+    assert result.exit_code == 0
+    assert (f"not sent: {data}, which is outside of the project" in result.stderr) is not is_mounted
+
+
 @pytest.mark.parametrize("value", ["data/a.csv", "./data/", "data/../data/a.csv"])
 def test_data_that_a_parameter_names_must_be_mounted_or_included(project: Write, value: str) -> None:
     named = FEDERATION.replace("{name: a}", f"{{name: a, parameters: {{table: {value}}}}}")
