@@ -137,9 +137,8 @@ def test_a_group_reports_its_loss_to_the_parent_and_enrols_again(world):
     world.controller.says(FederationState.TRAINING, connected=())
     reconcile_both()
     first = instance()
-    space.patch(
-        "federations", group, {"status": {"globalModel": {"version": 4, "sha256": "", "location": ""}}}, "status"
-    )
+    model = {"version": 4, "sha256": "0" * 64, "location": "/v1/models/4"}
+    space.patch("federations", group, {"status": {"globalModel": model}}, "status")
     delete_claim(world, f"{group}-controller")
     reconcile_both()
     assert world.condition("LearnersReady")[1] == "StateLost"

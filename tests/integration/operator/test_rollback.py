@@ -54,8 +54,10 @@ for name in names:
 
 @contextmanager
 def definition_of(release: Release, server: Server) -> Iterator[None]:
-    name = "federations.yaml" if server.accepts_rules else "federations-before-1.25.yaml"
-    _replace(server, yaml.safe_load((release.folder / "charts/metisfl/files" / name).read_text()), "old")
+    # The name of the file without rules differs between releases.
+    pattern = "federations.yaml" if server.accepts_rules else "federations-*.yaml"
+    (file,) = (release.folder / "charts/metisfl/files").glob(pattern)
+    _replace(server, yaml.safe_load(file.read_text()), "old")
     try:
         yield
     finally:
