@@ -14,10 +14,11 @@ _FILE_MANAGERS = ("kubectl-client-side-apply", "kubectl", "kubectl-create", "kub
 """The managers of the kubectl commands that send a whole file. Single edits, such as a suspension, have other ones."""
 
 _SPEC = "f:spec"
+_SECURITY = "f:security"
 
 
 def taken_over(resource: Json) -> list[Json] | None:
-    """Return the `managedFields` of an object after the transfer, or None if there is nothing to transfer."""
+    """Return the `managedFields` of an object after the transfer, or None if kubectl owns nothing of its spec."""
     entries: list[Json] = copy.deepcopy(resource["metadata"].get("managedFields", []))
     from_files = [entry for entry in entries if entry["manager"] in _FILE_MANAGERS and _SPEC in entry["fieldsV1"]]
     if not from_files:
@@ -29,6 +30,9 @@ def taken_over(resource: Json) -> list[Json] | None:
         entries.append(own)
     for entry in from_files:
         spec_fields = entry["fieldsV1"].pop(_SPEC)
+        # A file that lacks this section must not let revoked learners enrol again.
+        if _SECURITY in spec_fields:
+            entry["fieldsV1"][_SPEC] = {_SECURITY: spec_fields.pop(_SECURITY)}
         _add_fields(own["fieldsV1"], {_SPEC: spec_fields})
     return entries
 

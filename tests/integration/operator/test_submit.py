@@ -68,11 +68,9 @@ def test_a_project_is_submitted_changed_retried_and_deleted(world: World, folder
 
 def send_with_kubectl(world: World, folder: Path, command: str, more_spec: str = "") -> None:
     """Send the project's Federation with a second learner group."""
-    text = (folder / "federation.yaml").read_text().replace(
-        "{name: a}", "{name: a}, {name: b, replicas: 3}"
-    ) + more_spec
+    text = (folder / "federation.yaml").read_text().replace("{name: a}", "{name: a}, {name: b, replicas: 3}")
     arguments = [need("kubectl"), "-n", world.space.name, *command.split(), "-f", "-"]
-    subprocess.run(arguments, input=text, text=True, check=True, timeout=60)
+    subprocess.run(arguments, input=text + more_spec, text=True, check=True, timeout=60)
 
 
 @pytest.mark.parametrize(
@@ -102,6 +100,16 @@ def test_a_submitted_file_cannot_remove_masks_that_kubectl_has_set(world: World,
     with pytest.raises(metisfl.RunError, match=r"was refused.*privacy"):
         metisfl.submit(folder, namespace=world.space.name)
     assert world.space.get("federations", "demo")["spec"] == before
+
+
+@pytest.mark.parametrize("command", ["apply", "apply --server-side"])
+def test_a_learner_that_kubectl_has_revoked_stays_revoked(world: World, folder: Path, command: str) -> None:
+    send_with_kubectl(world, folder, command, "  security: {revoked: [a-0]}")
+    for _ in range(2):
+        metisfl.submit(folder, namespace=world.space.name)
+        spec = world.space.get("federations", "demo")["spec"]
+        assert spec["security"]["revoked"] == ["a-0"]
+        assert len(spec["learnerGroups"]) == 1
 
 
 def test_a_status_that_changes_meanwhile_does_not_fail_a_submission(
