@@ -48,7 +48,7 @@ def submit(
 
     This command sends the code and the settings files in DIR, with their subfolders. It leaves out data, keys, the
     output of runs and what .gitignore names. Pods install requirements.txt at their start, with the versions that are
-    installed here. If the Federation exists, it is changed.
+    installed here. If the Federation exists, the command changes it and lists the changes.
 
     \b
     Examples:
@@ -83,8 +83,10 @@ def submit(
             with connected_cluster(kube_context, namespace) as cluster:
                 submission = request.submission(project, cluster.namespace, cluster)
                 _print_listing(submission)
-                applied = send(cluster, submission)
+                applied, changes = send(cluster, submission)
                 click.echo(f"{applied['metadata']['name']}: submitted to {cluster.location}")
+                for change in changes:
+                    click.echo(f"  {change}")
                 click.echo(_next_step(applied, watches), nl=False)
                 if watches:
                     context.exit(follow(cluster, applied["metadata"]["name"]))

@@ -29,6 +29,28 @@ def shown_value(path: str, value: str) -> str:
     return "…" if _SECRET.search(path) else redacted(value)
 
 
+def field_changes(earlier: FederationSpec, current: FederationSpec) -> dict[str, str]:
+    """Describe each field that differs between two specs, by its path, with the values that `shown_value` gives.
+
+    The fields of a learner group that only one of the specs has are left out.
+    """
+    before = flat_fields(earlier)
+    after = flat_fields(current)
+    unshared_groups = group_names(earlier) ^ group_names(current)
+    unshared_prefixes = tuple(f"learnerGroups.{name}." for name in unshared_groups)
+    changes = {}
+    for path in before | after:
+        if before.get(path) != after.get(path) and not path.startswith(unshared_prefixes):
+            old = shown_value(path, before.get(path, "unset"))
+            new = shown_value(path, after.get(path, "unset"))
+            changes[path] = f"{path} is {new} instead of {old}"
+    return changes
+
+
+def group_names(spec: FederationSpec) -> set[str]:
+    return {group.name for group in spec.learner_groups}
+
+
 def _leaves(path: str, value: Any) -> Iterator[tuple[str, str]]:
     """Yield the dotted path and the text of each value below `path`. A list of objects is treated as a mapping."""
     if isinstance(value, list) and all(isinstance(entry, dict) for entry in value):

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
 from datetime import UTC, datetime
 
 from metisfl.federation.names import LABEL_FEDERATION, RESTORED_ANNOTATION, controller_name
@@ -117,23 +119,41 @@ def apply(cluster: Cluster, manifest: Json, *, dry_run: bool = False) -> Json:
     return applied
 
 
-def take_over(cluster: Cluster, name: str) -> None:
-    """Let `apply` replace a spec that kubectl has sent, if the Federation exists. Raises ClusterError."""
+@contextmanager
+def replacing(cluster: Cluster, name: str) -> Iterator[Json | None]:
+    """Let `apply` replace a spec that kubectl has sent. If the block raises ClusterError, kubectl keeps its fields.
+
+    Yields the Federation as it was before, or None if it does not exist or cannot be read. Raises ClusterError.
+    """
+    earlier = _take_over(cluster, name)
+    try:
+        yield earlier
+    except ClusterError:
+        if earlier is not None and taken_over(earlier):
+            # The block's error matters more to the user than a second one.
+            with suppress(ClusterError):
+                _edit(cluster, name, {"metadata": {"managedFields": earlier["metadata"]["managedFields"]}})
+        raise
+
+
+def _take_over(cluster: Cluster, name: str) -> Json | None:
+    """Transfer kubectl's fields, and return the Federation as it was before. Raises ClusterError."""
     path = _path(cluster, name)
     for attempt in range(1, _TAKE_OVER_ATTEMPTS + 1):
         try:
-            resource = cluster.get(path)
+            resource: Json = cluster.get(path)
             if entries := taken_over(resource):
                 version = resource["metadata"]["resourceVersion"]
                 cluster.merge(path, {"metadata": {"managedFields": entries, "resourceVersion": version}})
-            return
+            return resource
         except RefusedError as error:
             # A pipeline may submit without permission to read. If it may not write either, `apply` says so.
             if error.code in (403, 404):
-                return
+                break
             # The operator causes a conflict if it writes the status between the two requests.
             if error.code != 409 or attempt == _TAKE_OVER_ATTEMPTS:
                 raise ClusterError(f"Federation '{name}' in {cluster.location} cannot be changed: {error}") from error
+    return None
 
 
 def delete(cluster: Cluster, name: str, uid: str) -> None:

@@ -29,8 +29,9 @@ def submit(
     """Start a federation in a cluster, or update it if it already exists, and return without waiting.
 
     `project` is a Federation file, or a folder with federation.yaml. `overrides` changes fields of `spec`, as in
-    `{"termination.maxRounds": 3}`. If `progress` is true, the function lists the files that it sends to the cluster.
-    The remaining arguments correspond to the options of `metisfl submit`.
+    `{"termination.maxRounds": 3}`. If `progress` is true, the function lists the files that it sends to the cluster,
+    and what it changes in an existing Federation. The remaining arguments correspond to the options of
+    `metisfl submit`.
 
     The packages in the project's requirements.txt are pinned to the versions that are installed on this machine. If
     those packages depend on a package that the learner's container image already contains, the image's version is kept,
@@ -60,7 +61,9 @@ def submit(
         submission = request.submission(loaded_project, cluster.namespace, cluster)
         if progress:
             print("\n".join(submission.listing()))
-        applied = send(cluster, submission)
+        applied, changes = send(cluster, submission)
+    if progress and changes:
+        print("\n".join(changes))
     meta = applied["metadata"]
     earlier_end = applied.get("status", {}).get("completionTime")
     return SubmittedFederation(cluster, meta["name"], meta["uid"], earlier_end)

@@ -9,7 +9,8 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from metisfl.federation.names import LABEL_QUEUE, create_key_secret_command, mounted_key_secret
-from metisfl.spec import Federation
+from metisfl.spec import Federation, SpecError, parse_federation
+from metisfl.spec.flat import field_changes, group_names
 from metisfl_driver.cluster import federations
 from metisfl_driver.cluster.access import Cluster, ClusterError, Json, RefusedError
 from metisfl_driver.cluster.install import default_image
@@ -87,22 +88,37 @@ def dockerfile(project: Project) -> str:
     return project.dockerfile(next(images, None) or default_image("learner"))
 
 
-def send(cluster: Cluster, submission: Submission) -> Json:
-    """Create the objects, or change them if they exist. Returns the Federation. Raises ClusterError."""
+def send(cluster: Cluster, submission: Submission) -> tuple[Json, list[str]]:
+    """Create the objects, or change them if they exist. Raises ClusterError.
+
+    Returns the Federation, and a line for each change of its spec.
+    """
     _check_key_secret(cluster, submission.project.federation)
-    federations.take_over(cluster, submission.federation["metadata"]["name"])
-    # A dry run comes first, so that a Federation that is refused leaves no ConfigMap behind.
-    federations.apply(cluster, submission.federation, dry_run=True)
-    for config_map in submission.config_maps:
-        _apply_config_map(cluster, config_map)
-    applied = federations.apply(cluster, submission.federation)
+    with federations.replacing(cluster, submission.federation["metadata"]["name"]) as earlier:
+        # A dry run comes first, so that a Federation that is refused leaves no ConfigMap behind.
+        federations.apply(cluster, submission.federation, dry_run=True)
+        for config_map in submission.config_maps:
+            _apply_config_map(cluster, config_map)
+        applied = federations.apply(cluster, submission.federation)
 
     # The ConfigMaps can only name the Federation as their owner once it has a uid.
     meta = applied["metadata"]
     owner = {"apiVersion": applied["apiVersion"], "kind": applied["kind"], "name": meta["name"], "uid": meta["uid"]}
     for config_map in submission.config_maps:
         _apply_config_map(cluster, {**config_map, "metadata": {**config_map["metadata"], "ownerReferences": [owner]}})
-    return applied
+    return applied, [] if earlier is None else _changes(earlier, applied)
+
+
+def _changes(earlier: Json, applied: Json) -> list[str]:
+    """Describe what a submission has changed, including the fields that it has reset because its file lacks them."""
+    try:
+        before = parse_federation(earlier).spec
+        after = parse_federation(applied).spec
+    except SpecError:
+        return ["the changes are not listed, because this release cannot read the Federation in the cluster"]
+    removed = [f"group {name} is removed" for name in sorted(group_names(before) - group_names(after))]
+    added = [f"group {name} is added" for name in sorted(group_names(after) - group_names(before))]
+    return [*removed, *added, *field_changes(before, after).values()]
 
 
 def _check_key_secret(cluster: Cluster, federation: Federation) -> None:

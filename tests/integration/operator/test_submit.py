@@ -7,9 +7,11 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from click.testing import CliRunner
 
 import metisfl
 from metisfl.api import FederationState
+from metisfl_cli.main import main
 from metisfl_driver.cluster.access import Cluster
 from tests.integration.operator.conftest import need
 from tests.integration.operator.editions import end, look, pod_spec
@@ -100,6 +102,42 @@ def test_a_submitted_file_cannot_remove_masks_that_kubectl_has_set(world: World,
     with pytest.raises(metisfl.RunError, match=r"was refused.*privacy"):
         metisfl.submit(folder, namespace=world.space.name)
     assert world.space.get("federations", "demo")["spec"] == before
+
+
+@pytest.mark.usefixtures("judging_server")
+def test_kubectl_still_removes_a_group_after_a_refused_submission(world: World, folder: Path) -> None:
+    masks = "  privacy: {secureAggregation: {type: Masks}}\n"
+    send_with_kubectl(world, folder, "apply --server-side", masks + "  termination: {maxDurationSeconds: 60}")
+    with pytest.raises(metisfl.RunError, match="was refused"):
+        metisfl.submit(folder, namespace=world.space.name)
+
+    file = folder / "federation.yaml"
+    file.write_text(FEDERATION.replace("clinic", "demo").replace("{name: a}", "{name: b, replicas: 3}"))
+    send_with_kubectl(world, folder, "apply --server-side", masks + "  termination: {maxRounds: 7}")
+
+    spec = world.space.get("federations", "demo")["spec"]
+    assert [group["name"] for group in spec["learnerGroups"]] == ["b"]
+    assert spec["termination"]["maxRounds"] == 7
+    assert "maxDurationSeconds" not in spec["termination"]
+
+
+def test_a_submission_lists_what_it_changes(world: World, folder: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    def listed(*options: str) -> list[str]:
+        result = CliRunner().invoke(main, ["submit", str(folder), "-n", world.space.name, *options])
+        assert result.exit_code == 0, result.output
+        return [line.strip() for line in result.stdout.splitlines() if line.startswith("  ")]
+
+    send_with_kubectl(world, folder, "apply", "  suspend: true\n  controller: {storage: {retain: true}}")
+    changes = listed()
+    assert "group b is removed" in changes
+    assert "suspend is false instead of true" in changes
+    assert "controller.storage.retain is false instead of true" in changes
+    assert not any("learnerGroups.b" in change for change in changes)
+    assert listed() == []
+
+    assert listed("--set", "security.revoked=[a-0]") == ['security.revoked is ["a-0"] instead of unset']
+    metisfl.submit(folder, namespace=world.space.name)
+    assert 'security.revoked is unset instead of ["a-0"]' in capsys.readouterr().out
 
 
 @pytest.mark.parametrize("command", ["apply", "apply --server-side"])

@@ -12,7 +12,7 @@ from metisfl.api import WarningDocument
 from metisfl.api.warnings import WarningReason
 from metisfl.host.files import write_text
 from metisfl.spec import FederationSpec, SpecError, load_federation
-from metisfl.spec.flat import flat_fields, shown_value
+from metisfl.spec.flat import field_changes, group_names
 
 _AFFECTS_ROUNDS = re.compile(
     r"(training|protocol|selection|evaluation)\.|learner\.(parameters|command)"
@@ -49,24 +49,16 @@ class SettingChanges:
 
 def _differences(earlier: FederationSpec, current: FederationSpec) -> list[str]:
     """Describe each change between two specs that affects the rounds, such as a setting or a removed group."""
-    before = flat_fields(earlier)
-    after = flat_fields(current)
-    earlier_groups = {group.name for group in earlier.learner_groups}
-    current_groups = {group.name for group in current.learner_groups}
-    changes = [f"group {name} is removed" for name in sorted(earlier_groups - current_groups)]
+    earlier_groups = group_names(earlier)
+    changes = [f"group {name} is removed" for name in sorted(earlier_groups - group_names(current))]
     for group in current.learner_groups:
         # A study is expected to gain sites, and the table of learners shows them.
         if group.name not in earlier_groups and not group.external:
             changes.append(f"group {group.name} is added")
 
-    changed_group_prefixes = tuple(f"learnerGroups.{name}." for name in earlier_groups ^ current_groups)
-    for path in before | after:
-        if path.startswith(changed_group_prefixes):
-            continue
-        if _AFFECTS_ROUNDS.match(path) and before.get(path) != after.get(path):
-            old = shown_value(path, before.get(path, "unset"))
-            new = shown_value(path, after.get(path, "unset"))
-            changes.append(f"{path} is {new} instead of {old}")
+    for path, change in field_changes(earlier, current).items():
+        if _AFFECTS_ROUNDS.match(path):
+            changes.append(change)
     return changes
 
 
