@@ -121,7 +121,7 @@ def test_kubectl_still_removes_a_group_after_a_refused_submission(world: World, 
     assert "maxDurationSeconds" not in spec["termination"]
 
 
-def test_a_submission_lists_what_it_changes(world: World, folder: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_a_submission_lists_what_it_changes(world: World, folder: Path) -> None:
     def listed(*options: str) -> list[str]:
         result = CliRunner().invoke(main, ["submit", str(folder), "-n", world.space.name, *options])
         assert result.exit_code == 0, result.output
@@ -136,6 +136,12 @@ def test_a_submission_lists_what_it_changes(world: World, folder: Path, capsys: 
     assert listed() == []
 
     assert listed("--set", "security.revoked=[a-0]") == ['security.revoked is ["a-0"] instead of unset']
+
+
+def test_a_submission_from_python_lists_a_revocation_that_it_removes(world, folder, control_plane, capsys) -> None:
+    if control_plane.minor == 20:
+        pytest.skip("server-side apply in Kubernetes 1.20 cannot remove the last item of a list")
+    metisfl.submit(folder, namespace=world.space.name, overrides={"security.revoked": ["a-0"]})
     metisfl.submit(folder, namespace=world.space.name)
     assert 'security.revoked is unset instead of ["a-0"]' in capsys.readouterr().out
 
