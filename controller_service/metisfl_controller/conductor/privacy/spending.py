@@ -119,7 +119,9 @@ class PrivacyAccount:
         committed = self._committed
         stored_plan = await committed.in_store(committed.store.partitions.plan)
         stored_division = await committed.in_store(committed.store.partitions.division)
-        has_changed = stored_plan != sources.plan or stored_division != sources.division
+        # A removed group keeps its entry, because it may return with the rows that it had.
+        division = {**(stored_division or {}), **sources.division}
+        has_changed = stored_plan != sources.plan or stored_division != division
         if stored_plan is not None and has_changed:
             have_moved = sources.moves(committed.learners, stored_plan, stored_division)
             if have_moved:
@@ -133,7 +135,7 @@ class PrivacyAccount:
 
         await committed.save_warnings()
         if has_changed:
-            await committed.in_store(lambda: committed.store.partitions.record(sources.plan, sources.division))
+            await committed.in_store(lambda: committed.store.partitions.record(sources.plan, division))
 
     def cannot_know(self, why: str) -> None:
         """Record why more may have been spent than is reported. The list of warnings stores all reasons."""

@@ -1,16 +1,19 @@
 """The reported ε covers learners that join late, or is declared a lower bound."""
 
-from unittest.mock import MagicMock, Mock
+from unittest.mock import AsyncMock, MagicMock, Mock
 
 import numpy as np
 import pytest
 
 from metisfl.differential_privacy.accountant import divergences, epsilon_of
 from metisfl.differential_privacy.shares import statistics_cost
+from metisfl.federation.partitions import PartitionPlan
+from metisfl.federation.sources import Sources
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.spec import FederationSpec
 from metisfl_controller.conductor.privacy.spending import PrivacyAccount
 from metisfl_controller.state.privacy import Spent
+from tests.unit.federation.test_sources import federation, group
 
 STUDY = {"columns": [{"name": "age", "min": "0", "max": "100"}], "statistics": "Private"}
 COST = divergences(0.1, 1.5, 30)
@@ -97,3 +100,28 @@ def test_a_learner_that_joins_again_is_told_of_a_training_that_it_has_not_report
     assert [is_told(joins=each) for each in (True, False, True)] == [False, False, True]
     run.train("clinic-0")
     assert not is_told(joins=False)
+
+
+@pytest.mark.parametrize(
+    ("returning", "have_moved"), [(group("c", 2, data="c.csv"), False), (group("c", 2, data="a.csv"), True)]
+)
+async def test_a_removed_group_moves_no_rows_if_it_returns_with_its_own_data(returning, have_moved):
+    run = Run()
+    stored = run.committed.store.partitions
+    stored.plan.return_value = stored.division.return_value = None
+
+    def record(plan, division):
+        stored.plan.return_value, stored.division.return_value = plan, division
+
+    stored.record = record
+    run.committed.in_store = AsyncMock(side_effect=lambda work: work())
+    run.committed.save_warnings = AsyncMock()
+    run.committed.learners = ["a-0", "b-0", "c-0", "c-1"]
+
+    staying = [group("a", data="a.csv"), group("b", data="b.csv")]
+    everyone = [*staying, group("c", 2, data="c.csv")]
+    plan = PartitionPlan.of(federation(*everyone).spec)
+    for groups in (everyone, staying, [*staying, returning]):
+        await run.account.divide(Sources(federation(*groups).spec, plan))
+    assert ("held-out rows may have been trained on" in run.unknown) == have_moved
+    assert ("rows have moved" in run.unknown) == have_moved
