@@ -12,7 +12,8 @@ from metisfl.spec.federation import FederationSpec
 from metisfl.spec.fields import as_document
 
 _SECRET = re.compile(
-    r"(?i)(^|\.)env\.|\.parameters\..*(passw|passphrase|secret|credential|(api|access|private).?key|token$)"
+    r"(?i)(^|\.)env\.|\.initContainers\..*\.(args|command)$"
+    r"|\.parameters\..*(passw|passphrase|secret|credential|(api|access|private).?key|token$)"
 )
 
 
@@ -23,13 +24,18 @@ def flat_fields(spec: FederationSpec) -> dict[str, str]:
     return dict(_leaves("", as_document(spec)))
 
 
-def shown_value(path: str, value: str) -> str:
-    """A field's value for others to see. Hides environment variables, parameters whose names suggest a secret, and
-    credentials in URLs."""
-    return "…" if _SECRET.search(path) else redacted(value)
+def shown_value(path: str, value: str, hidden: re.Pattern[str] = _SECRET) -> str:
+    """A field's value for others to see, without credentials in URLs.
+
+    `hidden` matches the paths whose values are not shown. By default, these are environment variables, the commands of
+    init containers, and parameters whose names suggest a secret.
+    """
+    return "…" if hidden.search(path) else redacted(value)
 
 
-def field_changes(earlier: FederationSpec, current: FederationSpec) -> dict[str, str]:
+def field_changes(
+    earlier: FederationSpec, current: FederationSpec, hidden: re.Pattern[str] = _SECRET
+) -> dict[str, str]:
     """Describe each field that differs between two specs, by its path, with the values that `shown_value` gives.
 
     The fields of a learner group that only one of the specs has are left out.
@@ -41,8 +47,8 @@ def field_changes(earlier: FederationSpec, current: FederationSpec) -> dict[str,
     changes = {}
     for path in before | after:
         if before.get(path) != after.get(path) and not path.startswith(unshared_prefixes):
-            old = shown_value(path, before.get(path, "unset"))
-            new = shown_value(path, after.get(path, "unset"))
+            old = shown_value(path, before[path], hidden) if path in before else "unset"
+            new = shown_value(path, after[path], hidden) if path in after else "unset"
             changes[path] = f"{path} is {new} instead of {old}"
     return changes
 
@@ -54,8 +60,10 @@ def group_names(spec: FederationSpec) -> set[str]:
 def _leaves(path: str, value: Any) -> Iterator[tuple[str, str]]:
     """Yield the dotted path and the text of each value below `path`. A list of objects is treated as a mapping."""
     if isinstance(value, list) and all(isinstance(entry, dict) for entry in value):
-        value = _by_name_or_index(value)
-    if isinstance(value, dict):
+        for key, entry in _by_name_or_index(value).items():
+            # An entry can matter although it has no values, such as the volume {name: tmp, emptyDir: {}}.
+            yield from list(_leaves(f"{path}.{key}", entry)) or [(f"{path}.{key}", json.dumps(entry))]
+    elif isinstance(value, dict):
         for key, child in value.items():
             yield from _leaves(f"{path}.{key}" if path else key, child)
     else:

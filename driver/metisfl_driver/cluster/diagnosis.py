@@ -44,7 +44,8 @@ ADVICE: Mapping[str, str] = {
     "LabelIgnored": "correct or remove the label that the message names; see docs/operations/queues.md",
     "SitesAway": "ask the site to resume or to start its learner again; it needs no new bundle",
     "StartDeadlineExceeded": "fix what the message names, or raise spec.startDeadlineSeconds",
-    "VolumeUnavailable": "check that the volumes, ConfigMaps and Secrets in the spec exist: kubectl get pvc,cm -n NS",
+    "VolumeUnavailable": "check that the volumes, ConfigMaps and Secrets in the spec exist: kubectl get pvc,cm -n NS; "
+    "if the code's ConfigMap is missing, run metisfl submit",
     "PodsRejected": "the message names what rejects the pods: a quota, a Pod Security level or an admission webhook",
     "ImagePullFailed": "check the image name and imagePullSecrets, and that nodes can reach the registry",
     "ContainerConfigInvalid": "correct the environment variable, volume or user that the message names",

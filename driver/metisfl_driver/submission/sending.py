@@ -9,12 +9,12 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from metisfl.federation.names import LABEL_QUEUE, create_key_secret_command, mounted_key_secret
-from metisfl.spec import Federation, SpecError, parse_federation
-from metisfl.spec.flat import field_changes, group_names
+from metisfl.spec import Federation
 from metisfl_driver.cluster import federations
 from metisfl_driver.cluster.access import Cluster, ClusterError, Json, RefusedError
 from metisfl_driver.cluster.install import default_image
 from metisfl_driver.submission import NeedsImageError, SubmissionError
+from metisfl_driver.submission.changes import described
 from metisfl_driver.submission.egress import restriction
 from metisfl_driver.submission.objects import Submission
 from metisfl_driver.submission.project import Project
@@ -91,7 +91,7 @@ def dockerfile(project: Project) -> str:
 def send(cluster: Cluster, submission: Submission) -> tuple[Json, list[str]]:
     """Create the objects, or change them if they exist. Raises ClusterError.
 
-    Returns the Federation, and a line for each change of its spec.
+    Returns the Federation, and lines that say how its spec has changed.
     """
     _check_key_secret(cluster, submission.project.federation)
     with federations.replacing(cluster, submission.federation["metadata"]["name"]) as earlier:
@@ -106,19 +106,7 @@ def send(cluster: Cluster, submission: Submission) -> tuple[Json, list[str]]:
     owner = {"apiVersion": applied["apiVersion"], "kind": applied["kind"], "name": meta["name"], "uid": meta["uid"]}
     for config_map in submission.config_maps:
         _apply_config_map(cluster, {**config_map, "metadata": {**config_map["metadata"], "ownerReferences": [owner]}})
-    return applied, [] if earlier is None else _changes(earlier, applied)
-
-
-def _changes(earlier: Json, applied: Json) -> list[str]:
-    """Describe what a submission has changed, including the fields that it has reset because its file lacks them."""
-    try:
-        before = parse_federation(earlier).spec
-        after = parse_federation(applied).spec
-    except SpecError:
-        return ["the changes are not listed, because this release cannot read the Federation in the cluster"]
-    removed = [f"group {name} is removed" for name in sorted(group_names(before) - group_names(after))]
-    added = [f"group {name} is added" for name in sorted(group_names(after) - group_names(before))]
-    return [*removed, *added, *field_changes(before, after).values()]
+    return applied, [] if earlier is None else described(earlier, submission.federation, applied)
 
 
 def _check_key_secret(cluster: Cluster, federation: Federation) -> None:

@@ -137,6 +137,9 @@ def test_a_submission_lists_what_it_changes(world: World, folder: Path) -> None:
 
     assert listed("--set", "security.revoked=[a-0]") == ['security.revoked is ["a-0"] instead of unset']
 
+    metisfl.submit(folder, namespace=world.space.name, overrides={"security.revoked": ["a-0"]}).suspend()
+    assert listed("--set", "security.revoked=[a-0]") == ["kept, although not in the file: suspend"]
+
 
 def test_a_submission_from_python_lists_a_revocation_that_it_removes(world, folder, control_plane, capsys) -> None:
     if control_plane.minor == 20:
