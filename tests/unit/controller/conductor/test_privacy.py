@@ -13,7 +13,6 @@ from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.spec import FederationSpec
 from metisfl_controller.conductor.privacy.spending import PrivacyAccount
 from metisfl_controller.state.privacy import Spent
-from tests.unit.federation.test_sources import federation, group
 
 STUDY = {"columns": [{"name": "age", "min": "0", "max": "100"}], "statistics": "Private"}
 COST = divergences(0.1, 1.5, 30)
@@ -102,10 +101,14 @@ def test_a_learner_that_joins_again_is_told_of_a_training_that_it_has_not_report
     assert not is_told(joins=False)
 
 
-@pytest.mark.parametrize(
-    ("returning", "have_moved"), [(group("c", 2, data="c.csv"), False), (group("c", 2, data="a.csv"), True)]
-)
-async def test_a_removed_group_moves_no_rows_if_it_returns_with_its_own_data(returning, have_moved):
+def with_files(**files):
+    """A spec in which each group has two learners that share the given file."""
+    groups = [{"name": name, "replicas": 2, "parameters": {"data": file}} for name, file in files.items()]
+    return FederationSpec.model_validate({"learner": {"entrypoint": "learner:Site"}, "learnerGroups": groups})
+
+
+@pytest.mark.parametrize(("file", "have_moved"), [("c.csv", False), ("a.csv", True)])
+async def test_a_removed_group_moves_no_rows_if_it_returns_with_its_own_data(file, have_moved):
     run = Run()
     stored = run.committed.store.partitions
     stored.plan.return_value = stored.division.return_value = None
@@ -116,12 +119,11 @@ async def test_a_removed_group_moves_no_rows_if_it_returns_with_its_own_data(ret
     stored.record = record
     run.committed.in_store = AsyncMock(side_effect=lambda work: work())
     run.committed.save_warnings = AsyncMock()
-    run.committed.learners = ["a-0", "b-0", "c-0", "c-1"]
+    run.committed.learners = ["a-0", "a-1", "b-0", "b-1", "c-0", "c-1"]
 
-    staying = [group("a", data="a.csv"), group("b", data="b.csv")]
-    everyone = [*staying, group("c", 2, data="c.csv")]
-    plan = PartitionPlan.of(federation(*everyone).spec)
-    for groups in (everyone, staying, [*staying, returning]):
-        await run.account.divide(Sources(federation(*groups).spec, plan))
+    staying = {"a": "a.csv", "b": "b.csv"}
+    first = with_files(**staying, c="c.csv")
+    for spec in (first, with_files(**staying), with_files(**staying, c=file)):
+        await run.account.divide(Sources(spec, PartitionPlan.of(first)))
     assert ("held-out rows may have been trained on" in run.unknown) == have_moved
     assert ("rows have moved" in run.unknown) == have_moved
