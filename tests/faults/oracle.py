@@ -218,7 +218,8 @@ def _accepted_is_kept(record: Record, counted: dict[str, int]) -> None:
                 excused = not later or max(counted[each.task] for each in later) > oldest
             elif "privacy" in record.scenario.spec:
                 # A sum that could not be opened is worthless, and the learner's next task has the update.
-                excused = any(each.base == entry.base for each in later)
+                # That task's sum can be opened before the learner hears that its upload was accepted.
+                excused = any(each.task in newer and each.base == entry.base for each in journal[at + 1 :])
             else:
                 excused = controller_died and all(each.base != entry.base for each in later)
                 # The first restart may select others, which discards the update, and the second this learner again.

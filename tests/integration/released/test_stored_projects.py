@@ -63,8 +63,8 @@ def test_a_stored_run_continues_with_the_same_examples(machine):
     assert examples_of(now) == examples_of(before)
     *earlier, last = losses_of(now)
     assert earlier[:-1] == losses_of(before)[:-1]
-    # The learners evaluate the last stored version again, and the mean of their losses can be rounded differently.
-    assert earlier[-1] == pytest.approx(losses_of(before)[-1], rel=1e-9)
+    # The learners evaluate the last stored version again in float32, whose rounding depends on the processor.
+    assert earlier[-1] == pytest.approx(losses_of(before)[-1], rel=1e-6)
     assert last < earlier[-1]
     assert not reasons_of(now) & {"SettingsChanged", *WRONG_SPLIT}
 
