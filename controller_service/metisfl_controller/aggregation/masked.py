@@ -37,7 +37,7 @@ _BLOCK = 1 << 16
 
 
 @dataclass(frozen=True)
-class Contribution:
+class Summand:
     """Information about one update in a sum."""
 
     weight: float
@@ -135,7 +135,7 @@ class MaskedMean(Rule):
         self,
         masks: Sequence[Mask],
         learners: int,
-        contributions: Collection[Contribution],
+        contributions: Collection[Summand],
         shared: SharedSum | None = None,
     ) -> None:
         """Remove the masks from the sum, and compute the mean update that `finish` will use.

@@ -16,7 +16,7 @@ from metisfl.wire.layout import Buffer, Layout
 from metisfl_controller.aggregation.kernels.schedule import Kernel
 from metisfl_controller.aggregation.memory import MAX_SLOTS
 
-Warn: TypeAlias = Callable[[WarningReason, str], None]
+WarnCallback: TypeAlias = Callable[[WarningReason, str], None]
 
 FUSED = 8
 """Maximum number of uploads that are folded together. More would not be much faster, and would keep their memory for
@@ -109,7 +109,7 @@ class RuleContext:
     directory: Path
     """Folder for files that survive a restart."""
 
-    warn: Warn = lambda reason, message: None
+    warn: WarnCallback = lambda reason, message: None
     """Adds an entry to the federation's list of warnings. Any thread may call it."""
 
 

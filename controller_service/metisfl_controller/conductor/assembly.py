@@ -23,7 +23,7 @@ from metisfl_controller.conductor.compilation import Compilation
 from metisfl_controller.conductor.conductor import Conductor
 from metisfl_controller.conductor.ending import Ending
 from metisfl_controller.conductor.handover import Handover
-from metisfl_controller.conductor.initial_model import InitialModel
+from metisfl_controller.conductor.initial_model import InitialModelAdoption
 from metisfl_controller.conductor.learners.code_check import CodeCheck
 from metisfl_controller.conductor.learners.connections import Connections
 from metisfl_controller.conductor.learners.dispatcher import Dispatcher
@@ -189,7 +189,7 @@ def assemble_conductor(
         requests=requests,
         clock=clock,
     )
-    initial_model = InitialModel(
+    initial_model = InitialModelAdoption(
         open_given=open_given_model,
         specs=specs,
         versions=versions,

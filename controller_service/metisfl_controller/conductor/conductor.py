@@ -25,7 +25,7 @@ from metisfl_controller.conductor.background import Background
 from metisfl_controller.conductor.compilation import Compilation
 from metisfl_controller.conductor.ending import Ending
 from metisfl_controller.conductor.handover import Handover
-from metisfl_controller.conductor.initial_model import InitialModel
+from metisfl_controller.conductor.initial_model import InitialModelAdoption
 from metisfl_controller.conductor.learners.code_check import CodeCheck
 from metisfl_controller.conductor.learners.connections import Connections
 from metisfl_controller.conductor.learners.dispatcher import Dispatcher
@@ -76,7 +76,7 @@ class Conductor:
     """Takes the additional steps that masks, encryption or noise need."""
     committed: CommittedState
     """Holds what is stored in the state directory."""
-    initial_model: InitialModel
+    initial_model: InitialModelAdoption
     ending: Ending
 
     # The learners and their transfers.

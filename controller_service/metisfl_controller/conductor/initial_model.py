@@ -21,7 +21,7 @@ from metisfl_controller.transfers.given_model import GivenModelError, is_from_a_
 
 
 @dataclass(eq=False, kw_only=True)
-class InitialModel:
+class InitialModelAdoption:
     """Commits version 0, and passes the result to `handle` as an event of the state machine."""
 
     open_given: Callable[[], Awaitable[BinaryIO]] | None

@@ -34,7 +34,7 @@ from metisfl_controller.rounds.plan import Plan
 from metisfl_controller.rounds.policies.termination.conclusion import Conclusion
 from metisfl_controller.rounds.sources import Due, source_of
 from metisfl_controller.rounds.start.gathering import Gathering
-from metisfl_controller.rounds.start.initial_model import InitialModel
+from metisfl_controller.rounds.start.initial_model import InitialModelRequest
 from metisfl_controller.rounds.training.choice import training_of
 from metisfl_controller.rounds.training.interface import BeginAgain, Close, GiveUp, RoundStatus, SettledEvaluation, Step
 from metisfl_controller.rounds.training.synchronous.training import RoundTraining
@@ -81,7 +81,7 @@ class Machine:
             sites=Sites(plan, resumed.learners),
         )
         self._gathering = Gathering(self._learners, plan)
-        self._initial = InitialModel(self._learners, plan.round_deadline)
+        self._initial = InitialModelRequest(self._learners, plan.round_deadline)
         self._training = training_of(training, plan, self._learners, self._commands.append, resumed)
         self.termination = Termination(plan, resumed.observed)
         self._judging = EvaluationJudge(self.termination, self._commands.append)

@@ -36,7 +36,7 @@ from metisfl_controller.state.members import Members
 from metisfl_controller.state.models import read_metadata
 from metisfl_controller.state.records import DiskFailedError, Outcome, RoundRecord, Snapshot, StateError, StoredVersion
 from metisfl_controller.state.rule_states import StoredState
-from metisfl_controller.state.sources import Source
+from metisfl_controller.state.sources import CodeEdition
 from metisfl_controller.state.store import Store
 from metisfl_controller.state.warnings import WarningList
 from metisfl_controller.state.weights import ModelWeights, Weighing
@@ -182,7 +182,7 @@ class CommittedState:
         """The fingerprint of the learners' model key. It is empty without encryption, and until it is known."""
         return "" if self.store.encryption is None else self.store.encryption.key_fingerprint
 
-    def _warn_of_changed_code(self, sources: list[Source]) -> None:
+    def _warn_of_changed_code(self, sources: list[CodeEdition]) -> None:
         """Warn if the run has used more than one edition of the learners' code, and otherwise withdraw the warning."""
         known_sources = [source for source in sources if source.sha256]
         if len(known_sources) < 2:

@@ -17,7 +17,7 @@ from metisfl_controller.rounds.values.training_report import TrainingReport
 from metisfl_controller.state.learner_code import LearnerCode, read_learner_code
 from metisfl_controller.state.members import Member, read_members
 from metisfl_controller.state.records import LearnerEvaluation, MetricRow, RoundRecord, StoredVersion, TaskWeight
-from metisfl_controller.state.sources import Source, read_sources
+from metisfl_controller.state.sources import CodeEdition, read_sources
 from metisfl_controller.state.version_table import read_versions
 from metisfl_controller.state.warnings import read_warnings
 
@@ -226,7 +226,7 @@ class HistoryReader:
         ).fetchone()
         return max(0.0, float(row[0])) if row else 0.0
 
-    def sources(self) -> list[Source]:
+    def sources(self) -> list[CodeEdition]:
         return read_sources(self._database)
 
     def learner_code(self) -> list[LearnerCode]:

@@ -7,7 +7,7 @@ import sqlite3
 from typing import NamedTuple
 
 
-class Source(NamedTuple):
+class CodeEdition(NamedTuple):
     """An edition of the learners' code. `sha256` is empty if the code is unknown, for example because it is part of an
     image."""
 
@@ -15,9 +15,10 @@ class Source(NamedTuple):
     sha256: str
 
 
-def read_sources(database: sqlite3.Connection) -> list[Source]:
+def read_sources(database: sqlite3.Connection) -> list[CodeEdition]:
     """Return the editions of the code, oldest first. Each applies until the next one begins."""
-    return [Source(*row) for row in database.execute("SELECT first_round, sha256 FROM sources ORDER BY first_round")]
+    rows = database.execute("SELECT first_round, sha256 FROM sources ORDER BY first_round")
+    return [CodeEdition(*row) for row in rows]
 
 
 def record_source(database: sqlite3.Connection, sha256: str) -> bool:

@@ -6,7 +6,7 @@ of arrival. Their streams are not read, but nothing fails. A slot is freed after
 
 Sites' lines are usually slower than the controller. So whenever it has time left, the number of uploads is doubled
 (`widen`): in *spare* slots as far as the budget allows, and then in files. Beyond UNMEASURED_BYTES, the number only
-grows while that raises the throughput (`width`). The memory for gRPC's buffers limits the uploads that arrive in files.
+grows while that raises the throughput (`concurrency`). The memory for gRPC's buffers limits the uploads in files.
 
 If all slots are used and others are waiting, uploads that would keep their slot for long are moved to a file:
 
@@ -28,8 +28,8 @@ from itertools import islice
 from typing import Generic, TypeAlias, TypeVar
 
 from metisfl_controller.aggregation.memory import MOST_STREAMS
-from metisfl_controller.transfers.arrivals import Arrivals
-from metisfl_controller.transfers.width import Width
+from metisfl_controller.transfers.concurrency import ConcurrencyLimit
+from metisfl_controller.transfers.incoming import IncomingUploads
 
 Key = TypeVar("Key", bound=Hashable)
 
@@ -108,8 +108,8 @@ class Admission(Generic[Key]):
         at once, beyond one for each slot.
         """
         self._streams = streams
-        self._width = Width(max(slots, UNMEASURED_BYTES // max(1, nbytes)))
-        self._arrivals = Arrivals(received)
+        self._limit = ConcurrencyLimit(max(slots, UNMEASURED_BYTES // max(1, nbytes)))
+        self._incoming = IncomingUploads(received)
         self._usual = slots
         self._slots = slots + spare_slots
         self._slow_pace = min(nbytes / SLOW_SECONDS, SLOW_BYTES_PER_SECOND)
@@ -141,7 +141,7 @@ class Admission(Generic[Key]):
     def leave(self, key: Key) -> None:
         """Forget an upload that was folded, refused or cancelled, and free its slot. This can be called repeatedly."""
         self._waiting.pop(key, None)
-        self._arrivals.stop(key)
+        self._incoming.stop(key)
         self._in_files.discard(key)
         self._in_use.discard(key)
         if key in self._moving:
@@ -152,9 +152,9 @@ class Admission(Generic[Key]):
     def set_use(self, key: Key, use: Use, now: float) -> None:
         """Change the use of an upload. One that is being moved or is in a file stays there."""
         is_admitted = key in self._held or key in self._in_files
-        self._arrivals.stop(key)
+        self._incoming.stop(key)
         if use is Use.FILLING and is_admitted:
-            self._arrivals.start(key)
+            self._incoming.start(key)
         if use is Use.IN_USE and is_admitted:
             self._in_use.add(key)
         else:
@@ -194,7 +194,7 @@ class Admission(Generic[Key]):
         if key in self._held:
             self._free_slot(key)
             self._closed_until = now + FULL_DISK_SECONDS
-        self._arrivals.stop(key)
+        self._incoming.stop(key)
         self._in_files.discard(key)
         self._no_files_until = now + FULL_DISK_SECONDS
         self._waiting = {key: now, **self._waiting}
@@ -240,15 +240,15 @@ class Admission(Generic[Key]):
 
     def widen(self, now: float) -> list[Decision[Key]]:
         """Admit more uploads to spare slots. Call this when the controller could receive more than it does."""
-        if self._step > self._free_width:
-            self._width.observe(now, self._arrivals.total_bytes())
-        return self._admit_to_slots(self._step_within_width, now)
+        if self._step > self._free_below_limit:
+            self._limit.observe(now, self._incoming.total_bytes())
+        return self._admit_to_slots(self._step_within_limit, now)
 
     def wants_files(self, now: float) -> bool:
         """Whether more uploads can only be admitted to files."""
         if len(self._waiting) <= len(self._moving) or not self._full(now) or now < self._no_files_until:
             return False
-        return self._free_width > 0 and self._free_streams > 0
+        return self._free_below_limit > 0 and self._free_streams > 0
 
     def widen_in_files(self, now: float, room: int) -> list[Decision[Key]]:
         """Admit more uploads to files. Call this when the disk keeps up, and has `room` for this number of uploads."""
@@ -256,7 +256,7 @@ class Admission(Generic[Key]):
             return []
         # The first ones get the slots of uploads that are being moved.
         first = len(self._moving)
-        count = min(room, self._step_within_width, self._free_streams)
+        count = min(room, self._step_within_limit, self._free_streams)
         keys = list(islice(self._waiting, first, first + max(0, count)))
         return [self._admit(key, True, now) for key in keys]
 
@@ -266,21 +266,21 @@ class Admission(Generic[Key]):
         return 0 if len(self._in_use) >= self._usual else max(self._usual, len(self._held) + len(self._in_files))
 
     @property
-    def _step_within_width(self) -> int:
-        return min(self._step, self._free_width)
+    def _step_within_limit(self) -> int:
+        return min(self._step, self._free_below_limit)
 
     @property
-    def _free_width(self) -> int:
+    def _free_below_limit(self) -> int:
         """How many more uploads are worth receiving at once.
 
         Slow uploads do not count, because they would keep faster ones from being admitted.
         """
-        return self._width.uploads - self._arrivals.fast_count
+        return self._limit.uploads - self._incoming.fast_count
 
     @property
     def _free_streams(self) -> int:
         """How many more uploads may arrive. The budget covers the buffers of one upload for each slot."""
-        return max(0, self._slots + self._streams - self._arrivals.count)
+        return max(0, self._slots + self._streams - self._incoming.count)
 
     def _full(self, now: float) -> bool:
         return len(self._held) >= self._slots or now < self._closed_until
@@ -293,7 +293,7 @@ class Admission(Generic[Key]):
 
     def _admit(self, key: Key, to_file: bool, now: float) -> Admit[Key]:
         del self._waiting[key]
-        self._arrivals.start(key)
+        self._incoming.start(key)
         if to_file:
             self._in_files.add(key)
         else:
@@ -329,7 +329,7 @@ class Admission(Generic[Key]):
                 self._watch(key, held, now)
                 if arrived_bytes < self._slow_pace * watched_seconds:
                     self._slow.add(key)
-                    self._arrivals.mark_slow(key)
+                    self._incoming.mark_slow(key)
                     self._movable[key] = None
 
     def _make_room(self) -> list[Decision[Key]]:
@@ -353,5 +353,5 @@ class Admission(Generic[Key]):
         without_slot = long_waiting[len(self._held) :]
         admitted = without_slot[: self._free_streams]
         for key in admitted:
-            self._arrivals.mark_slow(key)
+            self._incoming.mark_slow(key)
         return [self._admit(key, True, now) for key in admitted]

@@ -14,22 +14,22 @@ keeps two moments: 8 bytes a parameter.
 from __future__ import annotations
 
 from metisfl_controller.aggregation.kernels.steps import ADAGRAD, ADAM, YOGI
-from metisfl_controller.aggregation.optimizers.optimizer import Step
+from metisfl_controller.aggregation.optimizers.optimizer import OptimizerStep
 
 
-def adagrad(learning_rate: float, beta1: float, tau: float) -> Step:
+def adagrad(learning_rate: float, beta1: float, tau: float) -> OptimizerStep:
     """Return the step of FedAdagrad, for η > 0, 0 ≤ β1 < 1 and τ > 0."""
-    return Step(ADAGRAD, _initial_moments(tau), learning_rate, beta1, tau=tau)
+    return OptimizerStep(ADAGRAD, _initial_moments(tau), learning_rate, beta1, tau=tau)
 
 
-def adam(learning_rate: float, beta1: float, beta2: float, tau: float) -> Step:
+def adam(learning_rate: float, beta1: float, beta2: float, tau: float) -> OptimizerStep:
     """Return the step of FedAdam, for η > 0, 0 ≤ β1, β2 < 1 and τ > 0."""
-    return Step(ADAM, _initial_moments(tau), learning_rate, beta1, beta2, tau)
+    return OptimizerStep(ADAM, _initial_moments(tau), learning_rate, beta1, beta2, tau)
 
 
-def yogi(learning_rate: float, beta1: float, beta2: float, tau: float) -> Step:
+def yogi(learning_rate: float, beta1: float, beta2: float, tau: float) -> OptimizerStep:
     """Return the step of FedYogi, for η > 0, 0 ≤ β1, β2 < 1 and τ > 0."""
-    return Step(YOGI, _initial_moments(tau), learning_rate, beta1, beta2, tau)
+    return OptimizerStep(YOGI, _initial_moments(tau), learning_rate, beta1, beta2, tau)
 
 
 def _initial_moments(tau: float) -> dict[str, float]:

@@ -5,10 +5,10 @@ from __future__ import annotations
 from metisfl.spec.server_optimizer import ServerOptimizerSpec, ServerOptimizerType
 from metisfl_controller.aggregation.optimizers.adaptive import adagrad, adam, yogi
 from metisfl_controller.aggregation.optimizers.momentum import momentum
-from metisfl_controller.aggregation.optimizers.optimizer import Step
+from metisfl_controller.aggregation.optimizers.optimizer import OptimizerStep
 
 
-def step_of(spec: ServerOptimizerSpec) -> Step | None:
+def step_of(spec: ServerOptimizerSpec) -> OptimizerStep | None:
     """Return the optimiser's step, or None if the mean itself is the next model."""
     rate = spec.learning_rate_or_default
     match spec.type:

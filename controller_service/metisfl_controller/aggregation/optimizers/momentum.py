@@ -10,9 +10,9 @@ Parameters: η `learningRate` (1), β `momentum` (0.9). Keeps one moment: 4 byte
 from __future__ import annotations
 
 from metisfl_controller.aggregation.kernels.steps import MOMENTUM, NESTEROV
-from metisfl_controller.aggregation.optimizers.optimizer import Step
+from metisfl_controller.aggregation.optimizers.optimizer import OptimizerStep
 
 
-def momentum(learning_rate: float, beta: float, *, nesterov: bool = False) -> Step:
+def momentum(learning_rate: float, beta: float, *, nesterov: bool = False) -> OptimizerStep:
     """Return the step of server momentum, for η > 0 and 0 ≤ β < 1."""
-    return Step(NESTEROV if nesterov else MOMENTUM, {"momentum": 0.0}, learning_rate, beta)
+    return OptimizerStep(NESTEROV if nesterov else MOMENTUM, {"momentum": 0.0}, learning_rate, beta)

@@ -24,7 +24,7 @@ from metisfl_controller.aggregation.sums import SegmentSums, require_finite
 
 
 @dataclass(frozen=True)
-class Step:
+class OptimizerStep:
     """An optimiser with its parameters. `kernel`: its number. `initial`: name and initial value of each moment."""
 
     kernel: int
@@ -38,7 +38,7 @@ class Step:
 class ServerOptimizer:
     """Keeps the moments of a server optimiser, and applies its step to the federation's model."""
 
-    def __init__(self, step: Step, layout: Layout, allocate: Callable[[int], Buffer] = aligned_zeros) -> None:
+    def __init__(self, step: OptimizerStep, layout: Layout, allocate: Callable[[int], Buffer] = aligned_zeros) -> None:
         """Allocate the moments, and fill them with their initial values.
 
         `allocate` returns a zeroed buffer of the given number of bytes, aligned to 64 bytes. It may raise OSError.

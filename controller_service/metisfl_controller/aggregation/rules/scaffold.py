@@ -41,7 +41,7 @@ from metisfl.wire.sections import Sections
 from metisfl_controller.aggregation.kernels import folding, kinds
 from metisfl_controller.aggregation.kernels.schedule import Kernel
 from metisfl_controller.aggregation.memory import sums_bytes
-from metisfl_controller.aggregation.rule import FUSED, ConfiguredRule, RuleContext, Staged, Warn
+from metisfl_controller.aggregation.rule import FUSED, ConfiguredRule, RuleContext, Staged, WarnCallback
 from metisfl_controller.aggregation.rules.fedavg import FedAvg
 from metisfl_controller.aggregation.rules.mean import WeightedMean
 from metisfl_controller.aggregation.sums import SegmentSums, Term
@@ -83,7 +83,7 @@ class Scaffold(ConfiguredRule):
         self,
         mean: WeightedMean,
         uploads: Sections,
-        warn: Warn,
+        warn: WarnCallback,
         allocate: Callable[[int], Buffer] = aligned_zeros,
     ) -> None:
         """Create the rule with a global control variate of zero.

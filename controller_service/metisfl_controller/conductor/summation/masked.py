@@ -15,7 +15,7 @@ from metisfl.secure_aggregation.roster import Roster
 from metisfl.secure_aggregation.weights import relative_weight
 from metisfl.spec import FederationSpec
 from metisfl.wire.masked import masked_sections, packing_of
-from metisfl_controller.aggregation.masked import Contribution, MaskedMean
+from metisfl_controller.aggregation.masked import MaskedMean, Summand
 from metisfl_controller.aggregation.registry import masked_rule_of
 from metisfl_controller.aggregation.rule import Rule, RuleContext
 from metisfl_controller.conductor.background import Background
@@ -171,7 +171,7 @@ class MaskedSummation(ClearSummation):
             )
 
         contributions = [
-            Contribution(relative_weight(report.examples, masked.largest_examples), report.batches)
+            Summand(relative_weight(report.examples, masked.largest_examples), report.batches)
             for report in masked.reports.values()
         ]
         shared = shared_sum(masked.reports.values(), masked.planned_examples) if self._shared else None
@@ -186,7 +186,7 @@ class MaskedSummation(ClearSummation):
             shifts = shifts_after(magnitudes, len(contributions), self._headroom, exact=shared is not None)
             self._connections.handle(masks.SumMeasured(shifts))
 
-    def _warn_of_dominant_weight(self, masked: masks.MaskedSum, contributions: Sequence[Contribution]) -> None:
+    def _warn_of_dominant_weight(self, masked: masks.MaskedSum, contributions: Sequence[Summand]) -> None:
         """Warn if one learner has so much of the weight that the sum reveals most of its update."""
         # FedNova also divides updates by their steps, but that only makes their sizes comparable.
         weights = [contribution.weight for contribution in contributions]

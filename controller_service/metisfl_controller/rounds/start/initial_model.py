@@ -10,7 +10,7 @@ from metisfl_controller.rounds.values.tasks import Kind, TaskId
 
 
 @dataclass
-class InitialModel:
+class InitialModelRequest:
     """Asks one ready learner at a time for its initial weights. Each has `deadline` seconds."""
 
     learners: Learners

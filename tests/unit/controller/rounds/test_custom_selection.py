@@ -19,19 +19,19 @@ from metisfl.spec.custom import CustomSelectionSpec
 from metisfl_controller.configuration import ConfigurationFiles
 from metisfl_controller.output.lineage import lineage
 from metisfl_controller.rounds.plan import Plan
-from metisfl_controller.rounds.policies.selection.custom import Custom
+from metisfl_controller.rounds.policies.selection.custom import CustomSelection
 
 Scripts = Callable[..., Any]
-Make = Callable[..., Custom]
+Make = Callable[..., CustomSelection]
 
 
 @pytest.fixture
 def make(monkeypatch: pytest.MonkeyPatch) -> Make:
-    def policy(select: Callable[..., Any], learners: int = 2) -> Custom:
+    def policy(select: Callable[..., Any], learners: int = 2) -> CustomSelection:
         module = ModuleType("mine")
         module.Mine = type("Mine", (Selection,), {"select": select})
         monkeypatch.setitem(sys.modules, "mine", module)
-        return Custom(CustomSelectionSpec(entrypoint="mine:Mine", learners=learners))
+        return CustomSelection(CustomSelectionSpec(entrypoint="mine:Mine", learners=learners))
 
     return policy
 

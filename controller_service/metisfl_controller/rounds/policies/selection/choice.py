@@ -6,7 +6,7 @@ from fractions import Fraction
 
 from metisfl.spec.selection import SelectionSpec, SelectionType
 from metisfl_controller.rounds.policies.selection.all import All
-from metisfl_controller.rounds.policies.selection.custom import Custom
+from metisfl_controller.rounds.policies.selection.custom import CustomSelection
 from metisfl_controller.rounds.policies.selection.per_group import PerGroup
 from metisfl_controller.rounds.policies.selection.poisson import Poisson
 from metisfl_controller.rounds.policies.selection.policy import Selection
@@ -38,4 +38,4 @@ def selection_of(spec: SelectionSpec) -> Selection:
             return Poisson(float(spec.poisson.probability))
         case SelectionType.CUSTOM:
             assert spec.custom is not None
-            return Custom(spec.custom)
+            return CustomSelection(spec.custom)

@@ -20,7 +20,7 @@ SLOW_SECONDS = 1.0
 
 
 @dataclass(frozen=True)
-class Custom:
+class CustomSelection:
     """Selects with the user's class. Both methods raise ExtensionError."""
 
     spec: CustomSelectionSpec

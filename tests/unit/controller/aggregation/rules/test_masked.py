@@ -21,7 +21,7 @@ from metisfl.secure_aggregation.weights import relative_weight
 from metisfl.spec import parse_federation
 from metisfl.wire.layout import Buffer, Layout, aligned_zeros
 from metisfl.wire.transport import Transport
-from metisfl_controller.aggregation.masked import Contribution, MaskedMean
+from metisfl_controller.aggregation.masked import MaskedMean, Summand
 from metisfl_controller.aggregation.registry import masked_rule_of, rule_of
 from metisfl_controller.aggregation.rule import RuleContext, Staged
 from metisfl_learner.privacy.masking import Masks
@@ -123,8 +123,8 @@ def rule_for(spec: Any) -> MaskedMean:
     return masked_rule_of(context, 8.0, threads=2)
 
 
-def contributions(spec: Any, lost: set[int]) -> list[Contribution]:
-    return [Contribution(relative_weight(EXAMPLES[k], largest(spec)), STEPS[k]) for k in LEARNERS if k not in lost]
+def contributions(spec: Any, lost: set[int]) -> list[Summand]:
+    return [Summand(relative_weight(EXAMPLES[k], largest(spec)), STEPS[k]) for k in LEARNERS if k not in lost]
 
 
 @pytest.mark.parametrize("lost", [set(), {1}], ids=["none lost", "one lost"])

@@ -14,7 +14,7 @@ from metisfl_controller.aggregation import mapped
 from metisfl_controller.aggregation.mapped import mapped_zeros
 from metisfl_controller.aggregation.optimizers.adaptive import adagrad, adam, yogi
 from metisfl_controller.aggregation.optimizers.momentum import momentum
-from metisfl_controller.aggregation.optimizers.optimizer import ServerOptimizer, Step
+from metisfl_controller.aggregation.optimizers.optimizer import OptimizerStep, ServerOptimizer
 from metisfl_controller.aggregation.rules.fedavg import FedAvg
 from metisfl_controller.aggregation.rules.fednova import FedNova
 from metisfl_controller.aggregation.rules.mean import MeanOptions, WeightedMean
@@ -37,7 +37,7 @@ STEPS = {
 class Paper:
     """One tensor's optimiser as its paper writes it. Moments are rounded as the docs say."""
 
-    def __init__(self, name: str, step: Step, like: np.ndarray) -> None:
+    def __init__(self, name: str, step: OptimizerStep, like: np.ndarray) -> None:
         self.name, self.step = name, step
         self.dtype = np.float64 if like.dtype == np.float64 else np.float32
         self.m = np.zeros(like.shape, self.dtype)

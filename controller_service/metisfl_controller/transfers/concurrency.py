@@ -28,7 +28,7 @@ REST_SECONDS = 3.0
 """The pause after additional uploads have brought no gain."""
 
 
-class Width:
+class ConcurrencyLimit:
     """Adjusts `uploads`, the number of uploads that may be received at once. It never falls below its first value."""
 
     def __init__(self, uploads: int) -> None:

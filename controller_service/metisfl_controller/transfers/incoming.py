@@ -8,7 +8,7 @@ from typing import Generic, TypeVar
 Key = TypeVar("Key", bound=Hashable)
 
 
-class Arrivals(Generic[Key]):
+class IncomingUploads(Generic[Key]):
     """The uploads that are being received. `received` returns how many bytes an upload has at the moment."""
 
     def __init__(self, received: Callable[[Key], int]) -> None:
