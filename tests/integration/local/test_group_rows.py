@@ -67,7 +67,7 @@ async def join(folder, statistics, *options):
 
 @pytest.mark.parametrize(
     ("statistics", "options"),
-    [("Disabled", ()), pytest.param("BeforeTraining", ("-p", "divides=yes"), marks=pytest.mark.slow)],
+    [("Disabled", ()), ("BeforeTraining", ("-p", "divides=yes"))],
 )
 async def test_learners_with_the_same_rows_are_refused_before_anything_is_sent(tmp_path, statistics, options):
     status, output, entries = await join(tmp_path, statistics, *options)
@@ -77,7 +77,7 @@ async def test_learners_with_the_same_rows_are_refused_before_anything_is_sent(t
 
 @pytest.mark.parametrize(
     ("statistics", "options"),
-    [("BeforeTraining", ("--divide-rows",)), pytest.param("Disabled", ("-p", "divides=yes"), marks=pytest.mark.slow)],
+    [("BeforeTraining", ("--divide-rows",)), ("Disabled", ("-p", "divides=yes"))],
 )
 async def test_each_row_is_at_one_learner(tmp_path, statistics, options):
     status, output, entries = await join(tmp_path, statistics, *options)

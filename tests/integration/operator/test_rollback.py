@@ -85,10 +85,7 @@ def what_runs(world: World) -> dict[tuple[str, str], Any]:
     }
 
 
-@pytest.mark.parametrize(
-    "version",
-    [pytest.param("0.1.0", marks=pytest.mark.slow), pytest.param("0.2.0.dev", marks=pytest.mark.slow), "0.2.0"],
-)
+@pytest.mark.parametrize("version", ["0.1.0", "0.2.0.dev", "0.2.0"])
 def test_a_released_operator_leaves_protected_federations_alone(
     world: World,
     version: str,
@@ -120,7 +117,7 @@ def test_a_released_operator_leaves_protected_federations_alone(
     assert "controller:old" in str(space.get("statefulsets", "plain-controller")["spec"])
 
 
-@pytest.mark.parametrize("version", [pytest.param("0.3.0", marks=pytest.mark.slow), "0.5.0"])
+@pytest.mark.parametrize("version", ["0.3.0", "0.5.0"])
 def test_a_released_operator_keeps_the_protection_of_federations_that_it_knows(
     world: World,
     version: str,
@@ -142,7 +139,6 @@ def test_a_released_operator_keeps_the_protection_of_federations_that_it_knows(
     assert {"epsilon": "3"}.items() <= privacy()["differentialPrivacy"].items() <= before.items()
 
 
-@pytest.mark.slow
 def test_a_released_operator_does_not_take_unit_person_for_unit_example(
     world: World,
     release_of,  # noqa: F811
@@ -159,7 +155,6 @@ def test_a_released_operator_does_not_take_unit_person_for_unit_example(
     assert what_runs(world) == before
 
 
-@pytest.mark.slow
 def test_after_a_rollback_and_an_upgrade_the_protection_can_be_put_back(
     world: World,
     release_of,  # noqa: F811

@@ -117,8 +117,8 @@ SPECS = {
     ("version", "reuse_values"),
     [
         ("0.5.0", True),
-        pytest.param("0.4.0", True, marks=pytest.mark.slow),
-        pytest.param("0.4.0", False, marks=pytest.mark.slow),
+        ("0.4.0", True),
+        ("0.4.0", False),
     ],
 )
 def test_an_upgrade_from_a_release_changes_no_pod(helm, namespace, tmp_path, release_of, version, reuse_values):  # noqa: F811

@@ -70,18 +70,12 @@ async def run_with_sites_of(release: Release, spec: dict[str, Any], tmp_path: Pa
     "spec",
     [
         {},
-        pytest.param(
-            {"aggregation": {"rule": "Scaffold"}, "transport": {"codec": "BFloat16", "compression": {"type": "Zstd"}}},
-            marks=pytest.mark.slow,
-        ),
-        pytest.param(
-            {"protocol": {"type": "Asynchronous", "asynchronous": {"bufferSize": 2}}, "transport": {"codec": "TopK"}},
-            marks=pytest.mark.slow,
-        ),
+        {"aggregation": {"rule": "Scaffold"}, "transport": {"codec": "BFloat16", "compression": {"type": "Zstd"}}},
+        {"protocol": {"type": "Asynchronous", "asynchronous": {"bufferSize": 2}}, "transport": {"codec": "TopK"}},
     ],
     ids=["defaults", "Scaffold", "Asynchronous"],
 )
-@pytest.mark.parametrize("version", ["0.1.0", pytest.param("0.5.0", marks=pytest.mark.slow)])
+@pytest.mark.parametrize("version", ["0.1.0", "0.5.0"])
 async def test_a_federation_of_both_releases(version: str, release_of, spec: dict[str, Any], tmp_path: Path) -> None:
     output = await run_with_sites_of(release_of(version), spec, tmp_path)
     federation = json.loads((output / "summary.json").read_text())["document"]
@@ -96,7 +90,7 @@ async def test_a_federation_of_both_releases(version: str, release_of, spec: dic
     assert warned == ({"before-0", "before-1"} if "aggregation" in spec and version == "0.1.0" else set())
 
 
-@pytest.mark.parametrize("spec", [MASKS, pytest.param({}, marks=pytest.mark.slow)], ids=["masks", "no masks"])
+@pytest.mark.parametrize("spec", [MASKS, {}], ids=["masks", "no masks"])
 async def test_learners_of_release_0_2_0_dev_contribute_to_the_right_mean(
     release_of, spec: dict[str, Any], tmp_path: Path
 ) -> None:
@@ -105,10 +99,7 @@ async def test_learners_of_release_0_2_0_dev_contribute_to_the_right_mean(
     check_steps(await run_with_sites_of(release_of("0.2.0.dev"), spec, tmp_path))
 
 
-@pytest.mark.parametrize(
-    "version",
-    ["0.2.0", pytest.param("0.3.0", marks=pytest.mark.slow), pytest.param("0.4.0", marks=pytest.mark.slow), "0.5.0"],
-)
+@pytest.mark.parametrize("version", ["0.2.0", "0.3.0", "0.4.0", "0.5.0"])
 async def test_released_learners_add_up_masked_statistics_and_updates(version: str, release_of, tmp_path: Path) -> None:
     learners = ["now-0", "before-0", "before-1"]
     copy_learners(tmp_path)
@@ -122,18 +113,8 @@ async def test_released_learners_add_up_masked_statistics_and_updates(version: s
     np.testing.assert_allclose(inputs, (ages - np.mean(ages)) / np.std(ages), atol=1e-5)
 
 
-@pytest.mark.parametrize(
-    "spec", [CKKS, pytest.param({"topology": {"type": "Swarm"}}, marks=pytest.mark.slow)], ids=["Ckks", "Swarm"]
-)
-@pytest.mark.parametrize(
-    "version",
-    [
-        "0.2.0",
-        pytest.param("0.3.0", marks=pytest.mark.slow),
-        pytest.param("0.4.0", marks=pytest.mark.slow),
-        pytest.param("0.5.0", marks=pytest.mark.slow),
-    ],
-)
+@pytest.mark.parametrize("spec", [CKKS, {"topology": {"type": "Swarm"}}], ids=["Ckks", "Swarm"])
+@pytest.mark.parametrize("version", ["0.2.0", "0.3.0", "0.4.0", "0.5.0"])
 async def test_released_learners_share_a_model_key_with_those_of_today(
     version: str, spec: dict[str, Any], release_of, tmp_path: Path
 ) -> None:
@@ -145,9 +126,7 @@ async def test_released_learners_share_a_model_key_with_those_of_today(
     check_steps(await run_with_sites_of(release, spec, tmp_path, "--key", key))
 
 
-@pytest.mark.parametrize(
-    "spec", [MASKS, pytest.param({"privacy": {}}, marks=pytest.mark.slow)], ids=["masks", "no masks"]
-)
+@pytest.mark.parametrize("spec", [MASKS, {"privacy": {}}], ids=["masks", "no masks"])
 @pytest.mark.parametrize("version", ARCHIVES)
 def test_a_released_site_answers_each_type_of_analysis(
     version: str, spec: dict[str, Any], release_of, tmp_path: Path
@@ -162,7 +141,6 @@ def test_a_released_site_answers_each_type_of_analysis(
     check_trees(results, json.loads((complete / "run" / "results.json").read_text()))
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     "spec", [{"where": "age > 40"}, {"analyses": [ANALYSES[0] | {"where": "age > 40"}]}], ids=["study", "analysis"]
 )
@@ -176,7 +154,6 @@ def test_a_site_of_release_0_3_0_never_ignores_a_criterion(release_of, spec: dic
     assert not (tmp_path / "run" / "results.json").exists()
 
 
-@pytest.mark.slow
 @pytest.mark.timeout(400)
 @pytest.mark.parametrize("earlier", ["site", "controller"])
 @pytest.mark.parametrize("version", ["0.2.0", "0.3.0", "0.4.0", "0.5.0"])
@@ -229,7 +206,6 @@ def check_steps(output: Path) -> None:
     np.testing.assert_allclose(model["w"], ROUNDS * np.mean([1, 1, 2]) * STEP, atol=1e-4)
 
 
-@pytest.mark.slow
 async def test_a_learner_of_release_0_2_0_is_told_that_it_cannot_answer_analyses(release_of, tmp_path: Path) -> None:
     spec = {
         "table": {"columns": [{"name": "age"}]},

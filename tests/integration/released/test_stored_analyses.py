@@ -67,9 +67,7 @@ def test_an_archive_has_the_results_that_were_known_when_it_was_made(analyses):
     assert_contains(now, {name: before[name] for name in now})
 
 
-@pytest.mark.parametrize(
-    "name", ["odds", *(pytest.param(name, marks=pytest.mark.slow) for name in list(INTERRUPTED)[1:])]
-)
+@pytest.mark.parametrize("name", INTERRUPTED)
 def test_an_interrupted_analysis_continues_at_its_step_and_has_the_right_result(analyses, name):
     machine = Machine(analyses / name)
     before = loaded(machine.folder / "entries.json")
@@ -82,7 +80,6 @@ def test_an_interrupted_analysis_continues_at_its_step_and_has_the_right_result(
     assert steps(now[len(before) :])[0] == (name, INTERRUPTED[name])
 
 
-@pytest.mark.slow
 def test_an_interrupted_analysis_continues_from_its_archive(analyses):
     machine = Machine(analyses / "risk")
     shutil.rmtree(machine.folder / "run")
@@ -106,7 +103,6 @@ def test_the_record_of_a_dataset_has_the_sums_that_were_asked_for(analyses):
     assert re.search(rf"queries +{len(steps(before))} of {MAX_SUMS} used", machine.at_once("ledger", "c", "--left"))
 
 
-@pytest.mark.slow
 def test_earlier_sums_count_towards_the_limit_of_the_policy(analyses):
     machine = Machine(analyses / "hazards")
     before = loaded(machine.folder / "entries.json")

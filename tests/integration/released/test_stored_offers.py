@@ -68,9 +68,7 @@ def test_decisions_can_be_changed_with_the_digests_that_the_steward_was_given(ma
     assert machine.states() == UNSERVED | dict.fromkeys(["unread", "unwanted", "postponed"], "approved")
 
 
-@pytest.mark.parametrize(
-    "upgraded", [True, pytest.param(False, marks=pytest.mark.slow)], ids=["upgraded site", "earlier site"]
-)
+@pytest.mark.parametrize("upgraded", [True, False], ids=["upgraded site", "earlier site"])
 def test_a_study_continues_without_a_new_approval(machine, said, version, upgraded, release_of):
     """The coordinator has upgraded, and offers the study again, because its controller has another port."""
     site = machine if upgraded else Machine(machine.folder, release_of(version).environment)

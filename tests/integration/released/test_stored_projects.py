@@ -16,10 +16,6 @@ NUMBER = re.compile(r"-?\d+\.?\d*")
 WRONG_SPLIT = {"ClassesDiffer", "ExamplesRepeated", "HeldOutExamplesTrained", "SplitChanged"}
 
 
-def slow(name):
-    return pytest.param(name, marks=pytest.mark.slow)
-
-
 @pytest.fixture
 def machine(name, tmp_path):
     compile_once()
@@ -43,7 +39,6 @@ def reasons_of(summary):
     return {each["reason"] for each in summary["warnings"]}
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("name", ["regression", "classification", "images"])
 def test_a_new_run_divides_the_data_and_learns_as_before(machine):
     run_project(machine, PROJECT_ROUNDS, "--output", "again", "--set", "training.seed=1")
@@ -55,7 +50,7 @@ def test_a_new_run_divides_the_data_and_learns_as_before(machine):
     assert not reasons_of(now) & WRONG_SPLIT
 
 
-@pytest.mark.parametrize("name", ["classification", slow("regression"), slow("images")])
+@pytest.mark.parametrize("name", ["classification", "regression", "images"])
 def test_a_stored_run_continues_with_the_same_examples(machine):
     before = summary_of(machine, "trained")
     run_project(machine, PROJECT_ROUNDS + 1, "--output", "trained", "--resume")

@@ -32,9 +32,9 @@ RESTORE = ("--output", "restored", "--from", "archive.tar")
     [
         pytest.param("masks-and-aggregator", RESUME, id="masks and aggregator"),
         pytest.param("masks", RESTORE, id="archive with masks"),
-        pytest.param("masks", RESUME, id="masks", marks=pytest.mark.slow),
-        pytest.param("aggregator", RESUME, id="aggregator", marks=pytest.mark.slow),
-        pytest.param("aggregator", RESTORE, id="archive with aggregator", marks=pytest.mark.slow),
+        pytest.param("masks", RESUME, id="masks"),
+        pytest.param("aggregator", RESUME, id="aggregator"),
+        pytest.param("aggregator", RESTORE, id="archive with aggregator"),
     ],
 )
 def test_a_stored_run_keeps_its_history_and_ends_with_the_right_model(name, options, tmp_path):

@@ -13,7 +13,6 @@ from metisfl_learner.exits import FatalError
 from tests.support.in_process import controller, federation, learn
 
 pytest.importorskip("torch")
-SLOW = pytest.mark.slow
 
 
 def test_an_upgraded_learner_continues_and_another_model_is_still_refused(tmp_path):
@@ -67,10 +66,10 @@ def test_an_upgraded_learner_continues_and_another_model_is_still_refused(tmp_pa
     ("first", "send", "spec", "is_renamed", "accepted"),
     [
         ("earlier", "all", {}, False, True),
-        pytest.param("upgraded", "trainable", {"transport": {"codec": "Float16"}}, False, True, marks=SLOW),
-        pytest.param("upgraded", "all", {"aggregation": {"clipNorm": "1"}}, False, False, marks=SLOW),
-        pytest.param("upgraded", "all", {"training": {"proximalMu": "1"}}, False, False, marks=SLOW),
-        pytest.param("upgraded", "all", {}, True, False, marks=SLOW),
+        ("upgraded", "trainable", {"transport": {"codec": "Float16"}}, False, True),
+        ("upgraded", "all", {"aggregation": {"clipNorm": "1"}}, False, False),
+        ("upgraded", "all", {"training": {"proximalMu": "1"}}, False, False),
+        ("upgraded", "all", {}, True, False),
     ],
 )
 def test_a_new_federation_admits_an_earlier_release_if_its_result_is_right(
