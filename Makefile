@@ -30,7 +30,7 @@ unexport PYTHONDONTWRITEBYTECODE
 CODE   := core operator controller_service learner_image driver site_service simulation cli benchmarks tests examples hack/_cluster hack/cluster hack/images hack/release hack/docs_links.py hack/requirements hack/torch-index hack/check-python hack/_generate hack/manifests hack/dashboards hack/chart-readme hack/api-docs hack/settings-docs hack/site-docs hack/metrics-docs hack/python-docs hack/compatibility-docs hack/screenshots
 
 .DEFAULT_GOAL := help
-.PHONY: help venv run apiserver kernels test test-full lint lint-macos format unit adapters main-adapters jax-adapter keras-adapter flower-adapter tracking frameworks examples ray extended processes outcomes slow-outcomes slow earlier-xgboost oldest-kubernetes newest-python lowest-versions integration charts browser e2e kind images docs release cluster-up cluster-down protos crd generate bench bench-compare bench-report clean
+.PHONY: help venv run apiserver kernels test test-full lint lint-macos format unit adapters main-adapters jax-adapter keras-adapter flower-adapter tracking frameworks examples ray extended processes outcomes slow-outcomes slow slow-share earlier-xgboost oldest-kubernetes newest-python lowest-versions integration charts browser e2e kind images docs release cluster-up cluster-down protos crd generate bench bench-compare bench-report clean
 
 help: ## Show the targets
 	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / {printf "  %-18s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -95,8 +95,8 @@ test-full: test lint-macos extended processes outcomes browser tracking framewor
 extended: $(READY) ## The costly unit tests that `make test` leaves out
 	$(PYTEST) $(TWO_WORKERS) -m "extended and not slow" $(UNIT_TESTS)
 
-processes: $(READY) apiserver ## The tests with real processes or an API server that `make test` leaves out
-	$(PYTEST) $(SIDE_BY_SIDE) -m "not quick and not slow" $(PROCESS_TESTS)
+processes: $(READY) apiserver ## The tests with real processes or an API server
+	$(PYTEST) $(SIDE_BY_SIDE) -m "not slow" $(PROCESS_TESTS)
 
 outcomes: $(READY) ## Check that federations learn as much as a plain training loop
 	$(PYTEST) $(TWO_WORKERS) -m "not slow" tests/outcomes
@@ -107,6 +107,11 @@ slow-outcomes: $(ADAPTERS) ## The same for more options, the other adapters and 
 
 slow: $(READY) apiserver ## Tests marked as slow, such as all pairs of features and 300 seeds of faults
 	$(PYTEST) -m slow $(addprefix --ignore ,$(ADAPTER_TESTS) tests/examples tests/integration/script tests/outcomes tests/tracking) tests
+
+COMMIT ?= $(shell git rev-parse HEAD)
+
+slow-share: $(READY) apiserver ## About five minutes of the slow tests, chosen by the hash of HEAD or of COMMIT=1a2b3c4
+	$(PYTEST) $(SIDE_BY_SIDE) -p tests.support.rotation --commit=$(COMMIT) --verbose -m slow tests
 
 tracking: $(TRACKING)/.ready ## spec.tracking with a real MLflow server on loopback, and TensorBoard's reader
 	$(PYTEST) -m slow tests/tracking
@@ -143,8 +148,8 @@ format: $(READY) ## Format the code
 	$(BIN)/ruff format $(CODE)
 	$(BIN)/ruff check --fix $(CODE)
 
-unit: $(READY) ## Unit tests only
-	$(BIN)/python -m pytest -m "not slow" tests/unit
+unit: $(READY) kernels ## The unit and chart tests of `make test` and `make extended`, in one run
+	$(PYTEST) $(TWO_WORKERS) -m "not slow" $(UNIT_TESTS)
 
 adapters: main-adapters jax-adapter keras-adapter flower-adapter ## Test the adapters for PyTorch, JAX, Keras, Lightning, Transformers and Flower
 

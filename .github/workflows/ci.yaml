@@ -56,11 +56,12 @@ jobs:
             constraints.txt
       # The runner has Chrome, its driver, and conda for the API server.
       - run: sudo apt-get update && sudo apt-get install -y strace nginx libnginx-mod-stream haproxy prometheus socat
-      - run: make test
-      - run: make extended
+      - run: make lint
+      - run: make unit
       - run: make processes
       - run: make outcomes
       - run: make browser
+      - run: make slow-share
 
   frameworks:
     name: adapters for Keras, JAX and Flower

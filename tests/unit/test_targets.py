@@ -15,6 +15,15 @@ ROOT = Path(__file__).parents[2]
 FILES = sorted(file.relative_to(ROOT) for file in ROOT.glob("tests/**/test_*.py"))
 NOT_IN_CI = ("tests/examples", "tests/ray", "tests/frameworks/test_qlora.py")
 """These need large packages that only `make test-full` installs."""
+ALWAYS_IN_CI = (
+    "tests/integration/released",
+    "tests/integration/operator/test_rollback.py",
+    "tests/integration/script/test_earlier_layout.py",
+    "*/test_upgrade.py",
+    "*/test_group_rows.py",
+    "*partition*",
+)
+"""The tests of upgrades and of dividing data. Faults in these harm users without being noticed."""
 
 
 def selections(*targets):
@@ -24,7 +33,9 @@ def selections(*targets):
     parser.add_argument("-m", dest="markers", default="True")
     parser.add_argument("-k", dest="keywords")
     parser.add_argument("--ignore", "--ignore-glob", action="append", default=[])
-    parser.add_argument("--numprocesses", "--dist")
+    parser.add_argument("--commit")
+    parser.add_argument("--numprocesses", "--dist", "-p")
+    parser.add_argument("--verbose", action="store_true")
     # The variables of an enclosing `make` would pass on its options.
     environment = {"PATH": os.environ["PATH"]}
     commands = subprocess.check_output(
@@ -32,8 +43,8 @@ def selections(*targets):
     )
     calls = re.findall(r"-m pytest ([^|;\n]+)", commands.replace("\\\n", " "))
     parsed = [parser.parse_intermixed_args(shlex.split(call)) for call in calls]
-    # A command with keywords runs only a part of its files, so it does not count.
-    return [each for each in parsed if each.keywords is None]
+    # A command with keywords or a commit runs only a part of its files, so it does not count.
+    return [each for each in parsed if each.keywords is None and each.commit is None]
 
 
 def is_in(file, patterns):
@@ -76,6 +87,14 @@ def test_continuous_integration_runs_every_test_that_is_not_slow(script):
         targets.add("e2e")
     files = [file for file in FILES if not is_in(file, NOT_IN_CI)]
     assert left_out(files, selections(*targets)) == []
+    assert {"lint", "slow-share"} <= targets
+
+
+@pytest.mark.parametrize("pattern", ALWAYS_IN_CI)
+def test_no_test_of_upgrades_or_of_dividing_data_is_slow(pattern):
+    files = [file for file in FILES if is_in(file, [pattern])]
+    assert files
+    assert [file for file in files if "mark.slow" in (ROOT / file).read_text()] == []
 
 
 def test_a_file_or_a_marker_without_a_target_is_noticed():
