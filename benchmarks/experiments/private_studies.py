@@ -42,7 +42,7 @@ from metisfl.tables.statistics import statistics_of_rows
 from metisfl.wire.sums import Summands
 from metisfl.wire.transport import Transport
 from metisfl_learner.learner import PartitionPlace
-from metisfl_learner.privacy.budgets import Answer, Budgets, Steps
+from metisfl_learner.privacy.budgets import Budgets, ChargedSteps, NoisyAnswer
 from metisfl_learner.private_training import PrivateTraining
 from metisfl_learner.terms import Terms
 
@@ -172,10 +172,10 @@ def epsilon() -> None:
     for budget, rate, steps in itertools.product((1.0, 3.0, 8.0), (0.01, 0.125), (8, 100)):
         privacy = pb.DifferentialPrivacy(epsilon=budget, delta=DELTA, clip_norm=1, private_evaluations=4)
         terms = Terms("", "", "uid", (), {}, PartitionPlace(0, 1), False, Transport(), None, privacy)
-        rounds = [Steps(rate, steps, left, ROUNDS) for left in range(ROUNDS, 0, -1)]
+        rounds = [ChargedSteps(rate, steps, left, ROUNDS) for left in range(ROUNDS, 0, -1)]
         accounts = {
-            "training": [Answer(multiplier=statistics_noise(budget, DELTA), training=rounds[0])] * 2 + rounds,
-            "held-out": [Answer(multiplier=metrics_noise(budget, DELTA, 4), held_out=True)] * 4,
+            "training": [NoisyAnswer(multiplier=statistics_noise(budget, DELTA), training=rounds[0])] * 2 + rounds,
+            "held-out": [NoisyAnswer(multiplier=metrics_noise(budget, DELTA, 4), held_out=True)] * 4,
         }
         with TemporaryDirectory() as folder:
             for name, costs in accounts.items():

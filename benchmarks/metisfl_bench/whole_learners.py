@@ -35,7 +35,7 @@ from metisfl_bench.cpu_time import cpu_seconds
 from metisfl_bench.layouts import LAYOUTS
 from metisfl_bench.load import GROUP
 from metisfl_bench.payload import whole_model
-from metisfl_learner.connection.client import ControllerClient, TaskStream
+from metisfl_learner.connection.client import GrpcClient, TaskStream
 from metisfl_learner.connection.transfers import Download, UpdateDownload
 from metisfl_learner.privacy.ckks import Ckks
 from metisfl_learner.privacy.masking import Masks
@@ -175,7 +175,7 @@ class _Learner:
     training: _Training
     figures: Figures
     turn: asyncio.Semaphore
-    client: ControllerClient
+    client: GrpcClient
     key: ModelKey | None
     start: Callable[[Coroutine[Any, Any, None]], object]
     """Runs something beside the Tasks stream."""
@@ -360,7 +360,7 @@ async def run(load: WholeLearners) -> dict[str, Any]:
     key = ModelKey.new() if load.encrypted else None
     async with asyncio.TaskGroup() as group:
         for ordinal in range(load.learners):
-            client = ControllerClient(load.controller)
+            client = GrpcClient(load.controller)
             learner = _Learner(load, ordinal, layout, training, figures, turn, client, key, group.create_task)
             group.create_task(learner.live())
     return {name: value for name, value in asdict(figures).items() if not name.startswith("_")}

@@ -59,7 +59,7 @@ def datasets_of(cards: Mapping[str, SiteCard], folder: Path) -> dict[str, set[st
 
 
 @dataclass(frozen=True)
-class Source:
+class OfferedFederation:
     """A federation that exists, and whose study can be offered."""
 
     federation: Federation
@@ -127,7 +127,7 @@ class Source:
 
 
 @dataclass(frozen=True)
-class Code:
+class OfferedCode:
     """The code that an offer contains."""
 
     archive: bytes
@@ -136,7 +136,7 @@ class Code:
     """The files of the project that are not offered, with the reasons."""
 
     @classmethod
-    def of(cls, source: Source, folder: Path | None, include: Sequence[str]) -> Self:
+    def of(cls, source: OfferedFederation, folder: Path | None, include: Sequence[str]) -> Self:
         """Collect the code in `folder`, or else in the federation's ConfigMap, or else in the current folder.
 
         Raises OfferError, SubmissionError and OSError.
@@ -215,7 +215,9 @@ def check_can_be_offered(federation: Federation) -> None:
         raise OfferError(_NEEDS_TLS)
 
 
-def make_offers(source: Source, code: Code, sites: Sequence[str], now: datetime, expires: datetime) -> list[Offer]:
+def make_offers(
+    source: OfferedFederation, code: OfferedCode, sites: Sequence[str], now: datetime, expires: datetime
+) -> list[Offer]:
     """Return an offer for each external group that is named in `sites`. Raises OfferError."""
     spec = source.federation.spec
     check_can_be_offered(source.federation)

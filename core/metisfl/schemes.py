@@ -19,7 +19,7 @@ class Scheme(StrEnum):
     CKKS = "Ckks"
 
     @property
-    def facts(self) -> Facts:
+    def facts(self) -> SchemeProperties:
         return FACTS[self]
 
     @classmethod
@@ -32,7 +32,7 @@ class Scheme(StrEnum):
 
 
 @dataclass(frozen=True)
-class Facts:
+class SchemeProperties:
     """What other code needs to know about a scheme."""
 
     setting: str = ""
@@ -54,21 +54,21 @@ class Facts:
 
 
 FACTS = {
-    Scheme.CLEAR: Facts(),
-    Scheme.MASKS: Facts(
+    Scheme.CLEAR: SchemeProperties(),
+    Scheme.MASKS: SchemeProperties(
         setting="privacy.secureAggregation is set",
         label="secure aggregation",
         capability="SecureAggregation",
         masked=True,
     ),
-    Scheme.SWARM: Facts(
+    Scheme.SWARM: SchemeProperties(
         setting="topology.type is Swarm",
         label="swarm",
         capability="Swarm",
         encrypted=True,
         learners_merge=True,
     ),
-    Scheme.CKKS: Facts(
+    Scheme.CKKS: SchemeProperties(
         setting="privacy.secureAggregation.type is Ckks",
         label="encrypted with CKKS",
         capability="Ckks",

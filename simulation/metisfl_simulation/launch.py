@@ -25,7 +25,7 @@ from metisfl_driver.local.plan import HostSettings, learners_environment
 from metisfl_driver.local.processes.interrupts import Interrupted, Interrupts
 from metisfl_driver.local.results.outcome import FailedProcess, Outcome, result_lines
 from metisfl_simulation.children import spawn
-from metisfl_simulation.messages import Ended, Note, Request, Status
+from metisfl_simulation.messages import Ended, Note, SimulationRequest, Status
 from metisfl_simulation.population.clients import Clients
 from metisfl_simulation.population.file import Population, read_population
 from metisfl_simulation.progress import SimulationProgress
@@ -76,7 +76,7 @@ def launch(
     # This makes metisfl.run and metisfl.simulate refuse to run when a worker imports the module that calls them.
     environment[LearnerVariable.CONTROLLER] = "simulation"
     environment.setdefault("RAY_USAGE_STATS_ENABLED", "0")
-    request = Request(
+    request = SimulationRequest(
         scenario=scenario,
         folder=folder,
         uid=uid,

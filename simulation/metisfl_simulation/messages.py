@@ -13,7 +13,7 @@ from metisfl_simulation.summary import Summary
 
 
 @dataclass(frozen=True)
-class Request:
+class SimulationRequest:
     """The first message to the coordination process. Any further one, or the end of the connection, interrupts it."""
 
     scenario: Scenario

@@ -43,7 +43,7 @@ class SiteError(Exception):
 
 
 @dataclass(frozen=True)
-class Site:
+class SiteEnvironment:
     """Settings of the site. `import_path`: folder with its code."""
 
     entrypoint: str
@@ -54,7 +54,7 @@ class Site:
     import_path: Path
 
 
-def environment(bundle: Bundle, site: Site, around: Mapping[str, str]) -> dict[str, str]:
+def environment(bundle: Bundle, site: SiteEnvironment, around: Mapping[str, str]) -> dict[str, str]:
     """The learner's environment variables. Certificates are written to the state folder, which this process locks.
 
     Raises SiteError if the folder cannot be used, or if another learner uses it.

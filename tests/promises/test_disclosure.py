@@ -7,8 +7,8 @@ import pytest
 
 from metisfl.analyses.descriptive import result as baseline
 from metisfl.analyses.regression import heterogeneity, value_counts
-from metisfl.analyses.regression.admit import Admission
-from metisfl.analyses.regression.result import Results
+from metisfl.analyses.regression.admit import RegressionAdmission
+from metisfl.analyses.regression.result import RegressionResultBuilder
 from metisfl.analyses.survival import curves
 from metisfl.analyses.trees.forest import Forest
 from metisfl.disclosure import sites, span, values
@@ -44,14 +44,14 @@ _REMOVED = [
     (span, "of_few_rows", lambda cells, *_: np.zeros(len(cells), bool), ["rare_cell_of_an_interaction"]),
     (span, "of_few_rows", lambda cells, *_: np.zeros(len(cells), bool), ["rows_of_one_person"]),
     (heterogeneity, "_least", lambda _: 1, ["estimates_of_two_sites"]),
-    (Admission, "_small_cell", lambda *_: None, ["rare_events"]),
+    (RegressionAdmission, "_small_cell", lambda *_: None, ["rare_events"]),
     (
         value_counts.ValueCounts,
         "withheld",
         lambda *_: set(),
         ["events_of_a_value", "events_of_one_site", "cell_of_two_columns"],
     ),
-    (Results, "shows_events", lambda *_: True, ["further_events"]),
+    (RegressionResultBuilder, "shows_events", lambda *_: True, ["further_events"]),
     (values, "exceptions", lambda *_: 0, ["extreme_in_a_table", "extreme_in_trees", "extreme_among_held_out_rows"]),
     (shown, "exceptions", lambda *_: 0, ["extreme_in_statistics"]),
     (values, "has_rare_value", lambda *_: False, ["third_value"]),

@@ -17,7 +17,7 @@ from metisfl.variables import ControllerVariable
 from metisfl.wire.limits import PROTOCOL_VERSION
 from metisfl.wire.transport import supported_codecs, supported_compressions
 from metisfl_learner import Learner
-from metisfl_learner.connection.client import ControllerClient
+from metisfl_learner.connection.client import GrpcClient
 from metisfl_learner.privacy.budgets import Budgets
 from metisfl_learner.privacy.gate import Gate
 from metisfl_learner.privacy.safeguards import Safeguards
@@ -102,7 +102,7 @@ async def learn(
         return prepare("test:Class", learner_class, context, terms.transport)
 
     gate = gate or Gate(safeguards=Safeguards(identities), budgets=Budgets(folder / str(ordinal)), **sharing)
-    async with ControllerClient(address, ledger=gate.ledger) as client:
+    async with GrpcClient(address, ledger=gate.ledger) as client:
         request = pb.JoinRequest(
             protocol_version=PROTOCOL_VERSION,
             group=group,

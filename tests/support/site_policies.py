@@ -6,11 +6,11 @@ from metisfl.sites.record import Record
 from metisfl_learner.privacy.gate import Gate
 from metisfl_learner.privacy.ledger import Ledger
 from metisfl_learner.privacy.record import SiteRecord
-from metisfl_learner.privacy.rules import Rules
+from metisfl_learner.privacy.rules import PolicyRules
 
 
 def policy(folder, own=None, **spec):
-    rules, record = Rules(PolicySpec.model_validate(spec), own or {}), SiteRecord(Record(folder / "records"))
+    rules, record = PolicyRules(PolicySpec.model_validate(spec), own or {}), SiteRecord(Record(folder / "records"))
     return Gate(rules=rules, ledger=Ledger(folder, required=True), record=record)
 
 

@@ -13,7 +13,7 @@ from metisfl.spec.kinds import Kind
 from metisfl.spec.termination import TerminationSpec
 from metisfl_cli.main import main
 from metisfl_driver.cluster import formatting
-from metisfl_driver.local.folder.ending import Ending
+from metisfl_driver.local.folder.ending import RunEnding
 from metisfl_operator.reconcile import conditions, status
 from tests.support.grouped_federations import federation
 
@@ -78,7 +78,7 @@ def test_check_reads_the_table_of_statistics_and_trains_nothing(tmp_path, monkey
 
 def test_a_run_that_has_collected_statistics_is_only_resumed_to_train():
     document = SimpleNamespace(state=FederationState.COMPLETE, reason="StatisticsCollected", committed_rounds=0)
-    ending, more = Ending(document, TerminationSpec()), {"maxRounds": 11}
+    ending, more = RunEnding(document, TerminationSpec()), {"maxRounds": 11}
     again = federation(LEARNERS, table={**TABLE, "statistics": "Only"}, termination=more)
     assert ending.obstacle(again) == "create another federation: this one only collects statistics"
     assert ending.obstacle(federation(LEARNERS, table=TABLE, termination=more)) is None

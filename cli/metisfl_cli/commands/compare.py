@@ -33,12 +33,12 @@ def compare(runs: tuple[Path, ...], output: Path) -> None:
     from metisfl.page import comparison_page
     from metisfl_driver.local.folder.run_folder import RunFolder
     from metisfl_driver.local.results import comparison
-    from metisfl_driver.local.results.record import RecordError, read_record
+    from metisfl_driver.local.results.record import SummaryError, read_record
 
     folders = [_folder_of(run) for run in runs]
     try:
         records = [read_record(RunFolder(folder).summary) for folder in folders]
-    except RecordError as error:
+    except SummaryError as error:
         raise click.UsageError(str(error)) from error
     compared = comparison.compare(comparison.run_names(folders), records)
     click.echo("\n".join(comparison.comparison_lines(compared)))

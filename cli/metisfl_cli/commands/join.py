@@ -24,7 +24,7 @@ if TYPE_CHECKING:
     from metisfl_driver.bundle import Bundle
     from metisfl_driver.local.results.outcome import Outcome
     from metisfl_site.confinement.supervisor import Confinement, Inside
-    from metisfl_site.environment import Site
+    from metisfl_site.environment import SiteEnvironment
 
 SITES = Path("metisfl-sites")
 """The folder with the default state directories."""
@@ -234,7 +234,7 @@ def join(**arguments: Any) -> None:
       metisfl join bundle.yaml --aggregate 4
       metisfl join bundle.yaml --aggregate 1 --others 19 --listen 10.0.0.5:50051
     """
-    from metisfl_site.environment import Site
+    from metisfl_site.environment import SiteEnvironment
 
     options = _Options(**arguments)
     _check_options(options)
@@ -255,7 +255,7 @@ def join(**arguments: Any) -> None:
         parameters = _with_allowed_columns(options.parameters, policy, options.copy_columns)
         inside = None
 
-    site = Site(
+    site = SiteEnvironment(
         entrypoint=entrypoint,
         parameters=parameters,
         state_dir=state_dir,
@@ -346,7 +346,7 @@ def _state_dir(options: _Options, bundle: Bundle) -> Path:
     return (SITES / name).absolute()
 
 
-def _site_variables(bundle: Bundle, site: Site) -> dict[str, str]:
+def _site_variables(bundle: Bundle, site: SiteEnvironment) -> dict[str, str]:
     """Return the environment with which a learner connects to the bundle's federation."""
     from metisfl_site.environment import SiteError, environment
 
@@ -528,7 +528,9 @@ def _prepare_record(policy: PolicySpec, state_dir: Path) -> dict[str, str]:
     return {LearnerVariable.BUDGET_DIR: str(folder)}
 
 
-def _run_aggregator(site: Site, learners: int, others: int, listen: str | None, variables: Mapping[str, str]) -> int:
+def _run_aggregator(
+    site: SiteEnvironment, learners: int, others: int, listen: str | None, variables: Mapping[str, str]
+) -> int:
     """Run an aggregator with its learners until the federation ends, and return the exit status."""
     from rich.console import Console
 

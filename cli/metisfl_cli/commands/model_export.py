@@ -203,11 +203,11 @@ def _warn_of_other_parameters(chosen: Terms, given: dict[str, str], summary: Pat
     A parameter such as LoRA's alpha changes a model's predictions, but not the names and shapes of its tensors.
     """
     from metisfl_cli.learners import learners_of
-    from metisfl_driver.local.results.record import RecordError, read_record
+    from metisfl_driver.local.results.record import SummaryError, read_record
 
     try:
         federation = read_record(summary).federation
-    except RecordError:  # the model is not in the folder of a run
+    except SummaryError:  # the model is not in the folder of a run
         return
     parameters_by_learner = {learner.learner_id: learner.parameters for learner in learners_of(federation)}
     run_parameters = parameters_by_learner.get(chosen.learner_id, federation.spec.learner.parameters)

@@ -16,7 +16,7 @@ from metisfl_cli.options import cluster_options, connected_cluster
 if TYPE_CHECKING:
     from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
-    from metisfl_cli.offer_making import Code, Source
+    from metisfl_cli.offer_making import OfferedCode, OfferedFederation
     from metisfl_site.offers.format.keys import SiteCard
     from metisfl_site.offers.format.offer import Offer
 
@@ -113,7 +113,7 @@ def offer(
     from datetime import UTC, datetime, timedelta
 
     from metisfl.spec import SpecError
-    from metisfl_cli.offer_making import Code, datasets_of, make_offers, read_cards
+    from metisfl_cli.offer_making import OfferedCode, datasets_of, make_offers, read_cards
     from metisfl_driver.bundle import BundleError
     from metisfl_driver.submission import SubmissionError
     from metisfl_site.offers import OfferError
@@ -130,7 +130,7 @@ def offer(
 
         try:
             source = _find_source(study, endpoint, namespace, kube_context)
-            offered_code = Code.of(source, code, include)
+            offered_code = OfferedCode.of(source, code, include)
         except (SpecError, BundleError, SubmissionError, UnicodeError) as error:
             raise OfferError(f"{study} cannot be offered: {error}") from error
 
@@ -224,11 +224,13 @@ def _withdraw(study: str, cards: dict[str, SiteCard], key: Ed25519PrivateKey, to
     click.echo("sites keep the files that they have fetched; one of release 0.3.0 does not understand a withdrawal")
 
 
-def _find_source(study: str, endpoint: str | None, namespace: str | None, kube_context: str | None) -> Source:
+def _find_source(
+    study: str, endpoint: str | None, namespace: str | None, kube_context: str | None
+) -> OfferedFederation:
     """Read the federation to offer. `study` is the folder of a local run, or the name of a Federation."""
     from pydantic import ValidationError
 
-    from metisfl_cli.offer_making import Source
+    from metisfl_cli.offer_making import OfferedFederation
     from metisfl_driver.local.folder.marker import RunIdentity
 
     names_cluster = bool(namespace or kube_context)
@@ -236,15 +238,15 @@ def _find_source(study: str, endpoint: str | None, namespace: str | None, kube_c
     if is_local_run:
         if endpoint:
             raise click.UsageError("--endpoint is for a cluster; a run gets it from `metisfl run --endpoint`")
-        return Source.of_run(Path(study))
+        return OfferedFederation.of_run(Path(study))
     with connected_cluster(kube_context, namespace) as cluster:
         try:
-            return Source.in_cluster(cluster, study, endpoint)
+            return OfferedFederation.in_cluster(cluster, study, endpoint)
         except ValidationError as error:
             raise click.UsageError("--endpoint must be HOST:PORT") from error
 
 
-def _list_code(source: Source, code: Code) -> None:
+def _list_code(source: OfferedFederation, code: OfferedCode) -> None:
     """Print which files are offered and which are not, and warn of those that may be tables or are missing."""
     from metisfl.sites.study_terms import Script
     from metisfl_driver.submission.files import Reason

@@ -145,14 +145,14 @@ def _results_of_run(folder: Path) -> _Results:
     """Read the results from a run's summary, or from its results file if it has no summary."""
     from metisfl.api.analyses import AnalysesDocument
     from metisfl_driver.local.folder.run_folder import RunFolder
-    from metisfl_driver.local.results.record import RecordError, read_record
+    from metisfl_driver.local.results.record import SummaryError, read_record
 
     run = RunFolder(folder)
     if run.results.exists() and not run.summary.exists():
         return _results_of_file(run.results)
     try:
         record = read_record(run.summary)
-    except RecordError as error:
+    except SummaryError as error:
         raise click.ClickException(f"{error}; while a run continues, its web page shows the results") from error
     expected = [entry.name for entry in record.federation.spec.analyses or ()]
     return _Results(record.analyses or AnalysesDocument({}), expected, record.statistics, record)

@@ -446,14 +446,14 @@ def _handle_studies_with_same_code(folder: SiteFolder, study: Study, by: str, *,
 @_in_folder
 def report(folder: SiteFolder, first: datetime | None, last: datetime | None, html: Path | None) -> None:
     """Show who has decided what, what has left the site, and what remains of each limit."""
-    from metisfl_site.offers.accounts import Account
+    from metisfl_site.offers.accounts import SiteAccount
     from metisfl_site.offers.period import Period
     from metisfl_site.offers.text.pages import report_page
 
     if first is not None and last is not None and first > last:
         raise click.UsageError(f"--from {first:%Y-%m-%d} is after --until {last:%Y-%m-%d}")
     period = Period(first.date() if first else None, last.date() if last else None)
-    account = Account.of(folder, folder.settings(), period)
+    account = SiteAccount.of(folder, folder.settings(), period)
     if html is None:
         _print_escaped(account.lines())
     else:

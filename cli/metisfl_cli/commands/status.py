@@ -14,7 +14,7 @@ from metisfl_cli.run_folders.choice import local_run, target_argument
 if TYPE_CHECKING:
     from metisfl_cli.run_folders.local_run import LocalRun
     from metisfl_driver.cluster.access import Cluster
-    from metisfl_driver.cluster.diagnosis import Findings
+    from metisfl_driver.cluster.diagnosis import ClusterFindings
 
 T = TypeVar("T")
 
@@ -121,11 +121,11 @@ def describe(name: str, namespace: str | None, kube_context: str | None) -> None
     click.echo("\n".join(lines))
 
 
-def _collect_findings(cluster: Cluster, name: str) -> Findings:
+def _collect_findings(cluster: Cluster, name: str) -> ClusterFindings:
     """Read the objects that `metisfl describe` needs. Parts that cannot be read are listed in the field `unread`."""
     from metisfl_driver.cluster.access import ClusterError
     from metisfl_driver.cluster.controller import progress
-    from metisfl_driver.cluster.diagnosis import Findings
+    from metisfl_driver.cluster.diagnosis import ClusterFindings
     from metisfl_driver.cluster.federations import events, federation, groups, pods
     from metisfl_driver.cluster.formatting import holds
 
@@ -143,7 +143,7 @@ def _collect_findings(cluster: Cluster, name: str) -> Findings:
     document = None
     if holds(resource, "ControllerAvailable"):
         document = read_or_default("controller", lambda: progress(cluster, name), None)
-    return Findings(
+    return ClusterFindings(
         federation=resource,
         pods=read_or_default("pods", lambda: pods(cluster, name), no_objects),
         events=read_or_default("events", lambda: events(cluster, name), no_objects),

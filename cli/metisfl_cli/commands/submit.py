@@ -65,9 +65,9 @@ def submit(
     from metisfl.spec.reading.documents import yaml_text
     from metisfl_cli.commands.watch import follow
     from metisfl_driver.submission import SubmissionError
-    from metisfl_driver.submission.sending import Request, dockerfile, send
+    from metisfl_driver.submission.sending import SubmitArguments, dockerfile, send
 
-    request = Request(
+    request = SubmitArguments(
         path=path, overrides=overrides, include=include, index_url=index_url, from_image=from_image, queue=queue
     )
     try:

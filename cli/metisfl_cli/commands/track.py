@@ -30,11 +30,11 @@ def track(run: Path, mlflow: str | None) -> None:
     from metisfl_cli.ended_run import send_run
     from metisfl_controller.tracking.tracker import TrackingError
     from metisfl_driver.local.folder.run_folder import RunFolder
-    from metisfl_driver.local.results.record import RecordError, read_record
+    from metisfl_driver.local.results.record import SummaryError, read_record
 
     try:
         record = read_record(RunFolder(run).summary)
-    except RecordError as error:
+    except SummaryError as error:
         raise click.UsageError(str(error)) from error
     if not record.final:
         raise click.UsageError(f"the run in {run} has not ended; continue it with `metisfl run --resume`")

@@ -8,7 +8,7 @@ import click
 
 from metisfl.display.formatting import best_text
 from metisfl_driver.local.folder.run_folder import RunFolder
-from metisfl_driver.local.results.record import RecordError, read_record
+from metisfl_driver.local.results.record import SummaryError, read_record
 
 
 def chosen_file(model: Path, version: str | None) -> Path:
@@ -33,7 +33,7 @@ def version_lines(file: Path) -> list[str]:
     folder = RunFolder(file.parent)
     try:
         document = read_record(folder.summary).document
-    except RecordError:  # The file is not in the folder of a run.
+    except SummaryError:  # The file is not in the folder of a run.
         return [f"exporting {file}"]
     best = document.best
     last = document.global_model

@@ -23,7 +23,7 @@ from metisfl_driver.display.choice import display_for
 from metisfl_driver.display.columns import in_columns
 from metisfl_driver.display.interface import Snapshot
 from metisfl_driver.local.results.metrics import by_shown_name
-from metisfl_driver.local.results.record import RecordError, read_record
+from metisfl_driver.local.results.record import SummaryError, read_record
 
 _INTERRUPTED = "Interrupted"
 _POLL_SECONDS = 0.5
@@ -61,7 +61,7 @@ def status_of(run: LocalRun) -> RunStatus:
 
     # Files of earlier starts are outdated. Opening the copy has counted as one more start.
     last_start = snapshot.incarnation - 1
-    with suppress(RecordError):
+    with suppress(SummaryError):
         record = read_record(run.folder.summary)
         if record.final or record.document.incarnation == last_start:
             state = record.document.state if record.final else FederationState.FAILED

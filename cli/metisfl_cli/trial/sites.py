@@ -14,7 +14,7 @@ from metisfl.schemes import Scheme
 from metisfl.sites.study_terms import StudyTerms
 from metisfl.spec.table import ColumnSpec, ColumnType, TableSpec, comparable
 from metisfl.text import listed
-from metisfl_cli.offer_making import Code, Source, check_can_be_offered
+from metisfl_cli.offer_making import OfferedCode, OfferedFederation, check_can_be_offered
 from metisfl_driver.local.definition import Definition
 from metisfl_learner.tables.errors import TableError
 from metisfl_learner.tables.options import PREFIX, FileOptions
@@ -68,17 +68,17 @@ def verdicts(definition: Definition, folder: Path) -> dict[str, Verdict | None]:
     return by_site
 
 
-def _offered_code(definition: Definition) -> Code:
+def _offered_code(definition: Definition) -> OfferedCode:
     """Return the code that `metisfl offer` would send."""
     spec = definition.federation.spec
     embedded = {name: text for name, text in definition.source.items() if isinstance(text, str)}
     needs_no_code = spec.analyses and not spec.custom_analyses
     folder = None if embedded or needs_no_code else definition.beside
-    source = Source(definition.federation, uid="", bundles={}, embedded=embedded)
-    return Code.of(source, folder, include=())
+    source = OfferedFederation(definition.federation, uid="", bundles={}, embedded=embedded)
+    return OfferedCode.of(source, folder, include=())
 
 
-def verdict(terms: StudyTerms, code: Code, description: Description) -> Verdict:
+def verdict(terms: StudyTerms, code: OfferedCode, description: Description) -> Verdict:
     """Compare a study with the description of one site."""
     if (dataset := description.spec.datasets.get(terms.dataset)) is None:
         return Verdict([f"it has no data set {terms.dataset}, only: {listed(description.spec.datasets) or 'none'}"])
@@ -225,7 +225,7 @@ def _is_number(text: str) -> bool:
     return True
 
 
-def _missing_packages(terms: StudyTerms, code: Code, description: Description) -> Iterator[str]:
+def _missing_packages(terms: StudyTerms, code: OfferedCode, description: Description) -> Iterator[str]:
     """Yield the packages and modules that the study needs, and that the site's description does not list."""
 
     def version(name: str) -> str:

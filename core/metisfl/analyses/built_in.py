@@ -256,7 +256,7 @@ class BuiltIn(RowReader):
         return Problem(reason=ProblemReason.TOO_FEW_ROWS, message=message)
 
 
-class Rules:
+class DisclosureRules:
     """Base class for the parts of an analysis that apply disclosure thresholds such as `minCount`."""
 
     def __init__(self, analysis: BuiltIn) -> None:

@@ -28,10 +28,10 @@ from metisfl.api.analyses import (
     Balance,
     Problem,
     ProblemReason,
+    PropensityWeights,
     RegressionResult,
     SurvivalResult,
     TableResult,
-    Weighting,
 )
 from metisfl.spec.analyses import AnalysisSpec, AnalysisType, Estimand, Sites
 from metisfl.spec.table import ColumnSpec, ColumnType
@@ -235,12 +235,12 @@ class Weighted(BuiltIn):
             weight_flags=np.append(totals["weight_flags"], is_confounded) > 0,
         )
 
-    def _weighting(self, question: Question) -> Weighting:
+    def _weighting(self, question: Question) -> PropensityWeights:
         """Return the result's description of the weights: their effective sizes, and the balance before and after."""
         rows, weights, effective = question["arms"].T
         lines = [(variable.name, value) for variable in self._balance.variables for value in variable.values or (None,)]
         differences = (map(none_for_nan, pair) for pair in question["balance"].tolist())
-        return Weighting(
+        return PropensityWeights(
             model=self._options.from_,
             estimand=self._options.estimand.value,
             treatment=self._treatment,
@@ -255,7 +255,7 @@ class Weighted(BuiltIn):
             ],
         )
 
-    def _problems(self, question: Question, weighting: Weighting) -> Iterator[Problem]:
+    def _problems(self, question: Question, weighting: PropensityWeights) -> Iterator[Problem]:
         """Yield the problems of the weights: capped weights, a model of other rows, confounding by site, and
         imbalance.
         """

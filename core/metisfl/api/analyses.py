@@ -19,10 +19,10 @@ from metisfl.api.kinds import (
     Count,
     Difference,
     Estimate,
-    Kind,
     Percent,
     Probability,
     PValue,
+    QuantityKind,
     Setting,
     TeamCount,
     TeamValue,
@@ -153,7 +153,7 @@ class Balance(_Document):
     after: Difference | None = None
 
 
-class Weighting(_Document):
+class PropensityWeights(_Document):
     """The propensity weights of a result. An effective number of rows is (Σw)² / Σw². With errors Clustered, each
     person counts as one row, with the sum of the weights."""
 
@@ -176,7 +176,7 @@ class _Result(_Document):
     min_count: Setting = 1
     for_publication: bool = Field(default=False, description="All counts and estimates are rounded for publication")
     labels: dict[str, ColumnLabel] = Field(default={}, description="Of the columns that have labels or a unit")
-    weighting: Weighting | None = None
+    weighting: PropensityWeights | None = None
     problems: list[Problem] = []
 
 
@@ -398,7 +398,7 @@ class Curve(_Document):
     at_times: list[SurvivalAt] = []
     rounded_events: Count | None = Field(default=None, description="Also known if the exact number is withheld")
     rounded_points: list[CurvePoint] = Field(default=[], description="The curve from counts that are rounded to 5")
-    rounded_at_times: Annotated[list[SurvivalAt], Kind.TEAM_ONLY] = []
+    rounded_at_times: Annotated[list[SurvivalAt], QuantityKind.TEAM_ONLY] = []
     rounding_error: Coarse | None = Field(
         default=None, description="At its points and chosen times, that curve is at most this far from the exact one"
     )

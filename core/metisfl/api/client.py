@@ -17,7 +17,7 @@ from metisfl.api.analyses import AnalysesDocument
 from metisfl.api.documents import MAX_ACTIVITIES
 from metisfl.api.requests import EndRequest, RequestedRoundDocument, RoundRequest, TensorsDocument
 from metisfl.api.statistics import StatisticsDocument
-from metisfl.api.transport import ControllerApiError, Request, Response, StatusError
+from metisfl.api.transport import ControllerApiError, HttpRequest, Response, StatusError
 from metisfl.host.downloads import SHA256_HEADER, save
 
 T = TypeVar("T")
@@ -44,44 +44,46 @@ class ControllerClient(Generic[R]):
     """A client of one controller. All methods raise the errors of `transport`, and those that return documents also
     raise DocumentError."""
 
-    transport: Callable[[Request], R]
+    transport: Callable[[HttpRequest], R]
     token: Callable[[], str | None]
     """Returns the API token. It is called for each request, because the token can change while a controller runs."""
 
     # ---- status and history
 
     def federation(self) -> FederationDocument:
-        return self._read(Request("GET", "/v1/federation"), FederationDocument)
+        return self._read(HttpRequest("GET", "/v1/federation"), FederationDocument)
 
     def rounds(self, after: int, limit: int) -> list[RoundDocument]:
         """Rounds with numbers above `after`, oldest first, at most `limit`."""
-        return self._read(Request("GET", "/v1/rounds", {"after": after, "limit": limit}), list[RoundDocument])
+        return self._read(HttpRequest("GET", "/v1/rounds", {"after": after, "limit": limit}), list[RoundDocument])
 
     def evaluations(self, since: int, limit: int) -> list[EvaluationDocument]:
         """Metrics of each learner, for at most `limit` versions from `since` on."""
-        return self._read(Request("GET", "/v1/evaluations", {"since": since, "limit": limit}), list[EvaluationDocument])
+        return self._read(
+            HttpRequest("GET", "/v1/evaluations", {"since": since, "limit": limit}), list[EvaluationDocument]
+        )
 
     def activities(self) -> list[ActivityDocument]:
         """The learners' most recent activities, with each learner's oldest first."""
-        return self._read(Request("GET", "/v1/activities", {"limit": MAX_ACTIVITIES}), list[ActivityDocument])
+        return self._read(HttpRequest("GET", "/v1/activities", {"limit": MAX_ACTIVITIES}), list[ActivityDocument])
 
     def statistics(self) -> StatisticsDocument:
         """The statistics of `spec.table`. Raises StatusError if there are none."""
-        return self._read(Request("GET", "/v1/statistics"), StatisticsDocument)
+        return self._read(HttpRequest("GET", "/v1/statistics"), StatisticsDocument)
 
     def analyses(self) -> AnalysesDocument:
         """The results so far. Raises StatusError without `spec.analyses`."""
-        return self._read(Request("GET", "/v1/analyses"), AnalysesDocument)
+        return self._read(HttpRequest("GET", "/v1/analyses"), AnalysesDocument)
 
     def open_events(self, last_id: str) -> R:
         """Open the stream of server-sent events. It resumes after the event `last_id`, unless that is empty."""
         headers = {"Last-Event-ID": last_id} if last_id else {}
-        return self._open(Request("GET", "/v1/events", headers=headers))
+        return self._open(HttpRequest("GET", "/v1/events", headers=headers))
 
     # ---- models
 
     def models(self) -> list[ModelDocument]:
-        return self._read(Request("GET", "/v1/models"), list[ModelDocument])
+        return self._read(HttpRequest("GET", "/v1/models"), list[ModelDocument])
 
     def open_model(self, version: Version | None = None, *, sent_only: bool = False) -> R:
         """Request a model version as a safetensors file, and return the open response.
@@ -91,7 +93,7 @@ class ControllerClient(Generic[R]):
         """
         name = "latest" if version is None else version
         query = {"sentOnly": "true"} if sent_only else {}
-        return self._open(Request("GET", f"/v1/models/{name}", query))
+        return self._open(HttpRequest("GET", f"/v1/models/{name}", query))
 
     def save_model(self, target: Path, version: Version | None = None) -> int:
         """Save a version as a file, and verify it. Returns its size in bytes. Also raises DownloadError and OSError."""
@@ -99,13 +101,13 @@ class ControllerClient(Generic[R]):
             return save(response.chunks(), target, response.headers.get(SHA256_HEADER))
 
     def open_archive(self) -> R:
-        return self._open(Request("GET", "/v1/archive"))
+        return self._open(HttpRequest("GET", "/v1/archive"))
 
     # ---- for local runs
 
     def pause(self, paused: bool) -> None:
         """Pause the federation so that it begins no further round, or resume it if `paused` is false."""
-        self._send(Request("POST", "/v1/pause" if paused else "/v1/resume"))
+        self._send(HttpRequest("POST", "/v1/pause" if paused else "/v1/resume"))
 
     # ---- for the operator
 
@@ -116,16 +118,16 @@ class ControllerClient(Generic[R]):
     # ---- for aggregators, see `metisfl.api.requests`
 
     def tensors(self) -> TensorsDocument:
-        return self._read(Request("GET", "/v1/tensors"), TensorsDocument)
+        return self._read(HttpRequest("GET", "/v1/tensors"), TensorsDocument)
 
     def replace_frozen(self, tensors: Iterable[bytes]) -> None:
         """Replace the group's frozen tensors by those in a safetensors file."""
-        self._send(Request("PUT", "/v1/tensors/frozen", body=tensors))
+        self._send(HttpRequest("PUT", "/v1/tensors/frozen", body=tensors))
 
     def requested_round(self) -> RequestedRoundDocument | None:
         """The round that was requested last, if any."""
         try:
-            return self._read(Request("GET", "/v1/rounds/requested"), RequestedRoundDocument)
+            return self._read(HttpRequest("GET", "/v1/rounds/requested"), RequestedRoundDocument)
         except StatusError as error:
             if error.status == HTTPStatus.NOT_FOUND:
                 return None
@@ -134,39 +136,39 @@ class ControllerClient(Generic[R]):
     def request_round(self, request: RoundRequest, model: Iterable[bytes]) -> RequestedRoundDocument:
         """Start a round from `model`, a safetensors file."""
         query = request.model_dump(mode="json", by_alias=True, exclude_none=True)
-        return self._read(Request("POST", "/v1/rounds", query, body=model), RequestedRoundDocument)
+        return self._read(HttpRequest("POST", "/v1/rounds", query, body=model), RequestedRoundDocument)
 
     def sum(self, question: str) -> bytes:
         """The group's sum for a question in JSON (`metisfl.wire.sums`); empty while it is being collected."""
-        return self._send(Request("POST", "/v1/sums", headers=_JSON, body=question.encode()))
+        return self._send(HttpRequest("POST", "/v1/sums", headers=_JSON, body=question.encode()))
 
     def sum_of_analysis(self, question: str) -> bytes:
         """The group's sum for a question of `metisfl.analyses.sums`; empty while it is being collected."""
-        return self._send(Request("POST", "/v1/analyses/sums", headers=_JSON, body=question.encode()))
+        return self._send(HttpRequest("POST", "/v1/analyses/sums", headers=_JSON, body=question.encode()))
 
     def replace_statistics(self, statistics: str) -> None:
         """Give the group the federation's statistics, in JSON."""
-        self._send(Request("PUT", "/v1/statistics", headers=_JSON, body=statistics.encode()))
+        self._send(HttpRequest("PUT", "/v1/statistics", headers=_JSON, body=statistics.encode()))
 
     def end(self, request: EndRequest) -> None:
         """End a group's federation, so that its learners exit."""
         self._send_json("POST", "/v1/federation/end", request.model_dump(by_alias=True))
 
-    def _open(self, request: Request) -> R:
+    def _open(self, request: HttpRequest) -> R:
         """Send a request with the API token, and return the response without reading its body."""
         headers = {**request.headers, **token_headers(self.token())}
         return self.transport(replace(request, headers=headers))
 
-    def _send(self, request: Request) -> bytes:
+    def _send(self, request: HttpRequest) -> bytes:
         """Send a request, and return the whole body of the response."""
         with self._open(request) as response:
             return b"".join(response.chunks())
 
     def _send_json(self, method: str, path: str, document: object) -> None:
         body = json.dumps(document).encode()
-        self._send(Request(method, path, headers=_JSON, body=body))
+        self._send(HttpRequest(method, path, headers=_JSON, body=body))
 
-    def _read(self, request: Request, kind: type[T]) -> T:
+    def _read(self, request: HttpRequest, kind: type[T]) -> T:
         """Send a request, and parse the JSON response as the type `kind`. Raises DocumentError if that fails."""
         try:
             return TypeAdapter(kind).validate_json(self._send(request))

@@ -6,7 +6,7 @@ from enum import Enum, auto
 from typing import Annotated, TypeAlias
 
 
-class Kind(Enum):
+class QuantityKind(Enum):
     """What happens to a number when a result is prepared for publication."""
 
     SETTING = auto()
@@ -37,15 +37,15 @@ class Kind(Enum):
     """It is left out."""
 
 
-Setting: TypeAlias = Annotated[int, Kind.SETTING]
-Time: TypeAlias = Annotated[float, Kind.SETTING]
-Coarse: TypeAlias = Annotated[float, Kind.COARSE]
-Count: TypeAlias = Annotated[int, Kind.COUNT]
-WeightedCount: TypeAlias = Annotated[float, Kind.COUNT]
-Estimate: TypeAlias = Annotated[float, Kind.ESTIMATE]
-PValue: TypeAlias = Annotated[float, Kind.P_VALUE]
-Percent: TypeAlias = Annotated[float, Kind.PERCENT]
-Difference: TypeAlias = Annotated[float, Kind.DIFFERENCE]
-Probability: TypeAlias = Annotated[float, Kind.PROBABILITY]
-TeamCount: TypeAlias = Annotated[int, Kind.TEAM_ONLY]
-TeamValue: TypeAlias = Annotated[float, Kind.TEAM_ONLY]
+Setting: TypeAlias = Annotated[int, QuantityKind.SETTING]
+Time: TypeAlias = Annotated[float, QuantityKind.SETTING]
+Coarse: TypeAlias = Annotated[float, QuantityKind.COARSE]
+Count: TypeAlias = Annotated[int, QuantityKind.COUNT]
+WeightedCount: TypeAlias = Annotated[float, QuantityKind.COUNT]
+Estimate: TypeAlias = Annotated[float, QuantityKind.ESTIMATE]
+PValue: TypeAlias = Annotated[float, QuantityKind.P_VALUE]
+Percent: TypeAlias = Annotated[float, QuantityKind.PERCENT]
+Difference: TypeAlias = Annotated[float, QuantityKind.DIFFERENCE]
+Probability: TypeAlias = Annotated[float, QuantityKind.PROBABILITY]
+TeamCount: TypeAlias = Annotated[int, QuantityKind.TEAM_ONLY]
+TeamValue: TypeAlias = Annotated[float, QuantityKind.TEAM_ONLY]

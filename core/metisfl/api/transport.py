@@ -29,7 +29,7 @@ class StatusError(ControllerApiError):
 
 
 @dataclass(frozen=True)
-class Request:
+class HttpRequest:
     """A request to a controller. `path` begins with a slash."""
 
     method: str
@@ -72,7 +72,7 @@ class HttpTransport:
     connections: httpx.Client
     address: Callable[[], str]
 
-    def __call__(self, request: Request) -> Response:
+    def __call__(self, request: HttpRequest) -> Response:
         url = f"http://{self.address()}{request.path}"
         description = f"{request.method} {url}"
         with _http_errors(description):

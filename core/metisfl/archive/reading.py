@@ -27,7 +27,7 @@ UNFINISHED = "restoring"
 _EXTRA_CONTENT = "it contains more than its manifest lists"
 
 
-class Source(Protocol):
+class ArchiveStream(Protocol):
     """Where an archive is read from: a file or a request."""
 
     def read(self, size: int, /) -> bytes: ...
@@ -72,7 +72,7 @@ def _verify_and_extract_history(path: Path) -> Iterator[tuple[Manifest, str, Pat
         yield manifest, hashed.digest, history
 
 
-def unpack(source: Source, directory: Path, sha256: str | None = None) -> Manifest:
+def unpack(source: ArchiveStream, directory: Path, sha256: str | None = None) -> Manifest:
     """Create a state directory from an archive, or leave the directory unchanged. `sha256`: expected digest of the
     archive, if known.
 
@@ -109,7 +109,7 @@ def unpack(source: Source, directory: Path, sha256: str | None = None) -> Manife
 class _HashingReader:
     """A source that computes the SHA-256 of everything that is read from it."""
 
-    def __init__(self, source: Source) -> None:
+    def __init__(self, source: ArchiveStream) -> None:
         self._source = source
         self._digest = hashlib.sha256()
 

@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import Any
 
 from metisfl.archive.manifest import ArchiveError
-from metisfl.archive.reading import Source, unpack
+from metisfl.archive.reading import ArchiveStream, unpack
 from metisfl.archive.writing import PIECE_BYTES
 from metisfl.host.first_process import end_on_sigterm
 from metisfl.host.listening import ALL_ADDRESSES, HttpServer
@@ -38,7 +38,7 @@ class Receiver(HttpServer):
         self._unpack_lock = threading.Lock()
         self.size = size
 
-    def take(self, source: Source) -> tuple[int, str]:
+    def take(self, source: ArchiveStream) -> tuple[int, str]:
         """Unpack the archive. Returns the HTTP status and a message."""
         with self._unpack_lock:
             try:
@@ -53,7 +53,7 @@ class Receiver(HttpServer):
 class _Body:
     """The content of a request with a known length."""
 
-    def __init__(self, file: Source, size: int) -> None:
+    def __init__(self, file: ArchiveStream, size: int) -> None:
         self._file = file
         self._remaining_bytes = size
 

@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING
 from pydantic import BaseModel
 
 from metisfl.api.changes import ChangesDocument
-from metisfl.page.comparison import Comparison
+from metisfl.page.comparison import RunComparison
 
 if TYPE_CHECKING:
     from metisfl.publication import Publication
@@ -51,7 +51,7 @@ def report_page(data: ChangesDocument) -> str:
     return _page(_embeddable_json(data), connect="'none'")
 
 
-def comparison_page(data: Comparison) -> str:
+def comparison_page(data: RunComparison) -> str:
     """The page of `metisfl compare`."""
     return _framed_page(data, "Comparison of runs", "comparison.html", _COMPARISON_MODULES)
 

@@ -14,7 +14,7 @@ class Point(BaseModel):
     value: float
 
 
-class Comparison(BaseModel):
+class RunComparison(BaseModel):
     """The runs that are compared. Each list has an entry for each run."""
 
     runs: list[str]

@@ -1,4 +1,4 @@
-"""Rounds each number of a document as its `Kind` requires. No number is computed from a rounded one."""
+"""Rounds each number of a document as its `QuantityKind` requires. No number is computed from a rounded one."""
 
 from __future__ import annotations
 
@@ -8,20 +8,20 @@ from typing import Any, TypeVar, get_args
 
 from pydantic import BaseModel
 
-from metisfl.api.kinds import Kind
+from metisfl.api.kinds import QuantityKind
 from metisfl.disclosure.counts import rounded_count
 from metisfl.publication import digits
 from metisfl.publication.special import special_fields
 
 _Part = TypeVar("_Part", bound=BaseModel)
 
-_ROUNDINGS: Mapping[Kind, Callable[[float], float]] = {
-    Kind.COUNT: rounded_count,
-    Kind.ESTIMATE: digits.estimate,
-    Kind.P_VALUE: digits.p_value,
-    Kind.PERCENT: partial(digits.decimals, places=1),
-    Kind.DIFFERENCE: partial(digits.decimals, places=2),
-    Kind.PROBABILITY: digits.probability,
+_ROUNDINGS: Mapping[QuantityKind, Callable[[float], float]] = {
+    QuantityKind.COUNT: rounded_count,
+    QuantityKind.ESTIMATE: digits.estimate,
+    QuantityKind.P_VALUE: digits.p_value,
+    QuantityKind.PERCENT: partial(digits.decimals, places=1),
+    QuantityKind.DIFFERENCE: partial(digits.decimals, places=2),
+    QuantityKind.PROBABILITY: digits.probability,
 }
 
 
@@ -36,23 +36,23 @@ def with_rounded_numbers(exact: _Part) -> _Part:
     return public.model_copy(update=special_fields(exact, public))
 
 
-def kind_of(part: type[BaseModel], name: str) -> Kind | None:
+def kind_of(part: type[BaseModel], name: str) -> QuantityKind | None:
     """The kind that a field declares, also within a union, a list or a dictionary."""
     field = part.model_fields[name]
     pending = [field.annotation, *field.metadata]
     while pending:
         annotation = pending.pop()
-        if isinstance(annotation, Kind):
+        if isinstance(annotation, QuantityKind):
             return annotation
         pending += get_args(annotation)
     return None
 
 
-def _rounded_value(value: Any, kind: Kind | None, field: str) -> Any:
+def _rounded_value(value: Any, kind: QuantityKind | None, field: str) -> Any:
     """Return a field's value with all its numbers rounded as `kind` requires. `field` names it in the error."""
-    if value is None or isinstance(value, str | bool) or kind in (Kind.SETTING, Kind.COARSE):
+    if value is None or isinstance(value, str | bool) or kind in (QuantityKind.SETTING, QuantityKind.COARSE):
         return value
-    if kind is Kind.TEAM_ONLY:
+    if kind is QuantityKind.TEAM_ONLY:
         return type(value)() if isinstance(value, list | dict) else None
     if isinstance(value, BaseModel):
         return with_rounded_numbers(value)

@@ -127,7 +127,7 @@ class ServedLedgerFile(LedgerFile):
         with socket.socket(socket.AF_UNIX) as connection:
             connection.settimeout(_SERVER_SECONDS)
             connection.connect(os.environ[LearnerVariable.LEDGER_KEEPER])
-            record_files.send(connection, record_files.Request.WRITE, kind, json.dumps(dict(fields)).encode())
+            record_files.send(connection, record_files.FileOperation.WRITE, kind, json.dumps(dict(fields)).encode())
             answer, _, problem = record_files.receive(connection)
         if answer != record_files.DONE:
             raise OSError(problem.decode())

@@ -28,7 +28,7 @@ _SIZES = struct.Struct("!BHI")
 _MAX_BYTES = 1 << 30
 
 
-class Request(StrEnum):
+class FileOperation(StrEnum):
     READ = "read"
     WRITE = "write"
     LOCK = "lock"
@@ -37,14 +37,14 @@ class Request(StrEnum):
 def read(path: Path) -> bytes:
     if not _is_on_record_server(path):
         return path.read_bytes()
-    with _ask_record_server(Request.READ, path) as content:
+    with _ask_record_server(FileOperation.READ, path) as content:
         return content
 
 
 def write(path: Path, content: bytes) -> None:
     """Replace a file as a whole. Only one process may write it at a time."""
     if _is_on_record_server(path):
-        with _ask_record_server(Request.WRITE, path, content):
+        with _ask_record_server(FileOperation.WRITE, path, content):
             return
     files.remove_left_overs(path)
     files.write_private(path, content)
@@ -60,7 +60,7 @@ def make_folder(path: Path) -> None:
 def locked(path: Path) -> Iterator[None]:
     """Hold the lock at `path` for the block. Raises TimeoutError if another holder keeps it for LOCK_SECONDS."""
     if _is_on_record_server(path):
-        with _ask_record_server(Request.LOCK, path):
+        with _ask_record_server(FileOperation.LOCK, path):
             yield
     else:
         make_directory(path.parent)
@@ -103,7 +103,7 @@ def _is_on_record_server(path: Path) -> bool:
 
 
 @contextmanager
-def _ask_record_server(request: Request, path: Path, content: bytes = b"") -> Iterator[bytes]:
+def _ask_record_server(request: FileOperation, path: Path, content: bytes = b"") -> Iterator[bytes]:
     """Send a request about `path` to the record server, and yield the content of its answer.
 
     The connection stays open until the block ends, and so does a lock that the request has taken.

@@ -111,7 +111,7 @@ class Difference(NamedTuple):
     is_certain: bool = True
 
 
-class Comparison:
+class RowSetComparison:
     """Compares sets of the rows of two snapshots.
 
     A row that was edited has another id. So a row that only the earlier snapshot has may be the same as one that only

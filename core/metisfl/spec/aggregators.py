@@ -11,7 +11,7 @@ from pydantic import Field
 
 from metisfl.spec.aggregation import Weighting
 from metisfl.spec.aggregation_rules import rules_that
-from metisfl.spec.conditions import Condition, Json, equals, has, one_of
+from metisfl.spec.conditions import FieldCondition, Json, equals, has, one_of
 from metisfl.spec.constraint import Constraint, Setting, require
 from metisfl.spec.fields import GroupName, ObjectName, SpecModel, as_document
 from metisfl.spec.groups import AGGREGATED
@@ -77,7 +77,7 @@ class _Requirement(NamedTuple):
 
     what: str
     why: str
-    condition: Condition
+    condition: FieldCondition
 
 
 _OF_MEANS = rules_that(lambda rule: rule.of_means)

@@ -19,7 +19,7 @@ Json = Mapping[str, Any]
 
 
 @dataclass(frozen=True)
-class Place:
+class FieldPath:
     """A field, as CEL, the CRD's schema and the models know it."""
 
     name: str
@@ -30,7 +30,7 @@ class Place:
     may_be_absent: bool = False
     """Whether the field can be missing from its parent after the API server has added its defaults."""
 
-    def child(self, key: str) -> Place:
+    def child(self, key: str) -> FieldPath:
         """The field `key` of this object. Raises KeyError if there is none."""
         schema = self.schema["properties"][key]
         # An optional object is annotated as `Model | None`.
@@ -40,34 +40,34 @@ class Place:
         field = fields_by_key[key]
         name = f"{self.name}.{key}"
         if field.is_required():
-            return Place(name, schema, field.annotation)
+            return FieldPath(name, schema, field.annotation)
         default = to_jsonable_python(field.get_default(call_default_factory=True), by_alias=True, exclude_none=True)
-        return Place(name, schema, field.annotation, default=default, may_be_absent="default" not in schema)
+        return FieldPath(name, schema, field.annotation, default=default, may_be_absent="default" not in schema)
 
 
 @dataclass(frozen=True)
-class Condition:
+class FieldCondition:
     """A condition on an object, in Python and in CEL. Combine conditions with `&`, `|` and `~`."""
 
     holds: Callable[[Json], bool]
     """Tells whether an object meets the condition. It takes plain JSON, with the defaults of the models."""
-    cel: Callable[[Place], str]
+    cel: Callable[[FieldPath], str]
     """Writes the condition as CEL for the object at a place."""
 
-    def __and__(self, other: Condition) -> Condition:
-        return Condition(
+    def __and__(self, other: FieldCondition) -> FieldCondition:
+        return FieldCondition(
             holds=lambda document: self.holds(document) and other.holds(document),
             cel=lambda place: _and(self.cel(place), other.cel(place)),
         )
 
-    def __or__(self, other: Condition) -> Condition:
-        return Condition(
+    def __or__(self, other: FieldCondition) -> FieldCondition:
+        return FieldCondition(
             holds=lambda document: self.holds(document) or other.holds(document),
             cel=lambda place: f"{self.cel(place)} || {other.cel(place)}",
         )
 
-    def __invert__(self) -> Condition:
-        return Condition(
+    def __invert__(self) -> FieldCondition:
+        return FieldCondition(
             holds=lambda document: not self.holds(document),
             cel=lambda place: f"!{_operand(self.cel(place))}",
         )
@@ -75,52 +75,52 @@ class Condition:
     def __bool__(self) -> NoReturn:
         raise TypeError("combine conditions with &, | and ~ instead of and, or and not")
 
-    def implies(self, other: Condition) -> Condition:
+    def implies(self, other: FieldCondition) -> FieldCondition:
         return ~self | other
 
-    def exactly_if(self, other: Condition) -> Condition:
-        return Condition(
+    def exactly_if(self, other: FieldCondition) -> FieldCondition:
+        return FieldCondition(
             holds=lambda document: self.holds(document) == other.holds(document),
             cel=lambda place: f"{_operand(self.cel(place))} == {_operand(other.cel(place))}",
         )
 
 
-def has(path: str) -> Condition:
+def has(path: str) -> FieldCondition:
     """The condition that a field is set."""
     return _field_condition(path, lambda _: True, lambda _: "true")
 
 
-def equals(path: str, value: str | int | bool) -> Condition:
+def equals(path: str, value: str | int | bool) -> FieldCondition:
     """The condition that a field has this value."""
     return _field_condition(path, lambda found: found == value, lambda at: f"{at.name} == {_literal(at, value)}")
 
 
-def one_of(path: str, values: Sequence[str]) -> Condition:
+def one_of(path: str, values: Sequence[str]) -> FieldCondition:
     """The condition that a field has one of these values."""
 
-    def comparison(field: Place) -> str:
+    def comparison(field: FieldPath) -> str:
         literals = ", ".join(_literal(field, value) for value in values)
         return f"{field.name} in [{literals}]"
 
     return _field_condition(path, lambda found: found in values, comparison)
 
 
-def above(path: str, bound: int) -> Condition:
+def above(path: str, bound: int) -> FieldCondition:
     """The condition that a field, which is an integer or a decimal string, is greater than `bound`."""
     return _field_condition(path, lambda found: float(found) > bound, lambda at: f"double({at.name}) > {float(bound)}")
 
 
-def below(path: str, bound: int) -> Condition:
+def below(path: str, bound: int) -> FieldCondition:
     """The condition that a field, which is an integer or a decimal string, is less than `bound`."""
     return _field_condition(path, lambda found: float(found) < bound, lambda at: f"double({at.name}) < {float(bound)}")
 
 
-def twins(holds: Callable[[Json], bool], cel: str) -> Condition:
+def twins(holds: Callable[[Json], bool], cel: str) -> FieldCondition:
     """Build a condition from a Python predicate and the equivalent CEL expression.
 
     Use it for conditions that the functions above cannot express, such as one on the items of a list.
     """
-    return Condition(holds, lambda _: _operand(cel))
+    return FieldCondition(holds, lambda _: _operand(cel))
 
 
 def value_at(document: Any, keys: Iterable[str]) -> Any:
@@ -132,7 +132,9 @@ def value_at(document: Any, keys: Iterable[str]) -> Any:
     return document
 
 
-def _field_condition(path: str, accepts: Callable[[Any], bool], comparison: Callable[[Place], str]) -> Condition:
+def _field_condition(
+    path: str, accepts: Callable[[Any], bool], comparison: Callable[[FieldPath], str]
+) -> FieldCondition:
     """Build a condition on one field. `accepts` and `comparison` are its two forms for a field that is set."""
     keys = tuple(path.split("."))
 
@@ -140,7 +142,7 @@ def _field_condition(path: str, accepts: Callable[[Any], bool], comparison: Call
         value = value_at(document, rest)
         return value is not None and accepts(value)
 
-    def cel(parent: Place, rest: Sequence[str] = keys) -> str:
+    def cel(parent: FieldPath, rest: Sequence[str] = keys) -> str:
         if not rest:
             return comparison(parent)
         field = parent.child(rest[0])
@@ -153,10 +155,10 @@ def _field_condition(path: str, accepts: Callable[[Any], bool], comparison: Call
             return f"!has({field.name}) || {if_set}"
         return _and(f"has({field.name})", if_set)
 
-    return Condition(holds, cel)
+    return FieldCondition(holds, cel)
 
 
-def _literal(field: Place, value: str | int | bool) -> str:
+def _literal(field: FieldPath, value: str | int | bool) -> str:
     """Write a value as a CEL literal. Raises ValueError if the field is an enum that does not have this value."""
     if value not in field.schema.get("enum", [value]):
         raise ValueError(f"{field.name} never has the value {value}")

@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from typing import Any
 
-from metisfl.spec.conditions import Condition, Json, Place
+from metisfl.spec.conditions import FieldCondition, FieldPath, Json
 
 
 @dataclass(frozen=True)
@@ -24,10 +24,10 @@ class Constraint:
     path: tuple[str, ...]
     message: str
     holds: Callable[[Json], bool]
-    cel: str | Callable[[Place], str]
+    cel: str | Callable[[FieldPath], str]
 
 
-def require(condition: Condition, message: str, path: tuple[str, ...] = ("spec",)) -> Constraint:
+def require(condition: FieldCondition, message: str, path: tuple[str, ...] = ("spec",)) -> Constraint:
     """The constraint that the object at `path`, if it is set, meets the condition."""
     return Constraint(path, message, condition.holds, condition.cel)
 
@@ -37,13 +37,13 @@ class Setting:
     """A choice in `spec` that restricts other fields. Messages begin with `name`."""
 
     name: str
-    chosen: Condition
+    chosen: FieldCondition
 
-    def requires(self, what: str, reason: str, condition: Condition) -> Constraint:
+    def requires(self, what: str, reason: str, condition: FieldCondition) -> Constraint:
         """Return the constraint that `condition` holds if this setting is chosen. `what` describes the condition."""
         return require(self.chosen.implies(condition), f"{self.name} requires {what}: {reason}")
 
-    def excludes(self, what: str, reason: str, condition: Condition) -> Constraint:
+    def excludes(self, what: str, reason: str, condition: FieldCondition) -> Constraint:
         """Return the constraint that `condition` is false if this setting is chosen. `what` describes the condition."""
         return require(~(self.chosen & condition), f"{self.name} cannot be combined with {what}: {reason}")
 

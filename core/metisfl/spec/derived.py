@@ -16,7 +16,7 @@ from pydantic import Field, StringConstraints, ValidationError
 
 from metisfl.spec.conditions import has
 from metisfl.spec.constraint import BrokenConstraintsError, Constraint, require
-from metisfl.spec.expressions import MAX_LENGTH, ExpressionError, Kind, Node, Type, parse_criteria, parse_value
+from metisfl.spec.expressions import MAX_LENGTH, ExpressionError, Node, Type, ValueKind, parse_criteria, parse_value
 from metisfl.spec.fields import SignedDecimalString, SpecModel, as_document
 from metisfl.spec.table import MAX_VALUES, ColumnSpec, ColumnType, TableSpec, Text, comparable
 
@@ -113,11 +113,13 @@ class Recipe(SpecModel):
         for index, derived in enumerate(self.derived or ()):
             kind = self.formulas[derived.name].type.kind
             fields = derived.model_dump(exclude={"value"}, exclude_none=True)
-            if kind in (Kind.CATEGORY, Kind.DATE) and (derived.min or derived.max):
+            if kind in (ValueKind.CATEGORY, ValueKind.DATE) and (derived.min or derived.max):
                 raise _field_error(f"derived[{index}]", f"'{derived.name}' is {kind}, and has no min or max")
 
-            bounds = {"min": "0", "max": "1"} if kind is Kind.CONDITION else {}
-            column_type = {Kind.CATEGORY: ColumnType.CATEGORY, Kind.DATE: ColumnType.DATE}.get(kind, ColumnType.NUMBER)
+            bounds = {"min": "0", "max": "1"} if kind is ValueKind.CONDITION else {}
+            column_type = {ValueKind.CATEGORY: ColumnType.CATEGORY, ValueKind.DATE: ColumnType.DATE}.get(
+                kind, ColumnType.NUMBER
+            )
             declaration = {**bounds, **fields, "type": column_type}
             columns[derived.name] = _validated(ColumnSpec, f"derived[{index}]", declaration)
         return columns
@@ -260,7 +262,7 @@ def _slopes(node: Node, derived: Mapping[str, dict[str, float]]) -> dict[str, fl
     """For each column of the file, the most by which the node's value changes if that column changes by 1."""
     if node.operation == "column":
         return derived.get(node.text, {node.text: 1.0})
-    if node.type.kind in (Kind.CONDITION, Kind.CATEGORY):
+    if node.type.kind in (ValueKind.CONDITION, ValueKind.CATEGORY):
         return {}
 
     argument_slopes = [_slopes(argument, derived) for argument in node.arguments]
@@ -288,7 +290,11 @@ def _constant_factor(node: Node) -> float:
 
 
 def _expression_types(columns: Sequence[ColumnSpec]) -> dict[str, Type]:
-    kinds = {ColumnType.NUMBER: Kind.NUMBER, ColumnType.CATEGORY: Kind.CATEGORY, ColumnType.DATE: Kind.DATE}
+    kinds = {
+        ColumnType.NUMBER: ValueKind.NUMBER,
+        ColumnType.CATEGORY: ValueKind.CATEGORY,
+        ColumnType.DATE: ValueKind.DATE,
+    }
     return {column.name: Type(kinds[column.type], tuple(column.values or ())) for column in columns}
 
 

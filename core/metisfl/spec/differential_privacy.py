@@ -5,7 +5,7 @@ from __future__ import annotations
 from metisfl.secure_aggregation.graph import LARGEST_COMPLETE, most_colluders
 from metisfl.spec.aggregation import Weighting
 from metisfl.spec.aggregation_rules import AggregationRule
-from metisfl.spec.conditions import Condition, Json, above, below, equals, has, twins
+from metisfl.spec.conditions import FieldCondition, Json, above, below, equals, has, twins
 from metisfl.spec.constraint import Constraint, Setting, require
 from metisfl.spec.groups import HAS_EVALUATORS
 from metisfl.spec.overlap import OVERLAP
@@ -45,12 +45,12 @@ _WITHSTANDS_COLLUDERS = twins(
 )
 
 
-def _learners_require(what: str, reason: str, condition: Condition) -> list[Constraint]:
+def _learners_require(what: str, reason: str, condition: FieldCondition) -> list[Constraint]:
     """One constraint with this requirement for each unit with which learners add the noise."""
     return [_UNITS[unit].requires(what, reason, condition) for unit in PrivacyUnit if unit is not PrivacyUnit.LEARNER]
 
 
-def _by_evaluators(criterion: str) -> Condition:
+def _by_evaluators(criterion: str) -> FieldCondition:
     """Return the condition that the termination criterion at this path is unset or uses the evaluators' metrics."""
     return has(criterion).implies(equals(f"{criterion}.source", MetricSource.EVALUATORS))
 

@@ -54,7 +54,7 @@ _Values: TypeAlias = frozenset[tuple[str, str]]
 """Pairs of a category's name and one of its values."""
 
 
-class Kind(StrEnum):
+class ValueKind(StrEnum):
     """What a part of an expression stands for. A condition also counts as the number 0 or 1."""
 
     NUMBER = "a number"
@@ -65,7 +65,7 @@ class Kind(StrEnum):
 
 
 class Type(NamedTuple):
-    kind: Kind
+    kind: ValueKind
     values: tuple[str, ...] = ()
     """The possible values, if the kind is CATEGORY."""
 
@@ -124,7 +124,7 @@ def parse_value(text: str, columns: Mapping[str, Type], values: Sequence[str] | 
     parser = _Parser(text, columns)
     if values is not None:
         return parser.category(parser.root, tuple(values))
-    return parser.typed(parser.root, Kind.NUMBER, Kind.CONDITION, Kind.DATE)
+    return parser.typed(parser.root, ValueKind.NUMBER, ValueKind.CONDITION, ValueKind.DATE)
 
 
 def parse_criteria(text: str, columns: Mapping[str, Type]) -> list[Node]:
@@ -207,7 +207,7 @@ class _Parser:
         raise ExpressionError(self._text, self._span(node).start, problem)
 
     def _node(
-        self, at: ast.AST, operation: str, kind: Kind | Type, *arguments: Node, constants: Sequence[float] = ()
+        self, at: ast.AST, operation: str, kind: ValueKind | Type, *arguments: Node, constants: Sequence[float] = ()
     ) -> Node:
         """Create the node for `at` with this operation and result type. Refuses it if it has too many operations."""
         result_type = kind if isinstance(kind, Type) else Type(kind)
@@ -216,38 +216,38 @@ class _Parser:
             self._refuse(at, f"an expression may have {_MAX_OPERATIONS} operations; use a derived column")
         return node
 
-    def typed(self, at: ast.expr, *kinds: Kind) -> Node:
+    def typed(self, at: ast.expr, *kinds: ValueKind) -> Node:
         """Read an expression, and refuse it unless it has one of these kinds."""
         node = self._read_any(at)
         kind = node.type.kind
         if kind not in kinds:
             advice = {
-                Kind.CATEGORY: "; compare it with one of its values, or give the derived column `values`",
-                Kind.DATE: "; subtract another date to get a number of days",
+                ValueKind.CATEGORY: "; compare it with one of its values, or give the derived column `values`",
+                ValueKind.DATE: "; subtract another date to get a number of days",
             }
             self._refuse(at, f"{self.source(at)} is {kind}, and {kinds[0]} is needed{advice.get(kind, '')}")
         return node
 
     def _number(self, at: ast.expr) -> Node:
-        return self.typed(at, Kind.NUMBER, Kind.CONDITION)
+        return self.typed(at, ValueKind.NUMBER, ValueKind.CONDITION)
 
     def _condition(self, at: ast.expr) -> Node:
         """Read an expression as a condition. It must use a column, and may be a number whose values are 0 and 1."""
-        node = self.typed(at, Kind.CONDITION, Kind.NUMBER)
+        node = self.typed(at, ValueKind.CONDITION, ValueKind.NUMBER)
         if not node.columns:
             self._refuse(at, "a condition must read a column; to test for several values, write COLUMN in (1, 2)")
-        if node.type.kind is Kind.CONDITION:
+        if node.type.kind is ValueKind.CONDITION:
             return node
-        return self._node(at, "truth", Kind.CONDITION, node)
+        return self._node(at, "truth", ValueKind.CONDITION, node)
 
     def criterion(self, at: ast.expr) -> Node:
         """Read one criterion of `where`. The extra node keeps its text as written, even if it is a single column."""
-        return self._node(at, "same", Kind.CONDITION, self._condition(at))
+        return self._node(at, "same", ValueKind.CONDITION, self._condition(at))
 
     def category(self, at: ast.expr, values: tuple[str, ...], ruled_out: _Values = frozenset()) -> Node:
         """Read an expression whose results are among `values`. `ruled_out`: the values of categories that the
         conditions around it exclude."""
-        result_type = Type(Kind.CATEGORY, values)
+        result_type = Type(ValueKind.CATEGORY, values)
         match at:
             case ast.IfExp(test, body, orelse):
                 condition = self._condition(test)
@@ -261,16 +261,16 @@ class _Parser:
 
         # Any other expression must be a category, a missing value, or a condition that chooses between two values.
         node = self._read_any(at)
-        if node.type.kind is Kind.CATEGORY:
+        if node.type.kind is ValueKind.CATEGORY:
             possible = [label for label in node.type.values if (node.text, label) not in ruled_out]
             undeclared = [label for label in possible if label not in values]
             if undeclared:
                 self._refuse(at, f"it can be {undeclared[0]!r}, which is not among the values of the derived column")
             return self._recoded(at, node, values)
 
-        is_condition = node.type.kind is Kind.CONDITION
+        is_condition = node.type.kind is ValueKind.CONDITION
         names_false_and_true = is_condition and len(values) == 2
-        if node.type.kind is not Kind.MISSING and not names_false_and_true:
+        if node.type.kind is not ValueKind.MISSING and not names_false_and_true:
             self._refuse(at, "a column with values needs cut(), its values in if-else, or a condition and two values")
         if is_condition and values[0].lower() in _TRUE and values[1].lower() in _FALSE:
             self._refuse(at, f"the first of the values is for false, so {values[0]!r} must be the second; swap them")
@@ -278,7 +278,7 @@ class _Parser:
 
     def _cut(self, at: ast.expr, arguments: Sequence[ast.expr], category: Type) -> Node:
         """Convert `cut(value, limits…)` to a node. Its limits must make one group for each value of `category`."""
-        cuts = [self._constant(limit, Type(Kind.NUMBER)) for limit in arguments[1:]]
+        cuts = [self._constant(limit, Type(ValueKind.NUMBER)) for limit in arguments[1:]]
         if not cuts or any(low >= high for low, high in pairwise(cuts)):
             self._refuse(at, "cut takes a numeric value and ascending limits, such as cut(size, 20, 50)")
         groups = len(cuts) + 1
@@ -289,7 +289,7 @@ class _Parser:
     def _recoded(self, at: ast.expr, node: Node, values: tuple[str, ...]) -> Node:
         """Convert a category to one with other `values`. A value that is not among them gets an index past the end."""
         indices = [values.index(label) if label in values else len(values) for label in node.type.values]
-        return self._node(at, "recode", Type(Kind.CATEGORY, values), node, constants=indices)
+        return self._node(at, "recode", Type(ValueKind.CATEGORY, values), node, constants=indices)
 
     def _read_any(self, at: ast.expr) -> Node:
         """Convert any part of the syntax tree to a node. Raises ExpressionError for a construct that is not allowed."""
@@ -297,25 +297,27 @@ class _Parser:
             case ast.Name():
                 return self._column(at)
             case ast.Constant(None):
-                return self._node(at, "constant", Kind.MISSING, constants=[math.nan])
+                return self._node(at, "constant", ValueKind.MISSING, constants=[math.nan])
             case ast.Constant(str()):
                 self._refuse(at, "a text must be compared with a category or a date, or be among the column's `values`")
             case ast.Constant():
-                return self._node(at, "constant", Kind.NUMBER, constants=[self._constant(at, Type(Kind.NUMBER))])
+                return self._node(
+                    at, "constant", ValueKind.NUMBER, constants=[self._constant(at, Type(ValueKind.NUMBER))]
+                )
             case ast.UnaryOp(ast.USub() | ast.UAdd() as sign, operand):
                 name = "negative" if isinstance(sign, ast.USub) else "same"
-                return self._node(at, name, Kind.NUMBER, self._number(operand))
+                return self._node(at, name, ValueKind.NUMBER, self._number(operand))
             case ast.UnaryOp(ast.Not(), operand):
-                return self._node(at, "not", Kind.CONDITION, self._condition(operand))
+                return self._node(at, "not", ValueKind.CONDITION, self._condition(operand))
             case ast.BoolOp(operator, parts):
                 name = "and" if isinstance(operator, ast.And) else "or"
-                return self._node(at, name, Kind.CONDITION, *map(self._condition, parts))
+                return self._node(at, name, ValueKind.CONDITION, *map(self._condition, parts))
             case ast.BinOp(left, operator, right) if type(operator) in _ARITHMETIC:
                 return self._arithmetic(at, _ARITHMETIC[type(operator)], left, right)
             case ast.Compare(left, operators, others):
                 pairs = zip(operators, pairwise([left, *others]), strict=True)
                 links = [self._comparison(at, operator, *pair) for operator, pair in pairs]
-                return links[0] if len(links) == 1 else self._node(at, "and", Kind.CONDITION, *links)
+                return links[0] if len(links) == 1 else self._node(at, "and", ValueKind.CONDITION, *links)
             case ast.IfExp(test, body, orelse):
                 kind, branches = self._read_alike([body, orelse])
                 return self._node(at, "if", kind, self._condition(test), *branches)
@@ -353,12 +355,12 @@ class _Parser:
             self._refuse(at, "write missing(COLUMN) to test for a missing value")
 
         quoted_text = value if isinstance(value, str) and not is_negated else None
-        if like.kind is Kind.CATEGORY:
+        if like.kind is ValueKind.CATEGORY:
             text = self.source(at) if quoted_text is None else quoted_text
             if text not in like.values:
                 self._refuse(at, f"{text!r} is none of the values {listed(map(repr, like.values), 10)}")
             return like.values.index(text)
-        if like.kind is Kind.DATE:
+        if like.kind is ValueKind.DATE:
             try:
                 return day_of(datetime.date.fromisoformat(quoted_text or ""))
             except ValueError:
@@ -367,73 +369,75 @@ class _Parser:
             self._refuse(at, "a finite number is needed, without quotes")
         return -float(value) if is_negated else float(value)
 
-    def _read_alike(self, parts: Sequence[ast.expr]) -> tuple[Kind, list[Node]]:
+    def _read_alike(self, parts: Sequence[ast.expr]) -> tuple[ValueKind, list[Node]]:
         """Read parts that must all be numbers, or all be dates. Among dates, a text is a date.
 
         Returns their common kind, and a node for each part.
         """
-        allowed = (Kind.NUMBER, Kind.CONDITION, Kind.DATE, Kind.MISSING)
+        allowed = (ValueKind.NUMBER, ValueKind.CONDITION, ValueKind.DATE, ValueKind.MISSING)
         nodes = {part: self.typed(part, *allowed) for part in parts if not _is_text(part)}
-        kinds = {node.type.kind for node in nodes.values()} - {Kind.MISSING}
-        if Kind.DATE in kinds:
+        kinds = {node.type.kind for node in nodes.values()} - {ValueKind.MISSING}
+        if ValueKind.DATE in kinds:
             for part in parts:
-                if part not in nodes or nodes[part].type.kind not in (Kind.DATE, Kind.MISSING):
-                    nodes[part] = self._literal(part, Type(Kind.DATE))
-            return Kind.DATE, [nodes[part] for part in parts]
+                if part not in nodes or nodes[part].type.kind not in (ValueKind.DATE, ValueKind.MISSING):
+                    nodes[part] = self._literal(part, Type(ValueKind.DATE))
+            return ValueKind.DATE, [nodes[part] for part in parts]
 
         number_nodes = [nodes.get(part) or self._read_any(part) for part in parts]
-        kind = Kind.CONDITION if kinds == {Kind.CONDITION} else Kind.NUMBER
+        kind = ValueKind.CONDITION if kinds == {ValueKind.CONDITION} else ValueKind.NUMBER
         return kind, number_nodes
 
     def _literal(self, at: ast.expr, like: Type) -> Node:
         """Convert a literal to a constant node of the type `like`."""
-        if like.kind is Kind.DATE and not _is_text(at):
+        if like.kind is ValueKind.DATE and not _is_text(at):
             self._refuse(at, "a date is needed: a column of type Date, or a text such as '2020-12-31'")
         return self._node(at, "constant", like, constants=[self._constant(at, like)])
 
     def _arithmetic(self, at: ast.expr, operation: str, left: ast.expr, right: ast.expr) -> Node:
         """Convert a binary operation to a node. Only `+` and `-` accept dates."""
         if operation not in ("+", "-"):
-            return self._node(at, operation, Kind.NUMBER, self._number(left), self._number(right))
+            return self._node(at, operation, ValueKind.NUMBER, self._number(left), self._number(right))
 
         first = self._summand(left)
         second = self._summand(right)
         # With a subtracted date counted as -1, a total of 0 is a number, and a total of 1 is a date.
-        date_balance = int(first.type.kind is Kind.DATE)
-        if second.type.kind is Kind.DATE:
+        date_balance = int(first.type.kind is ValueKind.DATE)
+        if second.type.kind is ValueKind.DATE:
             date_balance += 1 if operation == "+" else -1
         if date_balance not in (0, 1):
             self._refuse(at, "a date can be subtracted from a date, or be moved by a number of days")
-        return self._node(at, operation, Kind.DATE if date_balance else Kind.NUMBER, first, second)
+        return self._node(at, operation, ValueKind.DATE if date_balance else ValueKind.NUMBER, first, second)
 
     def _summand(self, at: ast.expr) -> Node:
         """Read one side of `+` or `-`, where a quoted text is a date."""
         if _is_text(at):
-            return self._literal(at, Type(Kind.DATE))
-        return self.typed(at, Kind.NUMBER, Kind.CONDITION, Kind.DATE)
+            return self._literal(at, Type(ValueKind.DATE))
+        return self.typed(at, ValueKind.NUMBER, ValueKind.CONDITION, ValueKind.DATE)
 
     def _membership(self, at: ast.expr, left: ast.expr, right: ast.expr) -> Node:
         """Convert `left in right` to a node. `right` is one constant or several, of the same type as `left`."""
         node = self._read_any(left)
         items = right.elts if isinstance(right, ast.Tuple | ast.List | ast.Set) else [right]
         constants = [self._constant(item, node.type) for item in items]
-        return self._node(at, "in", Kind.CONDITION, node, constants=constants)
+        return self._node(at, "in", ValueKind.CONDITION, node, constants=constants)
 
     def _comparison(self, at: ast.expr, operator: ast.cmpop, left: ast.expr, right: ast.expr) -> Node:
         """Convert one comparison to a node. A constant is read in the type of the column with which it is compared."""
         if isinstance(operator, ast.In):
             return self._membership(at, left, right)
         if isinstance(operator, ast.NotIn):
-            return self._node(at, "not", Kind.CONDITION, self._membership(at, left, right))
+            return self._node(at, "not", ValueKind.CONDITION, self._membership(at, left, right))
         operation = _COMPARISONS.get(type(operator))
         if operation is None:
             self._refuse(at, _ADVICE[type(operator)])
 
         nodes = {operand: self._read_any(operand) for operand in (left, right) if not _is_text(operand)}
         # The type of a column decides what a constant means.
-        deciding_types = (node.type for node in nodes.values() if node.type.kind in (Kind.CATEGORY, Kind.DATE))
+        deciding_types = (
+            node.type for node in nodes.values() if node.type.kind in (ValueKind.CATEGORY, ValueKind.DATE)
+        )
         column_type = next(deciding_types, None)
-        if column_type is not None and column_type.kind is Kind.CATEGORY and operation not in ("==", "!="):
+        if column_type is not None and column_type.kind is ValueKind.CATEGORY and operation not in ("==", "!="):
             self._refuse(at, "the values of a category have no order; write COLUMN in ('a', 'b')")
 
         # Convert both sides to that type.
@@ -442,14 +446,14 @@ class _Parser:
             side = nodes.get(operand)
             if (
                 side is None
-                or side.type.kind is Kind.MISSING
+                or side.type.kind is ValueKind.MISSING
                 or (column_type is not None and side.type.kind != column_type.kind)
             ):
-                side = self._literal(operand, column_type or Type(Kind.NUMBER))
+                side = self._literal(operand, column_type or Type(ValueKind.NUMBER))
             elif column_type is not None and side.type != column_type:
                 side = self._recoded(operand, side, column_type.values)
             sides.append(side)
-        return self._node(at, operation, Kind.CONDITION, *sides)
+        return self._node(at, operation, ValueKind.CONDITION, *sides)
 
     def _call(self, at: ast.expr, name: str, arguments: Sequence[ast.expr]) -> Node:
         """Check the name and the arguments of a function call, and convert it to a node."""
@@ -470,8 +474,8 @@ class _Parser:
         if len(arguments) != 1:
             self._refuse(at, f"{name} takes one argument")
         if name == "missing":
-            return self._node(at, name, Kind.CONDITION, self._read_any(arguments[0]))
-        return self._node(at, name, Kind.NUMBER, self._number(arguments[0]))
+            return self._node(at, name, ValueKind.CONDITION, self._read_any(arguments[0]))
+        return self._node(at, name, ValueKind.NUMBER, self._number(arguments[0]))
 
 
 def _ruled_out(condition: Node, *, holds: bool) -> _Values:

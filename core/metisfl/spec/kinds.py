@@ -8,7 +8,7 @@ from metisfl.spec.table import StatisticsMode
 
 
 @dataclass(frozen=True)
-class Facts:
+class KindProperties:
     has_rounds: bool = False
     """Learners train in rounds, so `protocol`, `aggregation` and `termination.maxRounds` apply."""
     has_model: bool = False
@@ -26,20 +26,20 @@ class Facts:
 
 
 class Kind(Enum):
-    TRAINING = Facts(has_rounds=True, has_model=True)
-    VALIDATION = Facts(
+    TRAINING = KindProperties(has_rounds=True, has_model=True)
+    VALIDATION = KindProperties(
         has_model=True,
         goal="evaluates the initial model",
         reason="ModelEvaluated",
         advice="create another federation, with the same initialModel",
     )
-    STATISTICS = Facts(
+    STATISTICS = KindProperties(
         goal="collects the statistics of the table",
         result="only statistics",
         reason="StatisticsCollected",
         advice="create another federation: this one only collects statistics",
     )
-    ANALYSES = Facts(
+    ANALYSES = KindProperties(
         goal="analyses {analyses}",
         result="the results of the analyses",
         reason="AnalysesComplete",
@@ -47,7 +47,7 @@ class Kind(Enum):
     )
 
     @property
-    def facts(self) -> Facts:
+    def facts(self) -> KindProperties:
         return self.value
 
 

@@ -6,7 +6,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from functools import reduce
 
-from metisfl.spec.conditions import Condition, equals, has, one_of
+from metisfl.spec.conditions import FieldCondition, equals, has, one_of
 from metisfl.spec.constraint import Constraint, require
 
 
@@ -24,9 +24,9 @@ def only_for(
     also be set for these values.
     """
 
-    def fits(member: str, values: str | tuple[str, ...]) -> Condition:
+    def fits(member: str, values: str | tuple[str, ...]) -> FieldCondition:
         chosen = equals(selector, values) if isinstance(values, str) else one_of(selector, values)
         return has(member).exactly_if(chosen) if required else has(member).implies(chosen)
 
     conditions = [fits(member, values) for member, values in members.items()]
-    return require(reduce(Condition.__and__, conditions), message, path)
+    return require(reduce(FieldCondition.__and__, conditions), message, path)

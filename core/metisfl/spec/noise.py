@@ -7,7 +7,7 @@ from metisfl.spec.privacy import DifferentialPrivacySpec, PrivacyUnit
 
 
 @dataclass(frozen=True)
-class Facts:
+class NoiseProperties:
     summary: str
     """The sentence that an offer shows to a site. It may contain `{unit}`, `{budget}` and `{colluders}`."""
     at_learners: bool = False
@@ -21,22 +21,24 @@ class Facts:
 
 
 class Noise(Enum):
-    NONE = Facts("no differential privacy")
-    LEARNERS = Facts("differential privacy for each {unit}, with noise from this site: {budget}", at_learners=True)
-    SHARED = Facts(
+    NONE = NoiseProperties("no differential privacy")
+    LEARNERS = NoiseProperties(
+        "differential privacy for each {unit}, with noise from this site: {budget}", at_learners=True
+    )
+    SHARED = NoiseProperties(
         "differential privacy for each {unit}: {budget}. This site adds only a share of the noise, so ε rests on the "
         "masks, and on at most {colluders} of the learners colluding with the coordinator",
         at_learners=True,
         shared=True,
     )
-    CONTROLLER = Facts(
+    CONTROLLER = NoiseProperties(
         "no noise from this site; the controller says that it adds noise to hide whole sites: {budget}",
         at_controller=True,
         secret_participants=True,
     )
 
     @property
-    def facts(self) -> Facts:
+    def facts(self) -> NoiseProperties:
         return self.value
 
 

@@ -16,7 +16,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from metisfl.spec.derived import Recipe
-from metisfl.spec.expressions import Kind, Node
+from metisfl.spec.expressions import Node, ValueKind
 from metisfl.tables.preparation import Columns
 
 Floats: TypeAlias = NDArray[np.float64]
@@ -61,7 +61,7 @@ _COMPARISONS: Mapping[str, Callable[..., Any]] = {
 }
 
 
-class Place(NamedTuple):
+class NodePart(NamedTuple):
     """Identifies a condition or a fault. `part` tells the sets of rows of one node apart."""
 
     node: Node
@@ -75,19 +75,19 @@ class Trace:
     It includes those of the derived columns that the expression reads.
     """
 
-    faults: dict[Place, Mask] = field(default_factory=dict)
+    faults: dict[NodePart, Mask] = field(default_factory=dict)
     """The rows in which a value is invalid, such as the logarithm of 0.
 
     The `part` of each key says why. Such values become missing, and matter only if no criterion excludes their rows.
     """
 
-    conditions: dict[Place, Mask] = field(default_factory=dict)
+    conditions: dict[NodePart, Mask] = field(default_factory=dict)
     """Each set of rows that the expression treats differently from the others."""
 
     persons: NDArray[np.intp] | None = None
     """The index of each row's person.
 
-    It is only set if `conditions` should also get the sets of `Evaluation.extremes`.
+    It is only set if `conditions` should also get the sets of `DerivedColumns.extremes`.
     """
 
     def include(self, other: Trace, rows: Mask) -> None:
@@ -97,7 +97,7 @@ class Trace:
                 _add_rows(own_masks, place, mask & rows)
 
 
-class Selection(NamedTuple):
+class SelectedRows(NamedTuple):
     """The rows that a list of criteria keeps, and those that it excludes."""
 
     kept: Mask
@@ -108,7 +108,7 @@ class Selection(NamedTuple):
     trace: Trace
 
 
-class Evaluation:
+class DerivedColumns:
     """A table's derived columns, each computed when it is first needed. `columns`: as they were read, with `size` rows.
 
     `clips`: derived numbers beyond their bounds are moved to these, and do not become missing.
@@ -158,7 +158,7 @@ class Evaluation:
         result.conditions |= {place: mask for place, mask in trace.conditions.items() if place.part == _EXTREME}
         return result
 
-    def select(self, criteria: Sequence[Node], among: Mask | None = None) -> Selection:
+    def select(self, criteria: Sequence[Node], among: Mask | None = None) -> SelectedRows:
         """Apply the criteria in their order to the rows `among`, by default all.
 
         `excluded` has the rows that each criterion rejects, followed by those that are left but undecided because of a
@@ -178,7 +178,7 @@ class Evaluation:
         trace.faults = {place: rows & remaining for place, rows in trace.faults.items()}
         if criteria:
             excluded.append(remaining & undecided)
-        return Selection(kept=remaining & ~undecided, excluded=excluded, trace=trace)
+        return SelectedRows(kept=remaining & ~undecided, excluded=excluded, trace=trace)
 
     def _floats(self, name: str) -> Floats:
         """Return a column as floats, with NaN for missing values. A derived column is computed once, and cached."""
@@ -211,7 +211,7 @@ class Evaluation:
             (values < low, f"is below its min of {low:g}"),
             (values > high, f"is above its max of {high:g}"),
         ):
-            within_bound = _invalidate(values, rows, Place(formula, problem), rows, trace)
+            within_bound = _invalidate(values, rows, NodePart(formula, problem), rows, trace)
             if not self._clips:
                 values = within_bound
         if self._clips:
@@ -222,12 +222,12 @@ class Evaluation:
         """Compute an expression for `rows`. The values in other rows are not used, and leave no trace."""
         with np.errstate(all="ignore"):
             values = self._operate(node, rows, trace)
-        if node.type.kind is Kind.CONDITION and node.operation not in ("column", "same", "not", "truth"):
+        if node.type.kind is ValueKind.CONDITION and node.operation not in ("column", "same", "not", "truth"):
             _record_conditions(trace, node, rows, true=values == 1, false=values == 0)
         elif trace.persons is not None and _reshapes(node):
             extreme_rows = _extreme_rows(values, rows, trace.persons, max(_FEW, self.recipe.table.min_count - 1))
             if extreme_rows.any():
-                _add_rows(trace.conditions, Place(node, _EXTREME), extreme_rows)
+                _add_rows(trace.conditions, NodePart(node, _EXTREME), extreme_rows)
         return values
 
     def _operate(self, node: Node, rows: Mask, trace: Trace) -> Floats:
@@ -280,7 +280,7 @@ def _apply(node: Node, arguments: list[Floats], rows: Mask, trace: Trace) -> Flo
         case "truth":
             _record_conditions(trace, node, rows, true=first == 1, false=first == 0)
             not_binary = (first != 0) & (first != 1) & ~np.isnan(first)
-            fault = Place(node, "is used as a condition, and is neither 0 nor 1")
+            fault = NodePart(node, "is used as a condition, and is neither 0 nor 1")
             return _invalidate(first, not_binary, fault, rows, trace)
         case "cut":
             groups = _unless_missing(np.searchsorted(node.constants, _snapped_to_any(first, node.constants)), first)
@@ -305,10 +305,10 @@ def _apply(node: Node, arguments: list[Floats], rows: Mask, trace: Trace) -> Flo
     values = _unless_missing(_NUMERIC[node.operation](*arguments), *arguments)  # NaN ** 0 would be 1.
     if node.operation == "abs":
         _record_conditions(trace, node, rows, negative=first < 0, positive=first > 0)
-    elif node.operation == "*" and any(part.type.kind is Kind.CONDITION for part in node.walk()):
+    elif node.operation == "*" and any(part.type.kind is ValueKind.CONDITION for part in node.walk()):
         _record_conditions(trace, node, rows, true=np.abs(values) > 0)  # A product of conditions is their conjunction.
     invalid = ~np.isfinite(values) & ~_any_missing(arguments)
-    return _invalidate(values, invalid, Place(node, "is not a finite number"), rows, trace)
+    return _invalidate(values, invalid, NodePart(node, "is not a finite number"), rows, trace)
 
 
 def _reshapes(node: Node) -> bool:
@@ -316,7 +316,7 @@ def _reshapes(node: Node) -> bool:
     varying_arguments = [argument for argument in node.arguments if argument.columns]
     if node.operation in ("+", "-", "*", "negative", "same"):
         return len(varying_arguments) > 1
-    if node.type.kind is not Kind.NUMBER:
+    if node.type.kind is not ValueKind.NUMBER:
         return False
     if node.operation == "/":
         return bool(node.arguments[1].columns)
@@ -377,7 +377,7 @@ def _unless_missing(values: NDArray[Any], *arguments: Floats) -> Floats:
     return np.where(missing, np.nan, values) if missing.any() else values.astype(np.float64, copy=False)
 
 
-def _invalidate(values: Floats, wrong: Mask, place: Place, rows: Mask, trace: Trace) -> Floats:
+def _invalidate(values: Floats, wrong: Mask, place: NodePart, rows: Mask, trace: Trace) -> Floats:
     """Return the values with NaN where they are `wrong`, and record those among `rows` as a fault at `place`."""
     if not wrong.any():
         return values
@@ -388,9 +388,9 @@ def _invalidate(values: Floats, wrong: Mask, place: Place, rows: Mask, trace: Tr
 def _record_conditions(trace: Trace, node: Node, rows: Mask, **parts: Mask) -> None:
     """Record in the trace each named set of rows that the node treats differently, limited to `rows`."""
     for part, mask in parts.items():
-        _add_rows(trace.conditions, Place(node, part), mask & rows)
+        _add_rows(trace.conditions, NodePart(node, part), mask & rows)
 
 
-def _add_rows(sets: dict[Place, Mask], place: Place, rows: Mask) -> None:
+def _add_rows(sets: dict[NodePart, Mask], place: NodePart, rows: Mask) -> None:
     """Add `rows` to the mask that `sets` has for `place`."""
     sets[place] = sets[place] | rows if place in sets else rows

@@ -30,7 +30,7 @@ class Shared:
 
 
 @dataclass(frozen=True)
-class Place:
+class QuantileRange:
     """The range in which a quantile lies.
 
     It has `count` values, from `lower` to below `upper`. The quantile is the one with the rank `rank` among them,
@@ -43,7 +43,7 @@ class Place:
     rank: int
 
     @classmethod
-    def of(cls, rank: int, edges: NDArray[np.float64], counts: NDArray[np.int64]) -> Place:
+    def of(cls, rank: int, edges: NDArray[np.float64], counts: NDArray[np.int64]) -> QuantileRange:
         """Return the cell that has the value of this rank. `edges` has one more entry than `counts`."""
         running_counts = np.cumsum(counts)
         cell = int(np.searchsorted(running_counts, rank))
@@ -66,7 +66,7 @@ class Place:
         return round(middle, decimals) + 0.0  # The addition removes a negative zero.
 
 
-def places_of(edges: NDArray[np.float64], counts: NDArray[np.int64]) -> dict[int, Place]:
+def places_of(edges: NDArray[np.float64], counts: NDArray[np.int64]) -> dict[int, QuantileRange]:
     """Return the cell in which each of PERCENTS lies, leaving out those in the two open cells.
 
     `edges` are the edges between the cells. A quantile is the smallest value with that share of the values at or below
@@ -79,7 +79,7 @@ def places_of(edges: NDArray[np.float64], counts: NDArray[np.int64]) -> dict[int
     places = {}
     for percent in PERCENTS:
         rank = (total * percent + 99) // 100  # Rounded up.
-        place = Place.of(rank, bounds, counts)
+        place = QuantileRange.of(rank, bounds, counts)
         if not place.is_open:
             places[percent] = place
     return places
@@ -93,7 +93,7 @@ class QuantileSearch:
     shared: dict[str, dict[int, Shared]] = field(default_factory=dict)
     """What was found, by column and percent."""
 
-    _places: dict[tuple[str, int], Place] = field(default_factory=dict)
+    _places: dict[tuple[str, int], QuantileRange] = field(default_factory=dict)
     _middles: dict[str, dict[int, float]] = field(default_factory=dict)
     """The middle of the smallest range that is known for each quantile."""
 
@@ -131,7 +131,7 @@ class QuantileSearch:
             if range_totals.only_value is not None:
                 self.shared.setdefault(name, {})[percent] = Shared(range_totals.only_value, place.count)
             else:
-                self._follow(name, percent, Place.of(place.rank, range_totals.edges, range_totals.counts))
+                self._follow(name, percent, QuantileRange.of(place.rank, range_totals.edges, range_totals.counts))
 
     def narrower(self, histograms: Histograms) -> Histograms:
         """Return the question for narrower histograms of the columns whose deviation is dominated by extreme values.
@@ -151,7 +151,7 @@ class QuantileSearch:
                     grids[name] = Grid.around((low + high) / 2, high - low)
         return Histograms(grids=grids)
 
-    def _follow(self, name: str, percent: int, place: Place) -> None:
+    def _follow(self, name: str, percent: int, place: QuantileRange) -> None:
         """Record the range of a quantile, and keep searching in it if it has at least `min_count` rows."""
         self._middles.setdefault(name, {})[percent] = (place.lower + place.upper) / 2
         if place.count >= self.min_count:

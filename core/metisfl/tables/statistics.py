@@ -15,7 +15,7 @@ from metisfl.api.statistics import Bin, CategoryCount, ColumnStatistics, Statist
 from metisfl.disclosure.values import exceptions, has_rare_value
 from metisfl.spec.table import ColumnSpec, TableSpec
 from metisfl.tables.counted import Counted
-from metisfl.tables.quantiles import PERCENTS, Place, Shared, places_of
+from metisfl.tables.quantiles import PERCENTS, QuantileRange, Shared, places_of
 from metisfl.tables.questions import ColumnTotals, Histograms, Moments, Totals
 from metisfl.tables.rounding import hiding_exceptions, hiding_missing, hiding_rare_value, hiding_sites
 from metisfl.wire.sums import Summands
@@ -28,16 +28,18 @@ them.
 """
 
 
-class Cells(NamedTuple):
+class FineHistogram(NamedTuple):
     """The total of a fine histogram. `edges`: between the cells."""
 
     edges: NDArray[np.float64]
     counts: NDArray[np.int64]
 
 
-def cells_of(histograms: Histograms, total: Summands) -> dict[str, Cells]:
+def cells_of(histograms: Histograms, total: Summands) -> dict[str, FineHistogram]:
     """Return the edges and the counts of each column's fine histogram, from the total of `histograms`."""
-    return {name: Cells(histograms.grids[name].edges, counts) for name, counts in histograms.totals(total).items()}
+    return {
+        name: FineHistogram(histograms.grids[name].edges, counts) for name, counts in histograms.totals(total).items()
+    }
 
 
 def statistics_of(
@@ -47,7 +49,7 @@ def statistics_of(
     cells: Mapping[str, NDArray[np.int64]],
     shared: Mapping[str, Mapping[int, Shared]],
     of_few_sites: Mapping[str, Sequence[bool]] | None = None,
-    narrower: Mapping[str, Cells] | None = None,
+    narrower: Mapping[str, FineHistogram] | None = None,
 ) -> StatisticsDocument:
     """Return the statistics that can be shown.
 
@@ -64,7 +66,7 @@ def statistics_of(
             mean, deviation = hiding_sites(column_totals)
             fields |= {"mean": _within_bounds(mean, column), "deviation": deviation, "rounded": True}
         elif name in cells and cells[name].any():
-            wide = Cells(histograms.grids[name].edges, cells[name])
+            wide = FineHistogram(histograms.grids[name].edges, cells[name])
             narrow = (narrower or {}).get(name, wide)
             if narrow.counts.sum() != wide.counts.sum():  # A learner was lost in between.
                 narrow = wide
@@ -84,8 +86,8 @@ def statistics_of_rows(counted: Counted) -> StatisticsDocument:
 def _distribution_fields(
     column: ColumnSpec,
     totals: ColumnTotals,
-    wide: Cells,
-    narrow: Cells,
+    wide: FineHistogram,
+    narrow: FineHistogram,
     shared: Mapping[int, Shared],
     table: TableSpec,
 ) -> dict[str, Any]:
@@ -187,8 +189,8 @@ def _bins(edges: NDArray[np.float64], counts: NDArray[np.int64], missing: int, m
     total = int(counts.sum())
     tail_rows = min(max(min_count, total // 100), (total + 1) // 2)
     bounds = np.concatenate([edges[:1], edges, edges[-1:]])
-    low = Place.of(tail_rows, bounds, counts).upper
-    high = Place.of(total + 1 - tail_rows, bounds, counts).lower
+    low = QuantileRange.of(tail_rows, bounds, counts).upper
+    high = QuantileRange.of(total + 1 - tail_rows, bounds, counts).lower
     places = places_of(edges, counts)
     if 5 in places and 95 in places and places[5].upper < places[95].lower:
         reach = _FAR * (places[95].upper - places[5].lower)

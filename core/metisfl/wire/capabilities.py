@@ -22,7 +22,7 @@ from metisfl.proto.v1 import controller_pb2 as pb
 
 
 @dataclass(frozen=True)
-class Capability:
+class ProtocolCapability:
     """An optional feature of the protocol. `KNOWN` lists all of them."""
 
     number: pb.Capability.ValueType
@@ -43,123 +43,123 @@ class Capability:
     """The learner classes that have the capability, as a refusal lists them."""
 
 
-PROXIMAL_TERM = Capability(
+PROXIMAL_TERM = ProtocolCapability(
     pb.CAPABILITY_PROXIMAL_TERM,
     name="ProximalTerm",
     since="0.1.0",
     meaning="add FedProx's penalty to its gradients",
     of_class=True,
 )
-CONTROL_VARIATES = Capability(
+CONTROL_VARIATES = ProtocolCapability(
     pb.CAPABILITY_CONTROL_VARIATES,
     name="ControlVariates",
     since="0.1.0",
     meaning="correct its gradients by control variates",
     of_class=True,
 )
-CORRECTED_WEIGHTS = Capability(
+CORRECTED_WEIGHTS = ProtocolCapability(
     pb.CAPABILITY_CORRECTED_WEIGHTS,
     name="CorrectedWeights",
     since="0.5.0",
     meaning="keep SCAFFOLD's correction out of its optimizer",
 )
-TRAINING_SEED = Capability(
+TRAINING_SEED = ProtocolCapability(
     pb.CAPABILITY_TRAINING_SEED,
     name="TrainingSeed",
     since="0.5.0",
     meaning="seed its initial weights with training.seed",
 )
-PARTIAL_MODELS = Capability(
+PARTIAL_MODELS = ProtocolCapability(
     pb.CAPABILITY_PARTIAL_MODELS,
     name="PartialModels",
     since="0.2.0",
     meaning="leave out tensors that need not travel",
 )
-SECURE_AGGREGATION = Capability(
+SECURE_AGGREGATION = ProtocolCapability(
     pb.CAPABILITY_SECURE_AGGREGATION,
     name="SecureAggregation",
     since="0.2.0",
     meaning="mask its updates",
 )
-IDENTITY_KEYS = Capability(
+IDENTITY_KEYS = ProtocolCapability(
     pb.CAPABILITY_IDENTITY_KEYS,
     name="IdentityKeys",
     since="0.2.0",
     meaning="pass on what learners sign with their identity keys",
 )
-ATTESTATIONS = Capability(
+ATTESTATIONS = ProtocolCapability(
     pb.CAPABILITY_ATTESTATIONS,
     name="Attestations",
     since="0.4.0",
     meaning="pass on the signatures that learners send with their masked values",
 )
-PACKED_MASKS = Capability(
+PACKED_MASKS = ProtocolCapability(
     pb.CAPABILITY_PACKED_MASKS,
     name="PackedMasks",
     since="0.4.0",
     meaning="pack masked updates into 16 bits",
 )
-ATTACHMENTS = Capability(
+ATTACHMENTS = ProtocolCapability(
     pb.CAPABILITY_ATTACHMENTS,
     name="Attachments",
     since="0.2.0",
     meaning="transfer a small model in one message",
 )
-TABLES = Capability(
+TABLES = ProtocolCapability(
     pb.CAPABILITY_TABLES,
     name="Tables",
     since="0.2.0",
     meaning="read tables by the names of their columns",
 )
-STABLE_SPLIT = Capability(
+STABLE_SPLIT = ProtocolCapability(
     pb.CAPABILITY_STABLE_SPLIT,
     name="StableSplit",
     since="0.3.0",
     meaning="hold out the rows of a table by their content or their person",
 )
-COLUMN_SUMS = Capability(
+COLUMN_SUMS = ProtocolCapability(
     pb.CAPABILITY_COLUMN_SUMS,
     name="ColumnSums",
     since="0.3.0",
     meaning="count the contributors of each column, and search for exact quantiles",
 )
-ROWS_OF_PERSONS = Capability(
+ROWS_OF_PERSONS = ProtocolCapability(
     pb.CAPABILITY_ROWS_OF_PERSONS,
     name="RowsOfPersons",
     since="0.4.0",
     meaning="tell the statistics how many rows its persons have",
 )
-ANALYSES = Capability(
+ANALYSES = ProtocolCapability(
     pb.CAPABILITY_ANALYSES,
     name="Analyses",
     since="0.3.0",
     meaning="answer the questions of analyses",
 )
-FURTHER_MODELS = Capability(
+FURTHER_MODELS = ProtocolCapability(
     pb.CAPABILITY_FURTHER_MODELS,
     name="FurtherModels",
     since="0.4.0",
     meaning="know this option of analyses",
 )
-POOLED_CURVES = Capability(
+POOLED_CURVES = ProtocolCapability(
     pb.CAPABILITY_POOLED_CURVES,
     name="PooledCurves",
     since="0.5.0",
     meaning="test proportional hazards along the survival curve of all sites",
 )
-ANALYSED_ROWS = Capability(
+ANALYSED_ROWS = ProtocolCapability(
     pb.CAPABILITY_ANALYSED_ROWS,
     name="AnalysedRows",
     since="0.4.0",
     meaning="use one set of rows for all analyses",
 )
-EXPRESSIONS = Capability(
+EXPRESSIONS = ProtocolCapability(
     pb.CAPABILITY_EXPRESSIONS,
     name="Expressions",
     since="0.4.0",
     meaning="select rows by criteria, or derive columns",
 )
-PRIVATE_TRAINING = Capability(
+PRIVATE_TRAINING = ProtocolCapability(
     pb.CAPABILITY_PRIVATE_TRAINING,
     name="PrivateTraining",
     since="0.2.0",
@@ -167,13 +167,13 @@ PRIVATE_TRAINING = Capability(
     of_class=True,
     examples="TorchLearner, TransformersLearner, JaxLearner, NumpyLearner and SklearnLearner",
 )
-PERSONS = Capability(
+PERSONS = ProtocolCapability(
     pb.CAPABILITY_PERSONS,
     name="Persons",
     since="0.3.0",
     meaning="protect all rows of a person together",
 )
-SHARED_NOISE = Capability(
+SHARED_NOISE = ProtocolCapability(
     pb.CAPABILITY_SHARED_NOISE,
     name="SharedNoise",
     since="0.4.0",
@@ -181,37 +181,37 @@ SHARED_NOISE = Capability(
     of_class=True,
     examples=f"{PRIVATE_TRAINING.examples} from release 0.4.0 on",
 )
-PRIVATE_STATISTICS = Capability(
+PRIVATE_STATISTICS = ProtocolCapability(
     pb.CAPABILITY_PRIVATE_STATISTICS,
     name="PrivateStatistics",
     since="0.3.0",
     meaning="add noise to the statistics of its table",
 )
-PRIVATE_METRICS = Capability(
+PRIVATE_METRICS = ProtocolCapability(
     pb.CAPABILITY_PRIVATE_METRICS,
     name="PrivateMetrics",
     since="0.3.0",
     meaning="add noise to its metrics",
 )
-SWARM = Capability(
+SWARM = ProtocolCapability(
     pb.CAPABILITY_SWARM,
     name="Swarm",
     since="0.2.0",
     meaning="encrypt and merge updates",
 )
-CKKS = Capability(
+CKKS = ProtocolCapability(
     pb.CAPABILITY_CKKS,
     name="Ckks",
     since="0.2.0",
     meaning="encrypt updates with CKKS",
 )
-VALIDATION = Capability(
+VALIDATION = ProtocolCapability(
     pb.CAPABILITY_VALIDATION,
     name="Validation",
     since="0.3.0",
     meaning="read survival times, or scale a table as a model's file says",
 )
-OVERLAP = Capability(
+OVERLAP = ProtocolCapability(
     pb.CAPABILITY_OVERLAP,
     name="Overlap",
     since="0.3.0",
@@ -253,7 +253,7 @@ KNOWN = (
 class Need:
     """A capability that the peer must have."""
 
-    capability: Capability
+    capability: ProtocolCapability
     reason: str
     """The setting that needs it, such as "training.proximalMu is 0.1"."""
 
@@ -261,7 +261,9 @@ class Need:
     """How to avoid the need, such as "set proximalMu to 0"."""
 
 
-def announced(supports: Collection[str] = (), known: Iterable[Capability] = KNOWN) -> list[pb.Capability.ValueType]:
+def announced(
+    supports: Collection[str] = (), known: Iterable[ProtocolCapability] = KNOWN
+) -> list[pb.Capability.ValueType]:
     """The capabilities to announce in Join. `supports`: names of the capabilities of the learner's class."""
     return [each.number for each in known if not each.of_class or each.name in supports]
 

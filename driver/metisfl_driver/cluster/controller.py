@@ -13,7 +13,7 @@ from metisfl.api.access import TOKEN_FILE
 from metisfl.api.analyses import AnalysesDocument
 from metisfl.api.client import ControllerClient, DocumentError, Version
 from metisfl.api.statistics import StatisticsDocument
-from metisfl.api.transport import Request
+from metisfl.api.transport import HttpRequest
 from metisfl.archive import Manifest, verify
 from metisfl.encryption.downloads import decrypting
 from metisfl.encryption.keys import ModelKey
@@ -179,7 +179,7 @@ def _client(cluster: Cluster, name: str) -> ControllerClient[Stream]:
     pod = f"{controller_name(name)}-0"
     proxy = f"/api/v1/namespaces/{cluster.namespace}/services/http:{controller_name(name)}:http/proxy"
 
-    def transport(request: Request) -> Stream:
+    def transport(request: HttpRequest) -> Stream:
         assert request.method == "GET"
         try:
             return cluster.stream_from_pod(pod, _PORT, request.path, request.query, request.headers)
@@ -187,7 +187,7 @@ def _client(cluster: Cluster, name: str) -> ControllerClient[Stream]:
             # Roles of earlier releases only allow the proxy, and some gateways and sandboxes cannot forward ports.
             return through_proxy(request, error)
 
-    def through_proxy(request: Request, not_forwarded: ForwardingError) -> Stream:
+    def through_proxy(request: HttpRequest, not_forwarded: ForwardingError) -> Stream:
         try:
             return cluster.stream(proxy + request.path, request.query, request.headers)
         except RefusedError as error:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import Any
 
-from metisfl.spec.conditions import Place
+from metisfl.spec.conditions import FieldPath
 from metisfl.spec.constraints import CLUSTER_CONSTRAINTS, CONSTRAINTS
 from metisfl.spec.federation import API_GROUP, API_VERSION, KIND, PLURAL, Federation, FederationSpec
 from metisfl.spec.field_table import FIXED
@@ -94,7 +94,7 @@ def _add_rules(root: Schema) -> None:
     _add_rule(root, (), _name_rule(), name_message)
 
     for rule in (*CONSTRAINTS, *CLUSTER_CONSTRAINTS):
-        place = Place("", root, Federation)
+        place = FieldPath("", root, Federation)
         for key in rule.path:
             place = place.child(key)
         cel = rule.cel if isinstance(rule.cel, str) else rule.cel(replace(place, name="self"))

@@ -81,7 +81,7 @@ ADVICE: Mapping[str, str] = {
 
 
 @dataclass(frozen=True)
-class Findings:
+class ClusterFindings:
     """What was read from the cluster about one federation. `unread` lists what the user may not read."""
 
     federation: Json
@@ -93,7 +93,7 @@ class Findings:
     """The federations behind its aggregators."""
 
 
-def diagnosis(found: Findings, now: datetime) -> list[str]:
+def diagnosis(found: ClusterFindings, now: datetime) -> list[str]:
     """Return the lines of `metisfl describe`: the state, the problems, what to do, and the details behind them."""
     lines = [*details(found.federation), ""]
     groups = _relevant_groups(found)
@@ -118,13 +118,13 @@ def _indented(lines: Iterable[str]) -> list[str]:
     return [f"  {line}" for line in lines]
 
 
-def _relevant_groups(found: Findings) -> list[Findings]:
+def _relevant_groups(found: ClusterFindings) -> list[ClusterFindings]:
     """Return the groups, except those that are only suspended because their parent waits."""
     parent_waits = holds(found.federation, "Queued") or holds(found.federation, "Suspended")
-    return [Findings(group) for group in found.groups if not (parent_waits and holds(group, "Suspended"))]
+    return [ClusterFindings(group) for group in found.groups if not (parent_waits and holds(group, "Suspended"))]
 
 
-def _all_problems(found: Findings, groups: Sequence[Findings]) -> list[str]:
+def _all_problems(found: ClusterFindings, groups: Sequence[ClusterFindings]) -> list[str]:
     """Return the federation's problems, and those of its groups that its own conditions do not already quote."""
     problems = _problems(found)
     own_problems_text = " ".join(problems)
@@ -136,11 +136,11 @@ def _all_problems(found: Findings, groups: Sequence[Findings]) -> list[str]:
     return problems
 
 
-def _federation_name(found: Findings) -> str:
+def _federation_name(found: ClusterFindings) -> str:
     return str(found.federation["metadata"]["name"])
 
 
-def _conditions_with_problems(found: Findings) -> list[Json]:
+def _conditions_with_problems(found: ClusterFindings) -> list[Json]:
     """Return the conditions that report a problem, the most informative first."""
     federation = found.federation
     if state_loss(federation):
@@ -155,12 +155,12 @@ def _conditions_with_problems(found: Findings) -> list[Json]:
     return [entry for entry in conditions if entry.get("status") == "False" and entry.get("reason") in ADVICE]
 
 
-def _is_unprocessed(found: Findings) -> bool:
+def _is_unprocessed(found: ClusterFindings) -> bool:
     """Return whether the operator is responsible for the federation, but has not yet written a condition."""
     return not found.federation.get("status", {}).get("conditions") and not other_manager(found.federation)
 
 
-def _problems(found: Findings) -> list[str]:
+def _problems(found: ClusterFindings) -> list[str]:
     """Return a line for each problem of one federation. Conditions with the same message share a line."""
     if _is_unprocessed(found):
         return ["The operator has not processed this federation: it is not running, or does not serve this namespace."]
@@ -170,7 +170,7 @@ def _problems(found: Findings) -> list[str]:
     return list(by_message.values())
 
 
-def _advice(found: Findings) -> list[str]:
+def _advice(found: ClusterFindings) -> list[str]:
     """Return what the user can do about a federation's problems, as one line for each cause."""
     metadata = found.federation["metadata"]
     if _is_unprocessed(found):

@@ -32,7 +32,7 @@ FIRST_STATUS_SECONDS = 10.0
 """How long a federation may have no status before the user is told. A new federation has none."""
 
 
-class Source(Protocol):
+class FederationReader(Protocol):
     """Reads the state of a federation. All methods raise ClusterError."""
 
     def federation(self) -> Json: ...
@@ -44,7 +44,7 @@ class Source(Protocol):
 
 @dataclass(frozen=True)
 class ClusterSource:
-    """Implements `Source` for a Federation in a cluster."""
+    """Implements `FederationReader` for a Federation in a cluster."""
 
     cluster: Cluster
     name: str
@@ -63,7 +63,7 @@ class ClusterSource:
 class Watch:
     """Polls a federation and shows its progress. Tests replace `sleep` and `monotonic`."""
 
-    source: Source
+    source: FederationReader
     display: Display
     sleep: Callable[[float], None] = time.sleep
     monotonic: Callable[[], float] = time.monotonic

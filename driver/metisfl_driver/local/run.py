@@ -26,7 +26,7 @@ from metisfl_driver.local.results.metrics import by_shown_name
 from metisfl_driver.local.results.outcome import SCRIPT_UNFINISHED, FailedProcess, Outcome
 from metisfl_driver.local.results.publication import publication_of_run, write_publication
 from metisfl_driver.local.results.record import RunRecord, installed_versions
-from metisfl_driver.local.session import Findings, Limits, RunFailedError, ScriptUnfinishedError, Session
+from metisfl_driver.local.session import CollectedResults, Limits, RunFailedError, ScriptUnfinishedError, Session
 
 ReportWriter = Callable[[RunRecord, Path], None]
 
@@ -73,7 +73,7 @@ def run_federation(
     """
     began = time.monotonic()
     restarts: dict[str, int] = {}
-    findings: Findings | None = None
+    findings: CollectedResults | None = None
     failure: Failure | None = None
     session: Session | None = None
     with Interrupts() as interrupts, closing(display):
@@ -115,7 +115,7 @@ def run_federation(
             return _conclude_interrupted(session, folder, f"stopped by {interrupt}", time.monotonic() - began)
 
 
-def _collect(session: Session, federation: Federation) -> Findings | None:
+def _collect(session: Session, federation: Federation) -> CollectedResults | None:
     """Return the controller's documents. Those of a mock run get a warning that says so."""
     findings = session.collect()
     if findings is None or not federation.is_mock:
@@ -161,7 +161,7 @@ def _failed_process(name: str, supervisor: Supervisor) -> FailedProcess:
     return FailedProcess(name, supervisor.log(name), tuple(supervisor.log_end(name)))
 
 
-def _failed_learner(findings: Findings | None, supervisor: Supervisor) -> FailedProcess | None:
+def _failed_learner(findings: CollectedResults | None, supervisor: Supervisor) -> FailedProcess | None:
     """Return the first local learner that the message of a failed federation names, with the end of its log."""
     if findings is not None and findings.document.state is FederationState.FAILED:
         process_names = supervisor.restarts().keys()
@@ -180,7 +180,7 @@ def _refusing_learner(supervisor: Supervisor) -> FailedProcess | None:
 
 def conclude(
     folder: RunFolder,
-    findings: Findings | None,
+    findings: CollectedResults | None,
     failure: Failure | None,
     restarts: dict[str, int],
     seconds: float,
@@ -244,7 +244,7 @@ def conclude(
     return _with_status(outcome, document, record.created_at)
 
 
-def _decide_ending(findings: Findings, failure: Failure | None) -> _Ending:
+def _decide_ending(findings: CollectedResults, failure: Failure | None) -> _Ending:
     """Decide how the run has ended. It can be unfinished although its federation is complete."""
     document = findings.document
     if failure is not None and failure.of_script:
@@ -261,7 +261,9 @@ def _decide_ending(findings: Findings, failure: Failure | None) -> _Ending:
     return ending
 
 
-def _write_results(folder: RunFolder, record: RunRecord, findings: Findings, write_report: ReportWriter) -> None:
+def _write_results(
+    folder: RunFolder, record: RunRecord, findings: CollectedResults, write_report: ReportWriter
+) -> None:
     if findings.analyses is not None:
         write_text(folder.results, findings.analyses.to_json(indent=2))
     if findings.analyses is not None or findings.statistics is not None:

@@ -86,7 +86,7 @@ class ScriptUnfinishedError(RunFailedError):
 
 
 @dataclass(frozen=True)
-class Findings:
+class CollectedResults:
     """What is collected from the controller at the end of a run: its documents, and the saved models."""
 
     document: FederationDocument
@@ -301,7 +301,7 @@ class Session:
                 return codes
             time.sleep(self._limits.poll / 50)
 
-    def collect(self) -> Findings | None:
+    def collect(self) -> CollectedResults | None:
         """Read all documents of the controller, and save the newest and the best model.
 
         Returns None if the controller does not respond. Raises DiskError.
@@ -321,7 +321,7 @@ class Session:
         model = self._save_model(self._folder.model, document.global_model.version) if document.global_model else None
         self._folder.best.unlink(missing_ok=True)  # A resumed run may have an earlier one.
         best = self._save_model(self._folder.best, document.best.version) if document.best else None
-        return Findings(
+        return CollectedResults(
             document=document,
             rounds=rounds,
             models=models,

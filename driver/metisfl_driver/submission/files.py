@@ -69,7 +69,7 @@ class Reason(StrEnum):
 
 
 @dataclass
-class Selection:
+class SelectedFiles:
     """The files that are sent, and those left out, by their paths in the project. Those of folders end with a slash."""
 
     sent: dict[str, Path] = field(default_factory=dict)
@@ -83,7 +83,9 @@ _Ignores = Sequence[tuple[Path, GitIgnoreSpec]]
 """The patterns of .gitignore files with their folders, outermost first."""
 
 
-def select(folder: Path, include: Sequence[str] = (), data: Sequence[str] = (), *, records: bool = True) -> Selection:
+def select(
+    folder: Path, include: Sequence[str] = (), data: Sequence[str] = (), *, records: bool = True
+) -> SelectedFiles:
     """Divide the files in `folder` into those that are sent and those that are left out.
 
     `include` has paths or glob patterns relative to `folder`, which are also sent; keys and hidden files only by their
@@ -98,7 +100,7 @@ def select(folder: Path, include: Sequence[str] = (), data: Sequence[str] = (), 
     if not records:
         _leave_out_records(reasons, folder, include)
 
-    selection = Selection()
+    selection = SelectedFiles()
     for path, reason in reasons.items():
         name = path.relative_to(folder).as_posix()
         if reason is None:

@@ -34,7 +34,7 @@ from metisfl_driver.local.python_api import RunError, RunResult, result_of
 from metisfl_driver.local.results.outcome import result_lines
 from metisfl_driver.local.results.report import write_report
 from metisfl_driver.local.run import conclude
-from metisfl_driver.local.session import Findings
+from metisfl_driver.local.session import CollectedResults
 from metisfl_driver.submission import SubmissionError
 
 
@@ -179,7 +179,7 @@ class SubmittedFederation:
         if document.best:
             controller.fetch_model(cluster, name, document.best.version, folder.best, key)
 
-        findings = Findings(
+        findings = CollectedResults(
             document=document,
             rounds=read_rounds(partial(controller.rounds, cluster, name)),
             models=controller.models(cluster, name),

@@ -17,7 +17,7 @@ from metisfl.spec.loading import federation_file
 from metisfl.spec.pods import PodOptions
 from metisfl.spec.reading.documents import parse_documents
 from metisfl_driver.submission import SubmissionError
-from metisfl_driver.submission.files import Reason, Selection, select
+from metisfl_driver.submission.files import Reason, SelectedFiles, select
 
 
 @dataclass(frozen=True)
@@ -26,7 +26,7 @@ class Project:
 
     folder: Path
     federation: Federation
-    selection: Selection
+    selection: SelectedFiles
     embedded: dict[str, str]
     """The files of a ConfigMap in the Federation file. As in a local run, they replace those in the folder."""
 
@@ -245,7 +245,7 @@ def _custom_modules(federation: Federation) -> list[str]:
     return [entrypoint.partition(":")[0] for entrypoint in federation.spec.controller_entrypoints]
 
 
-def _top_level_modules(selection: Selection) -> dict[str, str]:
+def _top_level_modules(selection: SelectedFiles) -> dict[str, str]:
     """Return the texts of the Python files next to the Federation file. Raises TextError and OSError."""
     return {
         name: read_text(path) for name, path in selection.sent.items() if re.fullmatch(r"[-\w]+\.py", name, re.ASCII)

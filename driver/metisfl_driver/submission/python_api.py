@@ -44,10 +44,10 @@ def submit(
         raise RunError(f"metisfl.submit() {problem}")
     from metisfl_driver.cluster.access import connect
     from metisfl_driver.submission.handle import SubmittedFederation, as_run_error
-    from metisfl_driver.submission.sending import Request, send
+    from metisfl_driver.submission.sending import SubmitArguments, send
 
     patterns = [include] if isinstance(include, str) else include
-    request = Request(
+    request = SubmitArguments(
         path=Path(project),
         overrides=as_changes(overrides or {}),
         include=patterns,

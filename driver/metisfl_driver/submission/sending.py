@@ -23,7 +23,7 @@ _QUEUE_NAME = re.compile(r"[a-z0-9]([-.a-z0-9]{0,61}[a-z0-9])?")
 
 
 @dataclass(frozen=True)
-class Request:
+class SubmitArguments:
     """The arguments of `metisfl submit`."""
 
     path: Path

@@ -32,7 +32,7 @@ from metisfl.spec.studies import read_analyses
 from metisfl.wire.rpc import AGGREGATOR
 from metisfl.wire.sources import UNNAMED
 from metisfl_learner.connection.certificates import OTHER_SERVER, explain_tls_error
-from metisfl_learner.connection.client import ControllerClient
+from metisfl_learner.connection.client import GrpcClient
 from metisfl_learner.connection.retry import REFUSALS, Retries
 from metisfl_learner.exits import ExitCode, FatalError
 from metisfl_learner.learner import Capability
@@ -165,7 +165,7 @@ async def ask(settings: Settings) -> pb.JoinResponse:
     request = join_request(settings, AGGREGATOR, list(Capability))
     request.code_sha256 = gate.release_code(settings.entrypoint, Code(settings.code_sha256, {}))
     retries = Retries(give_up_after=settings.connect_deadline_seconds)
-    async with ControllerClient(settings.controller, certificates(settings), gate.ledger) as client:
+    async with GrpcClient(settings.controller, certificates(settings), gate.ledger) as client:
         while True:
             try:
                 await client.certify()
@@ -182,7 +182,7 @@ async def ask(settings: Settings) -> pb.JoinResponse:
                 await _wait_for_next_attempt(error, client, retries)
 
 
-async def _wait_for_next_attempt(error: grpc.aio.AioRpcError, client: ControllerClient, retries: Retries) -> None:
+async def _wait_for_next_attempt(error: grpc.aio.AioRpcError, client: GrpcClient, retries: Retries) -> None:
     """Wait after a failed call. Raises FatalError if another attempt would not help, or if it is time to give up."""
     details = error.details() or ""
     if error.code() in REFUSALS:
@@ -218,7 +218,7 @@ def _refusal(gate: Gate, entrypoint: str, response: pb.JoinResponse) -> FatalErr
 
 async def report_refusal(settings: Settings, message: str) -> None:
     """Tell the controller what a learner of the group has refused, if it can be reached. Raises FatalError."""
-    async with ControllerClient(settings.controller, certificates(settings), site_gate(settings).ledger) as client:
+    async with GrpcClient(settings.controller, certificates(settings), site_gate(settings).ledger) as client:
         await report(client, join_request(settings, AGGREGATOR, list(Capability)), message)
 
 

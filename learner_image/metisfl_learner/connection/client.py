@@ -100,7 +100,7 @@ class SumStream:
         self._call.cancel()
 
 
-class ControllerClient:
+class GrpcClient:
     """All calls of `metisfl.v1.Controller`. Errors are raised as grpc.aio.AioRpcError with the server's message."""
 
     def __init__(

@@ -13,7 +13,7 @@ import grpc.aio
 from metisfl.logs import ContextLogger
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.wire.compression import Zstd
-from metisfl_learner.connection.client import ControllerClient
+from metisfl_learner.connection.client import GrpcClient
 from metisfl_learner.connection.lease import Lease
 from metisfl_learner.connection.retry import REFUSALS, Retries
 from metisfl_learner.connection.transfers import Incoming, TransferError
@@ -32,7 +32,7 @@ class RefusedError(Exception):
 class PersistentTransfers:
     """Retries a transfer until it succeeds, is refused, or is cancelled with its task at the end of the round."""
 
-    def __init__(self, client: ControllerClient, lease: Lease) -> None:
+    def __init__(self, client: GrpcClient, lease: Lease) -> None:
         self._client = client
         self._lease = lease
         self._granted = ""

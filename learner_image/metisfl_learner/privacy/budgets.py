@@ -38,7 +38,7 @@ _NOTICEABLE = 1.1
 
 
 @dataclass(frozen=True)
-class Steps:
+class ChargedSteps:
     """The DP-SGD steps of one training, for which the privacy budget is charged.
 
     There are `count` steps with the sampling rate `rate`. `rounds_left` includes this training's round, and `rounds` is
@@ -52,12 +52,12 @@ class Steps:
     shared: SharedStep | None = field(default=None, kw_only=True)
 
     @classmethod
-    def of(cls, task: pb.Task, rate: float, count: int) -> Steps:
+    def of(cls, task: pb.Task, rate: float, count: int) -> ChargedSteps:
         current_round = max(task.round, 1)
         rounds = max(task.privacy.rounds, current_round)
         return cls(rate, count, rounds_left=rounds - current_round + 1, rounds=rounds)
 
-    def of_shared(self, step: SharedStep) -> Steps:
+    def of_shared(self, step: SharedStep) -> ChargedSteps:
         return replace(self, rate=step.sampling_rate, shared=step)
 
     def noise(self, budget: Budget, terms: pb.DifferentialPrivacy) -> float:
@@ -78,7 +78,7 @@ class Steps:
 
 
 @dataclass(frozen=True, kw_only=True)
-class Answer(Steps):
+class NoisyAnswer(ChargedSteps):
     """The privacy cost of one noisy answer: a sum for the statistics, or the histogram of an evaluation.
 
     It is charged as one step on all rows, with the fixed noise `multiplier`.
@@ -90,7 +90,7 @@ class Answer(Steps):
     rounds: int = 1
     multiplier: float
     held_out: bool = False
-    training: Steps | None = None
+    training: ChargedSteps | None = None
     """The training that follows the statistics."""
 
     def noise(self, budget: Budget, terms: pb.DifferentialPrivacy) -> float:
@@ -142,7 +142,7 @@ class SiteBudget:
     members: bool = False
     person: str | None = None
 
-    def charge(self, terms: Terms, steps: Steps, least_noise: float, state_dir: Path) -> float:
+    def charge(self, terms: Terms, steps: ChargedSteps, least_noise: float, state_dir: Path) -> float:
         """Charge the steps, and return the noise multiplier, which this budget may raise. Raises FatalError and
         RecordError."""
         record = self.site.record
@@ -168,7 +168,7 @@ class SiteBudget:
             try:
                 reserved_for_metrics = self._unpaid_metrics_cost(terms, accounts, member)
                 available = replace(budget, spent=budget.spent + reserved_for_metrics)
-                if isinstance(steps, Answer) and not spent_here.any():
+                if isinstance(steps, NoisyAnswer) and not spent_here.any():
                     # Statistics would be wasted on a study in which the site cannot train.
                     steps.with_first_training(available, terms.differential_privacy)
                 noise = max(least_noise, steps.noise(available, terms.differential_privacy))
@@ -233,7 +233,7 @@ class Budgets:
     def charge(
         self,
         terms: Terms,
-        steps: Steps,
+        steps: ChargedSteps,
         known: Sequence[float],
         warn: Warn,
         reported: float = 0.0,
@@ -290,7 +290,7 @@ class Budgets:
         spent = pb.PrivacySpent(epsilon=budget_after.spent_epsilon, divergences=budget_after.spent, order=order)
         return Charge(noise, spent)
 
-    def _compare_with_dataset(self, terms: Terms, steps: Steps, noise: float, own: Budget, warn: Warn) -> None:
+    def _compare_with_dataset(self, terms: Terms, steps: ChargedSteps, noise: float, own: Budget, warn: Warn) -> None:
         """Add the steps' cost to the data set's record, and warn if its total exceeds what this learner has spent.
 
         The controller reports the largest ε of any learner, which is too low if several have the same rows. `own`
@@ -315,7 +315,7 @@ def is_behind(recorded: float, reported: float) -> bool:
     return recorded < reported * (1 - 1e-9)
 
 
-def _recorded_epsilon(terms: Terms, steps: Steps, accounts: Sequence[Account]) -> float:
+def _recorded_epsilon(terms: Terms, steps: ChargedSteps, accounts: Sequence[Account]) -> float:
     """Return the ε that has been recorded so far in the account that pays for these steps."""
     assert terms.differential_privacy is not None
     account_name = steps.account(terms.federation_uid)
@@ -324,7 +324,7 @@ def _recorded_epsilon(terms: Terms, steps: Steps, accounts: Sequence[Account]) -
 
 
 def _federation_budget(
-    terms: Terms, steps: Steps, accounts: Sequence[Account], known: Sequence[float], *, is_lost: bool
+    terms: Terms, steps: ChargedSteps, accounts: Sequence[Account], known: Sequence[float], *, is_lost: bool
 ) -> Budget:
     """Return the federation's budget, including what has been spent. Raises FatalError.
 

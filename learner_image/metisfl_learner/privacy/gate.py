@@ -22,12 +22,12 @@ from metisfl.wire.layout import Buffer
 from metisfl_learner.context.usage import Usage
 from metisfl_learner.exits import ExitCode, FatalError, ReportedError, shareable_text
 from metisfl_learner.learner import LearnerContext
-from metisfl_learner.privacy.budgets import Budgets, Charge, Steps
+from metisfl_learner.privacy.budgets import Budgets, Charge, ChargedSteps
 from metisfl_learner.privacy.ledger import EVALUATING, TRAINING, Ledger, fields_of
 from metisfl_learner.privacy.noisy_answers import NoisyAnswers
 from metisfl_learner.privacy.protection import Protection
 from metisfl_learner.privacy.record import SiteRecord
-from metisfl_learner.privacy.rules import Rules
+from metisfl_learner.privacy.rules import PolicyRules
 from metisfl_learner.privacy.safeguards import Safeguards
 from metisfl_learner.terms import Terms
 from metisfl_learner.user_code.checks import LearnerError
@@ -55,7 +55,7 @@ class Gate:
 
     def __init__(
         self,
-        rules: Rules | None = None,
+        rules: PolicyRules | None = None,
         ledger: Ledger | None = None,
         budgets: Budgets | None = None,
         safeguards: Safeguards | None = None,
@@ -285,7 +285,7 @@ class Gate:
         baseline = {"localBaseline": True} if task.local_baseline else {}
         self.ledger.write(TRAINING, taskId=task.task_id, round=task.round, **settings, **baseline)
 
-    def begin_private_steps(self, steps: Steps, examples: int) -> int:
+    def begin_private_steps(self, steps: ChargedSteps, examples: int) -> int:
         """Check DP-SGD steps against the policy's minimum sizes, and return the number of rows that they count as
         using.
 
@@ -303,7 +303,7 @@ class Gate:
             self._rules.check_samples(used_rows, sample_size)
         return used_rows
 
-    def charge(self, task: pb.Task, steps: Steps, context: LearnerContext) -> Charge:
+    def charge(self, task: pb.Task, steps: ChargedSteps, context: LearnerContext) -> Charge:
         """Charge the privacy budgets for a training, record that in the ledger, and return the charge.
 
         Raises OutOfBudgetError if the federation's budget is spent.

@@ -40,7 +40,7 @@ _HIDDEN = "***"
 
 
 @dataclass(frozen=True)
-class Site:
+class SiteChoices:
     """What a site has chosen itself, for the ledger: its learner class, command, confinement and own parameters."""
 
     entrypoint: str
@@ -86,7 +86,9 @@ class Ledger:
     damaged or cannot be written. Otherwise, the learner logs a warning and continues.
     """
 
-    def __init__(self, state_dir: Path | None = None, *, required: bool = False, site: Site | None = None) -> None:
+    def __init__(
+        self, state_dir: Path | None = None, *, required: bool = False, site: SiteChoices | None = None
+    ) -> None:
         self._site = {} if site is None else site.fields()
         self._file = None if state_dir is None else open_ledger(state_dir)
         self._required = required

@@ -52,7 +52,7 @@ class _Session:
 
 
 @dataclass(frozen=True)
-class Comparison:
+class ComparedTerms:
     """The terms that a learner with an identity key checks to be equal at all learners of a sum.
 
     It also says what to do if other learners or the controller are too old for this check.
@@ -67,7 +67,7 @@ class Comparison:
     """Whether the policy refuses learners that do not sign (attest) the terms that they were given."""
 
     @classmethod
-    def of(cls, terms: Terms, *, is_required: bool = False) -> Comparison:
+    def of(cls, terms: Terms, *, is_required: bool = False) -> ComparedTerms:
         privacy = terms.differential_privacy or pb.DifferentialPrivacy()
         # `stable_split` is not compared, because a site that began with release 0.2 keeps its own.
         common = [terms.table, terms.analyses, privacy.epsilon, privacy.delta, privacy.clip_norm]
@@ -95,7 +95,7 @@ class Masks(Protection):
         threads: int,
         warn: Warn,
         identities: Identities | None = None,
-        comparison: Comparison | None = None,
+        comparison: ComparedTerms | None = None,
         *,
         colluders: int = 0,
     ) -> None:
@@ -107,7 +107,7 @@ class Masks(Protection):
         self._colluders = colluders
         self._terms = terms
         self._identities = identities
-        self._comparison = comparison or Comparison()
+        self._comparison = comparison or ComparedTerms()
         self._threads = threads
         self._warn = warn
         self._session: _Session | None = None

@@ -26,7 +26,7 @@ from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.sites.budget_file import largest, read_checked, write_checked
 from metisfl.wire.layout import Buffer
 from metisfl.wire.sums import SumError, Summands
-from metisfl_learner.privacy.budgets import Answer, Budgets, Steps
+from metisfl_learner.privacy.budgets import Budgets, ChargedSteps, NoisyAnswer
 from metisfl_learner.privacy.ledger import Ledger
 from metisfl_learner.privacy.record import fatal_if_unusable
 from metisfl_learner.terms import Terms
@@ -67,7 +67,7 @@ class NoisyAnswers:
         plan = question.plan
         steps = plan.steps or plan.epochs * math.ceil(max(units, 1) / plan.batch_size)
         rate = plan.batch_size / max(units, plan.batch_size)
-        training = Steps(rate=rate, count=steps, rounds_left=plan.rounds, rounds=plan.rounds)
+        training = ChargedSteps(rate=rate, count=steps, rounds_left=plan.rounds, rounds=plan.rounds)
 
         try:
             noise = statistics_noise(self._privacy.epsilon, self._privacy.delta)
@@ -77,7 +77,7 @@ class NoisyAnswers:
                 known_divergences = largest([as_divergences(known_divergences), divergences(1.0, noise, 1)]).tolist()
             noisy_values = self._answer_once(
                 question.content.encode(),
-                cost=Answer(multiplier=noise, training=training),
+                cost=NoisyAnswer(multiplier=noise, training=training),
                 answer=lambda: [units, *with_noise(values, noise * sensitivity * SCALE)],
                 known=known_divergences,
             )
@@ -90,7 +90,7 @@ class NoisyAnswers:
         evaluates the model. Its errors depend on the rows, so it is only called when the answer has been paid for."""
         try:
             noise = metrics_noise(self._privacy.epsilon, self._privacy.delta, self._privacy.private_evaluations)
-            cost = Answer(multiplier=noise, held_out=True)
+            cost = NoisyAnswer(multiplier=noise, held_out=True)
             counts = self._answer_once(model.data, cost, lambda: with_noise(histogram(), noise * SCALE))
         except (BudgetSpentError, OutOfBudgetError):
             return None
@@ -103,7 +103,11 @@ class NoisyAnswers:
         return self.terms.differential_privacy
 
     def _answer_once(
-        self, question: memoryview | bytes, cost: Answer, answer: Callable[[], list[int]], known: Sequence[float] = ()
+        self,
+        question: memoryview | bytes,
+        cost: NoisyAnswer,
+        answer: Callable[[], list[int]],
+        known: Sequence[float] = (),
     ) -> list[int]:
         """Return the stored answer to a question. A new question is charged, and its answer is computed and stored."""
         terms = (cost.account(self.terms.federation_uid), self.terms.table, self._privacy.SerializeToString())

@@ -19,7 +19,7 @@ from metisfl_learner.privacy.budgets import Budgets
 from metisfl_learner.privacy.ledger import Ledger
 from metisfl_learner.privacy.noisy_answers import NoisyAnswers
 from metisfl_learner.privacy.record import SiteRecord
-from metisfl_learner.privacy.rules import PolicyError, Rules
+from metisfl_learner.privacy.rules import PolicyError, PolicyRules
 from metisfl_learner.terms import Terms
 from metisfl_learner.warnings.pending_warnings import PendingWarnings
 
@@ -82,7 +82,7 @@ class StatisticsGate:
     """Applies the site's policy to each answer about the statistics. `Gate.begin_sums` creates it."""
 
     terms: Terms
-    rules: Rules | None
+    rules: PolicyRules | None
     approval: Approval | None
     questions: Questions | None
     budgets: Budgets | None

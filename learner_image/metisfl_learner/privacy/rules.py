@@ -65,7 +65,7 @@ def check_expressions(policy: PolicySpec) -> None:
 
 
 @dataclass(frozen=True)
-class Rules:
+class PolicyRules:
     """The rules of a site's policy. The methods named `check_…` raise PolicyError."""
 
     spec: PolicySpec
@@ -76,7 +76,7 @@ class Rules:
     """For a learner behind the site's own aggregator: the whole policy, of which `spec` is its part."""
 
     @classmethod
-    def of_member(cls, policy: PolicySpec) -> Rules:
+    def of_member(cls, policy: PolicySpec) -> PolicyRules:
         """Return the rules for a learner behind the site's own aggregator. That learner enforces what the aggregator
         cannot see: which columns and rows are read, the size of each step, and the privacy budget."""
         names = (

@@ -20,7 +20,7 @@ from metisfl_learner.exits import ExitCode, FatalError
 from metisfl_learner.learner import Weights
 from metisfl_learner.privacy.ckks import Ckks
 from metisfl_learner.privacy.guarantees import FILE, Guarantees
-from metisfl_learner.privacy.masking import Comparison, Masks
+from metisfl_learner.privacy.masking import ComparedTerms, Masks
 from metisfl_learner.privacy.protection import Clear, Protection
 from metisfl_learner.privacy.swarm import Swarm
 from metisfl_learner.terms import Terms
@@ -151,7 +151,7 @@ class Safeguards:
         log.info("updates are masked: the controller learns only the sum of several learners' updates")
         masking = copy(terms.secure_aggregation)
         masking.min_contributors = max(self._guarantees.min_contributors, policy.min_contributors if policy else 0)
-        comparison = Comparison.of(terms, is_required=requires_attestations)
+        comparison = ComparedTerms.of(terms, is_required=requires_attestations)
         return Masks(masking, threads, warn, self._identities, comparison, colluders=terms.colluders)
 
     def _guarantees_of(self, terms: Terms) -> Guarantees:

@@ -22,7 +22,7 @@ from metisfl.sites.budget_file import RecordError
 from metisfl.sites.policy import PolicySpec
 from metisfl.sites.record import Record
 from metisfl.sites.row_history import Notice, Outcome, RecordedSet, RowHistory
-from metisfl.sites.row_sets import TABLE, Comparison, Difference, RowSet, Snapshot, UsedRows
+from metisfl.sites.row_sets import TABLE, Difference, RowSet, RowSetComparison, Snapshot, UsedRows
 from metisfl.spec.studies import read_analyses
 from metisfl.text import plural
 from metisfl_learner.exits import ExitCode, FatalError
@@ -140,13 +140,13 @@ class _Study:
 
     def _sets_to_compare(
         self, sets: Sequence[RecordedSet], history: RowHistory
-    ) -> Iterator[tuple[Comparison, RecordedSet, RowSet, Sequence[RecordedSet]]]:
+    ) -> Iterator[tuple[RowSetComparison, RecordedSet, RowSet, Sequence[RecordedSet]]]:
         """Yield each of `sets`, and then each recorded set, with what is needed to compare other sets with it.
 
         Each item has the comparison of the set's snapshot with this study's, the set, its rows, and those of `sets`
         that are to be compared with it.
         """
-        comparison = Comparison(self.snapshot, self.snapshot)
+        comparison = RowSetComparison(self.snapshot, self.snapshot)
         for index, other in enumerate(sets):
             yield comparison, other, self.rows[other], sets[index + 1 :]
 
@@ -154,7 +154,7 @@ class _Study:
         distinct = {replace(recorded, study="", run="", analysis=""): recorded for recorded in history.sets}
         for snapshot_name, others in groupby(sorted(distinct.values(), key=_snapshot_of), _snapshot_of):
             snapshot = history.snapshot(snapshot_name)
-            comparison = Comparison(snapshot, self.snapshot)
+            comparison = RowSetComparison(snapshot, self.snapshot)
             for other in others:
                 yield comparison, other, history.rows(other.bitmap, snapshot), sets
 

@@ -26,7 +26,7 @@ from metisfl.wire.rpc import AGGREGATOR
 from metisfl.wire.transport import supported_codecs, supported_compressions
 from metisfl_learner.checks.example_sets.records import TrainedExamples, compare_with_peers
 from metisfl_learner.connection.certificates import CertificateStore
-from metisfl_learner.connection.client import ControllerClient
+from metisfl_learner.connection.client import GrpcClient
 from metisfl_learner.connection.retry import Retries
 from metisfl_learner.context.persons import SitePersons
 from metisfl_learner.exits import ExitCode, FatalError, unexpected
@@ -90,7 +90,7 @@ async def run_learner(settings: Settings, worker: Worker) -> tuple[JoinOutcome, 
     """Run one learner until STOP, and return the outcome and its message. Raises FatalError."""
     log = logs.logger(__name__, learner=settings.learner)
     gate = site_gate(settings)
-    async with ControllerClient(settings.controller, certificates(settings), gate.ledger, settings.relay) as client:
+    async with GrpcClient(settings.controller, certificates(settings), gate.ledger, settings.relay) as client:
         if settings.decline:
             await _decline(client, settings)
             return JoinOutcome.STOPPED, TOLD
@@ -127,7 +127,7 @@ async def run_learner(settings: Settings, worker: Worker) -> tuple[JoinOutcome, 
     return outcome, "; ".join(filter(None, [message or state, about_model]))
 
 
-async def _decline(client: ControllerClient, settings: Settings) -> None:
+async def _decline(client: GrpcClient, settings: Settings) -> None:
     """Tell the controller that the site declines or has left. Raises FatalError if it cannot be reached."""
     has_left = _reason_for_leaving(settings) == pb.LEAVE_REASON_LEFT
     reason = pb.LEAVE_REASON_LEFT if has_left else pb.LEAVE_REASON_DECLINED
@@ -136,7 +136,7 @@ async def _decline(client: ControllerClient, settings: Settings) -> None:
 
 
 async def _load_entrypoint(
-    client: ControllerClient, settings: Settings, gate: Gate, worker: Worker, log: logs.ContextLogger
+    client: GrpcClient, settings: Settings, gate: Gate, worker: Worker, log: logs.ContextLogger
 ) -> tuple[type[Learner], str]:
     """Check and import the learner's class, and return it with the digest of its code. If that fails or is cancelled,
     the controller is told why."""
@@ -160,7 +160,7 @@ async def _load_entrypoint(
 
 
 async def _take_part(
-    session: Session, client: ControllerClient, settings: Settings, gate: Gate, log: logs.ContextLogger
+    session: Session, client: GrpcClient, settings: Settings, gate: Gate, log: logs.ContextLogger
 ) -> str:
     """Run the session, and return the reason of STOP. However the session ends, the learner leaves the federation."""
     error_text = ""
@@ -316,7 +316,7 @@ def _claim_rows(
 
 
 async def report(
-    client: ControllerClient,
+    client: GrpcClient,
     request: pb.JoinRequest,
     message: str,
     reason: pb.LeaveReason.ValueType = pb.LEAVE_REASON_UNSPECIFIED,
@@ -339,7 +339,7 @@ async def report(
             await asyncio.sleep(delay)
 
 
-async def _report_stop(client: ControllerClient, settings: Settings, reason: pb.LeaveReason.ValueType) -> None:
+async def _report_stop(client: GrpcClient, settings: Settings, reason: pb.LeaveReason.ValueType) -> None:
     """Tell the controller why the site stops, if there is a `reason`.
 
     This is for a learner that has no lease, for example because it is still importing its code.

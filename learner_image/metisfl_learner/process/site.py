@@ -11,9 +11,9 @@ from metisfl_learner.exits import ExitCode, FatalError
 from metisfl_learner.privacy.budgets import Budgets, SiteBudget
 from metisfl_learner.privacy.gate import Gate
 from metisfl_learner.privacy.identity_files import read_identities
-from metisfl_learner.privacy.ledger import Ledger, Site
+from metisfl_learner.privacy.ledger import Ledger, SiteChoices
 from metisfl_learner.privacy.record import SiteRecord
-from metisfl_learner.privacy.rules import Rules
+from metisfl_learner.privacy.rules import PolicyRules
 from metisfl_learner.privacy.safeguards import Safeguards
 from metisfl_learner.process.settings import Settings
 
@@ -29,7 +29,7 @@ def site_gate(settings: Settings) -> Gate:
         identities = read_identities(settings.identity, settings.peers)
 
     has_policy = rules is not None
-    site = Site(settings.entrypoint, settings.parameters, settings.command, settings.confinement)
+    site = SiteChoices(settings.entrypoint, settings.parameters, settings.command, settings.confinement)
     ledger_dir = settings.state_dir if settings.ledger or has_policy else None
     ledger = Ledger(ledger_dir, required=has_policy, site=site)
 
@@ -63,7 +63,7 @@ def check_entrypoint(gate: Gate, settings: Settings) -> None:
             gate.accept_entrypoint(settings.entrypoint)
 
 
-def _read_policy(settings: Settings) -> tuple[Rules | None, Approval | None]:
+def _read_policy(settings: Settings) -> tuple[PolicyRules | None, Approval | None]:
     """Return the rules and the approval in the site's policy file, or None for what is missing. Raises FatalError."""
     if settings.policy is None:
         return None, None
@@ -77,12 +77,12 @@ def _read_policy(settings: Settings) -> tuple[Rules | None, Approval | None]:
     except SpecError as error:
         raise FatalError(ExitCode.SETTINGS, f"{settings.policy}: {'; '.join(error.problems)}") from error
     if settings.group_member:
-        return Rules.of_member(file.spec), None
+        return PolicyRules.of_member(file.spec), None
     approval = None if file.approved is None else Approval(file.approved, settings.parameters)
-    return Rules(file.spec, settings.parameters), approval
+    return PolicyRules(file.spec, settings.parameters), approval
 
 
-def _open_record(settings: Settings, rules: Rules | None) -> SiteRecord:
+def _open_record(settings: Settings, rules: PolicyRules | None) -> SiteRecord:
     """Open the record of the data set that the policy names. Without a policy, tasks are only counted in memory.
 
     An unusable record raises FatalError if a limit of the policy needs it, and otherwise only causes a warning.
@@ -105,7 +105,7 @@ def _open_record(settings: Settings, rules: Rules | None) -> SiteRecord:
         return SiteRecord()
 
 
-def _site_budget(settings: Settings, rules: Rules | None, record: SiteRecord) -> SiteBudget | None:
+def _site_budget(settings: Settings, rules: PolicyRules | None, record: SiteRecord) -> SiteBudget | None:
     if rules is None or (budget := rules.spec.differential_privacy) is None:
         return None
     epsilon = float(budget.max_epsilon)

@@ -1,7 +1,7 @@
 """The folder through which a learner and its script exchange requests, replies and models.
 
     context.json    what `script.context()` returns
-    settings.json   see `Settings`
+    settings.json   see `LoopSettings`
     alive           touched while the learner runs
     N.request       JSON, from 1
     N.cancelled     the result of that request is not needed any more
@@ -73,7 +73,7 @@ class ScriptContext:
 
 
 @dataclass(frozen=True)
-class Settings:
+class LoopSettings:
     """The settings that the script's loop needs before it describes the model.
 
     The first fields are those of `LearnerContext`. The defaults apply if the learner's release does not write this
@@ -133,14 +133,16 @@ class Exchange:
         values["partition"] = PartitionPlace(**values["partition"])
         return ScriptContext(**values)
 
-    def write_settings(self, settings: Settings) -> None:
+    def write_settings(self, settings: LoopSettings) -> None:
         self.write(_SETTINGS, asdict(settings))
 
-    def read_settings(self) -> Settings:
+    def read_settings(self) -> LoopSettings:
         """Read the settings. Unknown ones are ignored and missing ones get defaults, as releases may differ."""
         values = self.read(_SETTINGS) if _SETTINGS in self.names() else {}
-        known_values = {setting.name: values[setting.name] for setting in fields(Settings) if setting.name in values}
-        return Settings(**known_values)
+        known_values = {
+            setting.name: values[setting.name] for setting in fields(LoopSettings) if setting.name in values
+        }
+        return LoopSettings(**known_values)
 
     def names(self) -> list[str]:
         # NFS caches that a file does not exist, but checks a folder again when it is listed.

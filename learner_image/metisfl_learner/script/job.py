@@ -29,9 +29,9 @@ from metisfl_learner.script.exchange import (
     CRASHED,
     REFUSAL,
     Exchange,
+    LoopSettings,
     Message,
     ScriptContext,
-    Settings,
     cancelled_name,
     parameters_name,
     polls,
@@ -258,9 +258,9 @@ def _script_context(context: LearnerContext) -> ScriptContext:
     )
 
 
-def _settings(context: LearnerContext, states: KeptStates | None) -> Settings:
+def _settings(context: LearnerContext, states: KeptStates | None) -> LoopSettings:
     """Return the settings for the script, including where it keeps its state if it can keep any."""
-    settings = Settings(
+    settings = LoopSettings(
         evaluator=context.evaluator, all_trainable=context.all_trainable, earlier_layout=context.earlier_layout
     )
     if states is None or states.root is None or context.evaluator:

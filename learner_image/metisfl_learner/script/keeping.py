@@ -17,8 +17,8 @@ from typing import Any, NamedTuple
 
 import numpy as np
 
-from metisfl_learner.script.exchange import Settings
-from metisfl_learner.script.models import Model
+from metisfl_learner.script.exchange import LoopSettings
+from metisfl_learner.script.models import ScriptModel
 
 _ZIP = b"PK\x03\x04"
 _METHODS = (("state_dict", "load_state_dict"), ("get_state", "set_state"), ("getstate", "setstate"))
@@ -38,7 +38,7 @@ class Kept:
     rewinds = True
     """Whether the running script can return to an earlier state. Otherwise, the learner has to restart it for that."""
 
-    def __init__(self, objects: Iterable[Any], settings: Settings) -> None:
+    def __init__(self, objects: Iterable[Any], settings: LoopSettings) -> None:
         if isinstance(objects, dict) or not isinstance(objects, Iterable):
             raise TypeError("keep must be a list, such as [optimizer, scheduler]")
         self._objects = [each for each in objects if each is not None]
@@ -47,7 +47,7 @@ class Kept:
         self._name_in_memory = ""
         """The name of the state in memory; empty once training has changed it."""
 
-    def begin(self, model: Model, rank: int, ranks: int) -> None:
+    def begin(self, model: ScriptModel, rank: int, ranks: int) -> None:
         """Take the model and the rank, and set up the first state. Call this method before the others."""
         self._model = model
         self._file_name = f"rank-{rank}-of-{ranks}"
@@ -157,7 +157,7 @@ def _replace_items(kept: dict[Any, Any], items: dict[Any, Any]) -> None:
     kept.update(items)
 
 
-def _generators(model: Model) -> dict[str, _Part]:
+def _generators(model: ScriptModel) -> dict[str, _Part]:
     """Return the global random generators and those of the model's devices, by name."""
     generators = {"python": _part_of(random), "numpy": _part_of(np.random)}
     if (torch := sys.modules.get("torch")) is not None:

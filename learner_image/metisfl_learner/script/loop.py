@@ -38,7 +38,7 @@ from metisfl_learner.script.exchange import (
     warnings_name,
 )
 from metisfl_learner.script.keeping import Kept
-from metisfl_learner.script.models import Model, complete, model_of, place_of
+from metisfl_learner.script.models import ScriptModel, complete, model_of, place_of
 from metisfl_learner.script.names import ScriptNames
 
 Evaluate: TypeAlias = Callable[[], Mapping[str, Any] | Evaluation]
@@ -150,7 +150,7 @@ class Loop:
         self._evaluate = evaluate
         self._settings = exchange.read_settings()
         self._kept = kept if self._settings.states else None
-        self._model: Model | None = None
+        self._model: ScriptModel | None = None
         self._rank = 0
 
     def run(
@@ -203,7 +203,7 @@ class Loop:
             self._model.warnings[reason] = message
             self._send_warnings(self._model)
 
-    def _serve(self, model: Model) -> Iterator[Epoch]:
+    def _serve(self, model: ScriptModel) -> Iterator[Epoch]:
         """Answer the learner's requests until the last one, and yield the epochs of its training requests."""
         for number in count(1):
             request = self._receive(number, model)
@@ -222,7 +222,7 @@ class Loop:
                     reply = _evaluation(metrics) if self._rank == 0 else _optional_evaluation(metrics)
                     self._reply(number, reply)
 
-    def _join(self, model: Model, examples: LearnerExamples, counts: Message) -> None:
+    def _join(self, model: ScriptModel, examples: LearnerExamples, counts: Message) -> None:
         """Claim this process's rank, begin to watch the learner, and send it the initial model and its description."""
         self._rank, ranks = place_of(model)
         try:
@@ -258,7 +258,7 @@ class Loop:
             self._kept.begin(model, self._rank, ranks)
         self._reply(0, description)
 
-    def _receive(self, number: int, model: Model) -> Message:
+    def _receive(self, number: int, model: ScriptModel) -> Message:
         """Wait for request `number`, load the state and the model that belong to it, and return it."""
         for _ in polls():
             if request_name(number) in self._exchange.names():
@@ -278,7 +278,7 @@ class Loop:
         self._send_warnings(model)
         return request
 
-    def _train(self, number: int, model: Model, request: Message) -> Iterator[Epoch]:
+    def _train(self, number: int, model: ScriptModel, request: Message) -> Iterator[Epoch]:
         """Yield the epochs of training request `number`. Then send the trained model, save the state, and reply."""
         shared = _Round(request["settings"], lambda: cancelled_name(number) in self._exchange.names())
         epochs = request["epochs"]
@@ -301,10 +301,10 @@ class Loop:
         report = {"steps": shared.steps or steps, "metrics": shared.metrics, "read": sorted(shared.read)}
         self._reply(number, {**report, "digest": digest})
 
-    def _load(self, model: Model, kind: Tensors) -> None:
+    def _load(self, model: ScriptModel, kind: Tensors) -> None:
         model.load(self._exchange.read_each(kind) if model.sharded else self._exchange.read_tensors(kind))
 
-    def _send(self, kind: Tensors, model: Model, names: Sequence[str]) -> None:
+    def _send(self, kind: Tensors, model: ScriptModel, names: Sequence[str]) -> None:
         """Write these tensors for the learner. Only rank 0 writes, but all ranks must call this method."""
         specs = widest_first(model.specs([name for name in names if name not in model.ties]))
         arrays = model.arrays([spec.name for spec in specs])
@@ -313,7 +313,7 @@ class Loop:
         elif model.sharded:
             deque(arrays, maxlen=0)  # Gathering a tensor takes all ranks.
 
-    def _send_warnings(self, model: Model) -> None:
+    def _send_warnings(self, model: ScriptModel) -> None:
         if model.warnings:
             self._exchange.write(warnings_name(self._rank), model.warnings)
 

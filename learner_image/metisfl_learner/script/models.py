@@ -14,10 +14,10 @@ from metisfl.wire.layout import TensorSpec
 from metisfl_learner.adapters.buffers import buffers
 from metisfl_learner.checks.training_checks import has_large_integers
 from metisfl_learner.learner import Array, Weights
-from metisfl_learner.script.exchange import Settings
+from metisfl_learner.script.exchange import LoopSettings
 
 
-class Model(Protocol):
+class ScriptModel(Protocol):
     """A model that a script trains. The methods raise ValueError and TypeError for what cannot be federated."""
 
     sent: Sequence[str]
@@ -30,7 +30,7 @@ class Model(Protocol):
     sharded: bool
     """Whether each rank has only a part of some tensors."""
     has_earlier_layout: bool
-    """Whether `Settings.earlier_layout` changes which tensors are sent, frozen or not trainable."""
+    """Whether `LoopSettings.earlier_layout` changes which tensors are sent, frozen or not trainable."""
     can_mix_layouts: bool
     """See `Layouts.can_mix`."""
     warnings: dict[str, str]
@@ -77,8 +77,8 @@ def complete(model: Any, evaluate: Callable[[], object] | None) -> None:
         initialise_lazy_layers(model, evaluate)
 
 
-def model_of(model: Any, send: Any, not_trainable: Collection[str], settings: Settings) -> Model:
-    """Return the `Model` for a torch module or a dictionary of arrays. Raises ValueError and TypeError."""
+def model_of(model: Any, send: Any, not_trainable: Collection[str], settings: LoopSettings) -> ScriptModel:
+    """Return the `ScriptModel` for a torch module or a dictionary of arrays. Raises ValueError and TypeError."""
     if isinstance(model, dict):
         return Arrays(model, not_trainable, settings)
     if not hasattr(model, "named_parameters"):
@@ -95,7 +95,7 @@ def model_of(model: Any, send: Any, not_trainable: Collection[str], settings: Se
     return ScriptModule(model, send, evaluator=settings.evaluator, earlier_layout=settings.earlier_layout)
 
 
-def place_of(model: Model) -> tuple[int, int]:
+def place_of(model: ScriptModel) -> tuple[int, int]:
     """Return the rank of this process, and the number of ranks."""
     return model.process_group() or (int(os.environ.get("RANK", 0)), int(os.environ.get("WORLD_SIZE", 1)))
 
@@ -112,7 +112,7 @@ class Arrays:
     sharded = False
     can_mix_layouts = False
 
-    def __init__(self, arrays: dict[str, Any], not_trainable: Collection[str], settings: Settings) -> None:
+    def __init__(self, arrays: dict[str, Any], not_trainable: Collection[str], settings: LoopSettings) -> None:
         not_arrays = [name for name, array in arrays.items() if not isinstance(array, np.ndarray)]
         if not_arrays:
             raise TypeError(

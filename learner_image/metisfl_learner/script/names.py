@@ -9,7 +9,7 @@ from typing import Any, TypeAlias
 from metisfl.wire.input_names import CLASSES, InputNames
 from metisfl_learner.adapters.pretrained_names import vocabulary
 from metisfl_learner.checks.example_sets.description import LearnerExamples
-from metisfl_learner.script.models import Model
+from metisfl_learner.script.models import ScriptModel
 
 GivenNames: TypeAlias = Mapping[str, Iterable[Any]] | None
 """The argument `input_names` of `script.rounds`."""
@@ -22,7 +22,7 @@ class ScriptNames:
     given: GivenNames = None
     tokenizer: Any = None
 
-    def declared(self, model: Model, examples: LearnerExamples) -> InputNames:
+    def declared(self, model: ScriptModel, examples: LearnerExamples) -> InputNames:
         """Return the input names that the script has given, completed by those found in the model and the examples.
 
         Raises ValueError if the given names have the wrong form.
@@ -37,7 +37,7 @@ class ScriptNames:
         }
         return given.extended_by(InputNames.of(others))
 
-    def _detected_names(self, model: Model, examples: LearnerExamples) -> dict[str, Iterable[str]]:
+    def _detected_names(self, model: ScriptModel, examples: LearnerExamples) -> dict[str, Iterable[str]]:
         if model.personal:
             return {}  # Sites with personal layers may differ on purpose.
         return {

@@ -12,7 +12,7 @@ from transformers import DefaultFlowCallback, TrainerCallback, TrainerControl
 
 from metisfl_learner.adapters.torch.batch_sizes import step_sizes
 from metisfl_learner.checks.example_sets.fingerprints import count_examples
-from metisfl_learner.script.exchange import Exchange, Settings
+from metisfl_learner.script.exchange import Exchange, LoopSettings
 from metisfl_learner.script.hooks import run_early
 from metisfl_learner.script.keeping import Kept, generators_of
 from metisfl_learner.script.loop import Loop, refusals
@@ -164,7 +164,7 @@ class _KeptTrainer(Kept):
 
     rewinds = False
 
-    def __init__(self, trainer: Any, loader: Any, settings: Settings) -> None:
+    def __init__(self, trainer: Any, loader: Any, settings: LoopSettings) -> None:
         objects = [trainer.optimizer, trainer.lr_scheduler, trainer.accelerator.scaler, *generators_of(loader)]
         super().__init__(objects, settings)
         self._trainer = trainer

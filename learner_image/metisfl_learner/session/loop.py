@@ -17,7 +17,7 @@ from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.wire.capabilities import Need, refusal
 from metisfl.wire.rpc import AGGREGATOR, MAX_SILENCE_SECONDS
 from metisfl_learner.connection.certificates import OTHER_SERVER, explain_tls_error
-from metisfl_learner.connection.client import ControllerClient, StreamClosedError, TaskStream
+from metisfl_learner.connection.client import GrpcClient, StreamClosedError, TaskStream
 from metisfl_learner.connection.lease import Lease
 from metisfl_learner.connection.retry import REFUSALS, Retries
 from metisfl_learner.exits import ExitCode, FatalError
@@ -85,7 +85,7 @@ class Session:
 
     def __init__(
         self,
-        client: ControllerClient,
+        client: GrpcClient,
         request: pb.JoinRequest,
         prepare: Callable[[Terms], PreparedLearner],
         worker: Worker,

@@ -18,7 +18,7 @@ from metisfl.logs import ContextLogger
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.sites.outcome import BEST_FILE, MODEL_FILE
 from metisfl.wire.model_files import PERSONAL_FILE
-from metisfl_learner.connection.client import ControllerClient, StreamClosedError
+from metisfl_learner.connection.client import GrpcClient, StreamClosedError
 from metisfl_learner.connection.transfers import FrozenDownload, TransferError
 from metisfl_learner.exits import ExitCode, FatalError
 from metisfl_learner.privacy.ledger import Ledger
@@ -99,7 +99,7 @@ class ModelOutput:
         if self._why_no_model and self._link is None:
             self._log.warning("no model will be stored in %s: %s", self._file.parent, self._why_no_model)
 
-    async def receive(self, client: ControllerClient, lease_id: str, stop: pb.Task) -> None:
+    async def receive(self, client: GrpcClient, lease_id: str, stop: pb.Task) -> None:
         """Download and store the models that the STOP task announces. After AioRpcError and StreamClosedError, the next
         call continues the download. Also raises FatalError."""
         if not stop.HasField("published"):
@@ -127,7 +127,7 @@ class ModelOutput:
         self.version = stop.published.version
         self.result = "; ".join(result for _, result in self._fetched.values())
 
-    async def _fetch(self, client: ControllerClient, lease_id: str, published: pb.PublishedModel, file: Path) -> None:
+    async def _fetch(self, client: GrpcClient, lease_id: str, published: pb.PublishedModel, file: Path) -> None:
         """Download a version into a file, unless an earlier attempt has done so. Also raises OSError."""
         if file in self._fetched:
             stored_version, _ = self._fetched[file]
@@ -153,7 +153,7 @@ class ModelOutput:
         self.result = "; ".join(filter(None, [self.result, message]))
         self._log.info("%s", message)
 
-    async def _continue_download(self, client: ControllerClient, lease_id: str, download: _Download) -> None:
+    async def _continue_download(self, client: GrpcClient, lease_id: str, download: _Download) -> None:
         """Download the rest of a model.
 
         Raises AioRpcError or StreamClosedError if the download is interrupted, and FatalError after MAX_ATTEMPTS

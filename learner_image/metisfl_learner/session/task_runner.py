@@ -20,7 +20,7 @@ from metisfl.script_command import PUBLISH_FACTOR
 from metisfl.secure_aggregation.errors import SecureAggregationError
 from metisfl.wire.limits import MAX_ERROR_CHARACTERS
 from metisfl_learner.compat.members import documented
-from metisfl_learner.connection.client import ControllerClient
+from metisfl_learner.connection.client import GrpcClient
 from metisfl_learner.connection.lease import Lease
 from metisfl_learner.connection.persistent_transfers import PersistentTransfers, RefusedError
 from metisfl_learner.exits import ExitCode, FatalError
@@ -72,7 +72,7 @@ class TaskRunner:
     def __init__(
         self,
         group: asyncio.TaskGroup,
-        client: ControllerClient,
+        client: GrpcClient,
         worker: Worker,
         prepared: PreparedLearner,
         protection: Protection,

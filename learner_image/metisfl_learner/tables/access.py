@@ -26,12 +26,12 @@ if TYPE_CHECKING:
     from metisfl.sites.row_sets import UsedRows
     from metisfl.spec.derived import Recipe
     from metisfl.spec.table import TableSpec
-    from metisfl_learner.tables.reading import Rows
+    from metisfl_learner.tables.reading import TableRows
     from metisfl_learner.tables.site_rows import SiteRows
-    from metisfl_learner.tables.split import Split
+    from metisfl_learner.tables.split import TableSplit
     from metisfl_learner.tables.table import Table
 
-KeptRows: TypeAlias = dict[Hashable, "Rows"]
+KeptRows: TypeAlias = dict[Hashable, "TableRows"]
 
 
 @dataclass(eq=False)
@@ -114,7 +114,7 @@ class TableAccess:
         self._check_can_read()
         from metisfl.spec.derived import read_table, recipe_of
         from metisfl_learner.tables.site_rows import SiteRows
-        from metisfl_learner.tables.split import Split
+        from metisfl_learner.tables.split import TableSplit
         from metisfl_learner.tables.table import report_missing
 
         self.is_used = True
@@ -133,7 +133,7 @@ class TableAccess:
             share = self.splitting.of_evaluator(share, source, evaluate_on, warn)
         by_position = self.splitting.by_position and spec.person is None
         own_rows, excluded = self._own_rows(self._partition(rows, part, log), spec, log)
-        split = Split.of(own_rows, spec, share, self.split_key, by_position=by_position)
+        split = TableSplit.of(own_rows, spec, share, self.split_key, by_position=by_position)
         site = SiteRows(spec, split, log, self.by_person, excluded)
         if self.group is not None:
             self.group.add(split)
@@ -157,17 +157,17 @@ class TableAccess:
 
     def _read_rows(
         self, source: Any, spec: TableSpec, recipe: Recipe, options: FileOptions, log: ContextLogger
-    ) -> Rows:
+    ) -> TableRows:
         """Read the declared columns and the digests of the rows. With `clips`, invalid values are not refused."""
         from metisfl_learner.tables.clipping import read_clipped
         from metisfl_learner.tables.digests import row_and_person_digests, row_digests
         from metisfl_learner.tables.reading import read_rows
 
         identify = partial(row_digests if recipe.is_plain else row_and_person_digests, person=spec.person)
-        read: Callable[..., Rows] = partial(read_clipped, outcomes=spec.outcomes) if self.clips else read_rows
+        read: Callable[..., TableRows] = partial(read_clipped, outcomes=spec.outcomes) if self.clips else read_rows
         return read(source, recipe.table.columns, options, log.info, identify=identify, others=[spec.person])
 
-    def _wait_for_statistics(self, site: SiteRows, rows: Rows, key: Hashable | None) -> NoReturn:
+    def _wait_for_statistics(self, site: SiteRows, rows: TableRows, key: Hashable | None) -> NoReturn:
         """End the learner's constructor with StatisticsNeeded. The rows of a file are kept for the next instance."""
         if not site.rows and not self.evaluator:
             raise ValueError("the first table that a learner reads must have training rows, for the statistics")
@@ -194,7 +194,7 @@ class TableAccess:
         self.input_names = InputNames.of({COLUMNS: table.features, CLASSES: table.classes})
         return table
 
-    def _partition(self, rows: Rows, part: tuple[int, int] | None, log: ContextLogger) -> Rows:
+    def _partition(self, rows: TableRows, part: tuple[int, int] | None, log: ContextLogger) -> TableRows:
         """Return this learner's partition of the rows. With `join --divide-rows`, the site's group divides them
         instead."""
         if part is None:
@@ -206,7 +206,7 @@ class TableAccess:
         log.info("%s: other learners were given this table too; using partition %d of %d", rows.name, index + 1, count)
         return rows.partition(index, count)
 
-    def _own_rows(self, rows: Rows, spec: TableSpec, log: ContextLogger) -> tuple[Rows, list[int]]:
+    def _own_rows(self, rows: TableRows, spec: TableSpec, log: ContextLogger) -> tuple[TableRows, list[int]]:
         """Return this learner's share of the rows that meet `spec.where`, and how many of its rows each criterion has
         excluded (`flow.counts`).
         """
@@ -244,7 +244,7 @@ class TableAccess:
         part_persons = None if spec.person is None else part.digests
         return part_derivation.table(names), flow.counts(part_derivation.selection.excluded, part_persons)
 
-    def _part_in_group(self, rows: Rows) -> Rows:
+    def _part_in_group(self, rows: TableRows) -> TableRows:
         return rows if self.group is None else self.group.part_of(rows)
 
     def read_for_analyses(self, file: str, options: FileOptions, log: ContextLogger, warn: Warn) -> NoReturn:
@@ -258,7 +258,7 @@ class TableAccess:
         from metisfl_learner.tables.analysed_rows import AnalysedRows, WholeFile, digest_file
         from metisfl_learner.tables.digests import row_and_person_digests
         from metisfl_learner.tables.reading import read_rows
-        from metisfl_learner.tables.split import Split
+        from metisfl_learner.tables.split import TableSplit
 
         spec = read_table(self.declaration)
         cache_key = (self.declaration, file, options)
@@ -276,10 +276,10 @@ class TableAccess:
         rows = replace(rows, digests=rows.digests[-1])
         # Each analysis names its own outcome.
         without_outcome = spec.model_copy(update={"target": None, "event": None})
-        split = whole_split = Split.of(rows, without_outcome, Share.of(None, None), self.split_key)
+        split = whole_split = TableSplit.of(rows, without_outcome, Share.of(None, None), self.split_key)
         if self.group is not None:
             if (own_rows := self.group.part_of(rows)) is not rows:
-                split = Split.of(own_rows, without_outcome, Share.of(None, None), self.split_key)
+                split = TableSplit.of(own_rows, without_outcome, Share.of(None, None), self.split_key)
             self.group.add(split)
 
         record_file = digest_file(self.splitting, self.declaration + self.analyses)
@@ -294,7 +294,7 @@ class TableAccess:
         )
         raise StatisticsNeeded(analysed, analysed.used_rows)
 
-    def _count_held_out(self, split: Split, min_count: int, hidden_below: int) -> None:
+    def _count_held_out(self, split: TableSplit, min_count: int, hidden_below: int) -> None:
         """Add a table's held-out persons to those so far, and update `persons_not_counted`.
 
         `hidden_below` is the `min_count` of the statistics, which do not include evaluators and late learners.
@@ -304,7 +304,7 @@ class TableAccess:
         needed_rows = persons.least_rows(self.held_out_persons, min_count)
         self.persons_not_counted = not self.alone and needed_rows > max(min_count, hidden_below)
 
-    def _check_split(self, split: Split, log: ContextLogger, warn: Warn) -> None:
+    def _check_split(self, split: TableSplit, log: ContextLogger, warn: Warn) -> None:
         """Warn if one side of the split is empty, or if rows have changed sides. Counts the table as divided."""
         from metisfl_learner.tables.moved_rows import watch_split
 

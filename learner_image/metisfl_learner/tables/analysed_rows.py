@@ -27,7 +27,7 @@ from metisfl.wire.sums import Summands
 from metisfl_learner.exits import ConfidentialError
 from metisfl_learner.tables.derivation import Derivation
 from metisfl_learner.tables.digests import Digests
-from metisfl_learner.tables.split import Split
+from metisfl_learner.tables.split import TableSplit
 from metisfl_learner.tables.splitting import Splitting
 from metisfl_learner.warnings.pending_warnings import Warn
 
@@ -42,7 +42,7 @@ class AnalysisCodeError(ConfidentialError, ValueError):
 class WholeFile(NamedTuple):
     """All of a site's rows. A learner behind an aggregator has only a part, but the sums of all leave the site."""
 
-    split: Split
+    split: TableSplit
     contents: Digests
     """The digest of each row's cells."""
 
@@ -50,7 +50,7 @@ class WholeFile(NamedTuple):
 class _Selection:
     """The rows of a split that the analyses of a study get."""
 
-    def __init__(self, split: Split, entries: Sequence[AnalysisSpec], table: TableSpec) -> None:
+    def __init__(self, split: TableSplit, entries: Sequence[AnalysisSpec], table: TableSpec) -> None:
         self._derivation = derivation = Derivation(split.rows, recipe_of(table), entries)
         evaluation = derivation.evaluation
         study_selection = derivation.selection
@@ -154,7 +154,7 @@ class AnalysedRows:
         self,
         analyses: str,
         table: TableSpec,
-        split: Split,
+        split: TableSplit,
         file: WholeFile,
         *,
         masked: bool,

@@ -25,7 +25,7 @@ _BOOLEANS = (bool, np.bool_)
 
 
 @dataclass(frozen=True)
-class Request:
+class ReaderArguments:
     """The arguments for a file format's reader: expected headings, the site's options, and reporting functions."""
 
     headings: Sequence[str]

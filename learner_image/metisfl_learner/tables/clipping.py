@@ -16,7 +16,7 @@ from metisfl.api.warnings import WarningReason
 from metisfl.spec.table import ColumnSpec
 from metisfl_learner.tables.categories import ABSENT, UNKNOWN
 from metisfl_learner.tables.options import FileOptions
-from metisfl_learner.tables.reading import Rows, read_rows
+from metisfl_learner.tables.reading import TableRows, read_rows
 
 
 def read_clipped(
@@ -27,7 +27,7 @@ def read_clipped(
     *,
     outcomes: Collection[str] = (),
     **arguments: Any,
-) -> Rows:
+) -> TableRows:
     """Read like `read_rows`, but move numbers to their nearest bound, and treat unknown categories as missing.
 
     An unknown value of `outcomes` is still refused. Dropping its rows would show in the number of examples.
@@ -61,7 +61,7 @@ def _bounds(column: ColumnSpec) -> tuple[float, float]:
     return float(column.min or "-inf"), float(column.max or "inf")
 
 
-def _counts_beyond(rows: Rows, columns: Sequence[ColumnSpec]) -> Iterator[str]:
+def _counts_beyond(rows: TableRows, columns: Sequence[ColumnSpec]) -> Iterator[str]:
     """Yield, for a message, how many values of each column are beyond its bounds or are not declared."""
     for column in columns:
         values = rows.columns[column.name]

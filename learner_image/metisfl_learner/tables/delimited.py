@@ -18,7 +18,7 @@ import pyarrow.compute as pc
 import pyarrow.csv
 
 from metisfl.tables.threads import in_threads
-from metisfl_learner.tables.cells import Cells, Request, Sheet, decoded
+from metisfl_learner.tables.cells import Cells, ReaderArguments, Sheet, decoded
 from metisfl_learner.tables.errors import TableError, shown
 from metisfl_learner.tables.headings import HEAD_ROWS, best_match, find_headings, is_number
 from metisfl_learner.tables.numbers import MISSING_NUMBERS
@@ -51,7 +51,7 @@ _WINDOWS_1252 = {byte: decoded(bytes([byte])) for byte in range(0x80, 0xA0)}
 column that is not declared."""
 
 
-def read_delimited(content: bytes, request: Request) -> Sheet:
+def read_delimited(content: bytes, request: ReaderArguments) -> Sheet:
     """Read the content of a CSV or similar file. Raises TableError."""
     content, encoding = _as_utf8(content, request.options.encoding, request.log)
     content = content.removesuffix(b"\x1a")  # DOS ends files with it.
@@ -70,7 +70,7 @@ def read_delimited(content: bytes, request: Request) -> Sheet:
     return Sheet(headings, columns, rows, usual_decimal=usual_decimal, separator=separator, encoding=encoding)
 
 
-def _choose_separator(heads: dict[str, list[list[str]]], request: Request) -> str:
+def _choose_separator(heads: dict[str, list[list[str]]], request: ReaderArguments) -> str:
     """Choose the separator with which a row has the most expected headings, and among those the one that gives most
     rows the same length."""
 

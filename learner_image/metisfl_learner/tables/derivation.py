@@ -12,10 +12,10 @@ from metisfl.sites.row_sets import RowSet
 from metisfl.spec.analyses import AnalysisSpec
 from metisfl.spec.derived import Recipe
 from metisfl.spec.table import TableSpec
-from metisfl.tables.evaluation import Evaluation, Mask, Selection, Trace
+from metisfl.tables.evaluation import DerivedColumns, Mask, SelectedRows, Trace
 from metisfl.text import plural
 from metisfl_learner.tables.errors import TableError
-from metisfl_learner.tables.reading import Rows
+from metisfl_learner.tables.reading import TableRows
 
 
 class Derivation:
@@ -26,7 +26,7 @@ class Derivation:
     """
 
     def __init__(
-        self, rows: Rows, recipe: Recipe, analyses: Sequence[AnalysisSpec] = (), *, clips: bool = False
+        self, rows: TableRows, recipe: Recipe, analyses: Sequence[AnalysisSpec] = (), *, clips: bool = False
     ) -> None:
         self._rows = rows
         self._analyses = analyses
@@ -34,7 +34,7 @@ class Derivation:
         # 0.1 as a float32 is above 0.1, so a comparison would depend on the format of the file.
         compares = not recipe.is_plain or any(analysis.where for analysis in analyses)
         decimals = {name: _as_written(rows.columns[name]) for name in rows.float32 if compares}
-        self.evaluation = Evaluation(recipe, {**rows.columns, **decimals}, len(rows.numbers), clips=clips)
+        self.evaluation = DerivedColumns(recipe, {**rows.columns, **decimals}, len(rows.numbers), clips=clips)
         self.selection = self.evaluation.select(recipe.criteria)
         self.check(self.selection.trace)
 
@@ -64,7 +64,7 @@ class Derivation:
         if not self.selection.kept.any():
             raise TableError(f"{self._rows.name}: no row meets spec.where, so this site cannot take part")
 
-    def within(self, table: TableSpec) -> dict[str | None, Selection]:
+    def within(self, table: TableSpec) -> dict[str | None, SelectedRows]:
         """Return the selected rows that also meet each `where` of the analyses."""
         evaluation = self.evaluation
         wheres = dict.fromkeys(analysis.where for analysis in self._analyses)
@@ -77,7 +77,7 @@ class Derivation:
             self.check(evaluation.trace(analysis.reads(table), selection.kept))
         return selections
 
-    def table(self, names: Sequence[str]) -> Rows:
+    def table(self, names: Sequence[str]) -> TableRows:
         """Return the selected rows with these columns."""
         kept = slice(None) if self.selection.kept.all() else self.selection.kept  # A slice copies nothing.
         self.check(self.evaluation.trace(names, self.selection.kept))

@@ -16,7 +16,7 @@ from numpy.typing import NDArray
 
 from metisfl.spec.table import MAX_COLUMNS, MAX_TEXT, MAX_VALUES, ColumnSpec, ColumnType, comparable
 from metisfl_learner.tables.categories import finder, without_midnight
-from metisfl_learner.tables.cells import Cells, Request, Sheet, as_text
+from metisfl_learner.tables.cells import Cells, ReaderArguments, Sheet, as_text
 from metisfl_learner.tables.errors import CellError, TableError, shown
 from metisfl_learner.tables.headings import positions_of
 from metisfl_learner.tables.labels import by_labels, contradict_codes, labels_of
@@ -63,7 +63,7 @@ def draft(
     """
     types = types or {}
     with naming(str(file)):
-        request = Request(headings=[], options=options, check=_check_width, log=note, warn=logged(note))
+        request = ReaderArguments(headings=[], options=options, check=_check_width, log=note, warn=logged(note))
         sheet = examples_of(file, request, values=[])
         column_options = _column_options(sheet.headings, options)
         positions = positions_of(column_options, sheet.headings)

@@ -12,7 +12,7 @@ import pandas as pd
 
 from metisfl.text import listed
 from metisfl_learner.tables import frames, stata_spss_sas
-from metisfl_learner.tables.cells import Request, Sheet
+from metisfl_learner.tables.cells import ReaderArguments, Sheet
 from metisfl_learner.tables.delimited import read_delimited
 from metisfl_learner.tables.errors import TableError, decoding, shown
 from metisfl_learner.tables.options import FileOptions
@@ -28,7 +28,7 @@ _WORKBOOK_FACTOR = 4
 """A byte of a workbook's XML counts this many times towards the limit, because its cells become Python objects."""
 
 
-def open_sheet(source: Any, request: Request) -> Sheet:
+def open_sheet(source: Any, request: ReaderArguments) -> Sheet:
     """Read the cells of `source`, which is a path or a pandas DataFrame. Raises TableError."""
     if isinstance(source, pd.DataFrame):
         return frames.read_frame(source, request).without_empty_rows()
@@ -43,7 +43,7 @@ def open_sheet(source: Any, request: Request) -> Sheet:
     return _read_content(content, request, packings=0).without_empty_rows()
 
 
-def _read_content(content: bytes, request: Request, packings: int) -> Sheet:
+def _read_content(content: bytes, request: ReaderArguments, packings: int) -> Sheet:
     """Read a table with the reader for its format. `packings` is the number of archives that were already unpacked."""
     if packings > _MAX_PACKINGS:
         raise TableError("it is an archive within archives; unpack it")

@@ -14,7 +14,7 @@ import pandas as pd
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from metisfl_learner.tables.cells import BOOLEANS, IMPOSSIBLE_DATE, Cells, Request, Sheet, decoded
+from metisfl_learner.tables.cells import BOOLEANS, IMPOSSIBLE_DATE, Cells, ReaderArguments, Sheet, decoded
 from metisfl_learner.tables.errors import TableError, decoding, shown
 
 _PARQUET = b"PAR1"
@@ -24,7 +24,7 @@ _NO_PARTITION = "__HIVE_DEFAULT_PARTITION__"
 _PLAIN_NUMBER = re.compile(r"-?(0|[1-9]\d{0,14})(\.\d+)?")
 
 
-def read_frame(frame: Any, request: Request) -> Sheet:
+def read_frame(frame: Any, request: ReaderArguments) -> Sheet:
     """Return the cells of a pandas DataFrame. Raises TableError."""
     # A named index becomes a column.
     if any(name is not None and name not in frame.columns for name in frame.index.names):
@@ -53,14 +53,14 @@ def is_parquet(content: bytes) -> bool:
     return content.startswith(_PARQUET + b"\x15") or (content.startswith(_PARQUET) and content.endswith(_PARQUET))
 
 
-def read_parquet(content: bytes, request: Request) -> Sheet:
+def read_parquet(content: bytes, request: ReaderArguments) -> Sheet:
     """Read the content of a Parquet file. Raises TableError."""
     with decoding("a Parquet file"):
         frame, unreadable = _join_parts([(pa.BufferReader(content), {})], request)
     return replace(read_frame(frame, request), unreadable=unreadable)
 
 
-def read_parts(folder: Path, request: Request) -> Sheet:
+def read_parts(folder: Path, request: ReaderArguments) -> Sheet:
     """Read a folder of Parquet files, as Spark and Arrow write it. Folders such as ward=3 are columns. Raises
     TableError."""
     if (folder / "_delta_log").exists() or (folder / ".hoodie").exists():
@@ -82,7 +82,7 @@ def read_parts(folder: Path, request: Request) -> Sheet:
     return replace(read_frame(frame, request), unreadable=unreadable)
 
 
-def _join_parts(parts: Sequence[tuple[Any, Mapping[str, str]]], request: Request) -> tuple[Any, dict[str, str]]:
+def _join_parts(parts: Sequence[tuple[Any, Mapping[str, str]]], request: ReaderArguments) -> tuple[Any, dict[str, str]]:
     """Join Parquet files into one DataFrame, and return it with `Sheet.unreadable`. Each file comes with the values
     that its path gives to further columns."""
     import pyarrow.parquet as pq
@@ -114,7 +114,7 @@ def _join_parts(parts: Sequence[tuple[Any, Mapping[str, str]]], request: Request
     return frame, unreadable
 
 
-def _unpacked_size(file: Any, request: Request) -> float:
+def _unpacked_size(file: Any, request: ReaderArguments) -> float:
     """Estimate a Parquet file's size in memory. A repeated text is stored once, so the stored sizes are compared with
     those of the first rows."""
     metadata = file.metadata

@@ -18,8 +18,8 @@ import numpy as np
 from metisfl.host.files import write_private, write_text
 
 if TYPE_CHECKING:
-    from metisfl_learner.tables.reading import Rows
-    from metisfl_learner.tables.split import Split
+    from metisfl_learner.tables.reading import TableRows
+    from metisfl_learner.tables.split import TableSplit
 
 
 class SameRowsError(Exception):
@@ -40,7 +40,7 @@ class GroupRows:
     _training_rows: dict[str, int] = field(default_factory=dict)
     """The number of training rows in each table that was read, by a digest of the table's content."""
 
-    def part_of(self, rows: Rows) -> Rows:
+    def part_of(self, rows: TableRows) -> TableRows:
         """Return this learner's rows. A row stays with its learner when others change, and so do all rows of a
         person."""
         if self.parts == 1:
@@ -50,7 +50,7 @@ class GroupRows:
         columns = {name: values[is_own] for name, values in rows.columns.items()}
         return replace(rows, columns=columns, numbers=rows.numbers[is_own], digests=rows.digests[is_own])
 
-    def add(self, split: Split) -> None:
+    def add(self, split: TableSplit) -> None:
         """Note a table that the learner has read."""
         if len(split.train):
             content = hashlib.sha256()

@@ -17,12 +17,12 @@ import numpy as np
 from metisfl.host.files import PRIVATE, renaming
 from metisfl.logs import ContextLogger
 from metisfl_learner.tables.digests import Digests
-from metisfl_learner.tables.split import Split
+from metisfl_learner.tables.split import TableSplit
 from metisfl_learner.warnings.pending_warnings import Warn
 
 
 def watch_split(
-    split: Split, file: Path, uids: Sequence[str], log: ContextLogger, warn: Warn, *, both_ways: bool = False
+    split: TableSplit, file: Path, uids: Sequence[str], log: ContextLogger, warn: Warn, *, both_ways: bool = False
 ) -> None:
     """Warn if rows that were trained on are now held out, and store the split in `file`.
 

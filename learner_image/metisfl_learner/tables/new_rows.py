@@ -14,7 +14,7 @@ from metisfl.host.files import write_text
 from metisfl.result_files.tables import csv_text
 from metisfl.tables.preparation import Preparation
 from metisfl_learner.tables.cells import Cells
-from metisfl_learner.tables.reading import Rows
+from metisfl_learner.tables.reading import TableRows
 
 _LARGEST_EXACT = 2**53
 
@@ -23,7 +23,7 @@ class NewRows:
     """The rows of a table, prepared for a trained model. `read_new_rows` creates this object. `features`, `classes`
     and `target_scale` are those that `Table` had in training, so one function can build the model from either."""
 
-    def __init__(self, rows: Rows, preparation: Preparation) -> None:
+    def __init__(self, rows: TableRows, preparation: Preparation) -> None:
         self._rows = rows
         self._preparation = preparation
         self.x = rows.inputs(preparation, np.arange(len(rows.numbers)))

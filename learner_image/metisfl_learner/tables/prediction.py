@@ -19,7 +19,7 @@ from metisfl_learner.tables.derivation import Derivation
 from metisfl_learner.tables.errors import TableError
 from metisfl_learner.tables.new_rows import NewRows
 from metisfl_learner.tables.options import PREFIX, FileOptions
-from metisfl_learner.tables.reading import Rows, read_rows
+from metisfl_learner.tables.reading import TableRows, read_rows
 from metisfl_learner.tables.splitting import EVALUATE_ON
 
 
@@ -88,7 +88,7 @@ def _prepare_new_rows(
     clips = table.is_private or not strict
 
     try:
-        read: Callable[..., Rows] = read_clipped if clips else read_rows
+        read: Callable[..., TableRows] = read_clipped if clips else read_rows
         rows = read(source, sources, file_options, log, others=[*recipe.columns, table.person], keep_unused=keep_unused)
     except TableError as error:
         if f"parameter {PREFIX}" in str(error).replace("'", ""):

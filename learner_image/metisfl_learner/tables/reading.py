@@ -17,7 +17,7 @@ from metisfl.spec.table import ColumnSpec, ColumnType, comparable
 from metisfl.tables.preparation import Columns, Preparation
 from metisfl.tables.threads import in_threads
 from metisfl_learner.tables.categories import ABSENT, declares_labels, to_indices
-from metisfl_learner.tables.cells import BOOLEANS, Cells, Request, Sheet
+from metisfl_learner.tables.cells import BOOLEANS, Cells, ReaderArguments, Sheet
 from metisfl_learner.tables.dates import to_days
 from metisfl_learner.tables.errors import CellError, TableError
 from metisfl_learner.tables.files import open_sheet
@@ -30,7 +30,7 @@ from metisfl_learner.warnings.pending_warnings import Warn
 
 
 @dataclass(frozen=True)
-class Rows:
+class TableRows:
     """The converted content of a table."""
 
     name: str
@@ -55,7 +55,7 @@ class Rows:
     unused: Sequence[tuple[str, Cells]] = ()
     """With `keep_unused`: the heading and the cells of each column that was not converted."""
 
-    def partition(self, index: int, count: int) -> Rows:
+    def partition(self, index: int, count: int) -> TableRows:
         """Return one of `count` disjoint parts. A row stays in its part when others change, as do all rows of a
         person."""
         assert self.digests is not None
@@ -87,7 +87,7 @@ def read_rows(
     others: Sequence[str | None] = (),
     lenient: Collection[str] = (),
     keep_unused: bool = False,
-) -> Rows:
+) -> TableRows:
     """Read and convert the declared columns of `source`, which is a path or a pandas DataFrame. Raises TableError.
 
     `identify`: gets all cells, also of other columns, and a function that finds a column by its declared name.
@@ -113,7 +113,7 @@ def read_rows(
         check_options(options, [*(column.name for column in columns), *filter(None, others), *headings])
 
     expected_headings = [own.heading or own.name for own in column_options]
-    request = Request(headings=expected_headings, options=options, check=check, log=note, warn=warn)
+    request = ReaderArguments(headings=expected_headings, options=options, check=check, log=note, warn=warn)
 
     with naming(name):
         sheet = examples_of(source, request, [value for column in columns for value in column.values or ()])
@@ -133,7 +133,7 @@ def read_rows(
         }
         if absent:
             note(f"it lacks these optional columns: {', '.join(map(repr, absent))}")
-        rows = Rows(
+        rows = TableRows(
             name, {**converted, **absent}, numbers=sheet.rows, digests=digests, warnings=warnings, float32=float32
         )
         if keep_unused:
@@ -202,7 +202,7 @@ def logged(log: Callable[[str], None]) -> Warn:
     return warn
 
 
-def examples_of(source: Any, request: Request, values: Sequence[str]) -> Sheet:
+def examples_of(source: Any, request: ReaderArguments, values: Sequence[str]) -> Sheet:
     """Return the rows below the headings, without empty rows and notes. `values`: those of all declared categories."""
     sheet = open_sheet(source, request)
     if not len(sheet.rows):
@@ -253,7 +253,7 @@ def _position(headings: Sequence[str], options: FileOptions, name: str) -> int:
 
 
 def _declared_columns(
-    sheet: Sheet, columns: Sequence[ColumnSpec], request: Request, lenient: Collection[str]
+    sheet: Sheet, columns: Sequence[ColumnSpec], request: ReaderArguments, lenient: Collection[str]
 ) -> Columns:
     """Convert the sheet's declared columns, and return them by name.
 

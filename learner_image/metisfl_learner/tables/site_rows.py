@@ -17,7 +17,7 @@ from metisfl.tables.private_statistics import PrivateQuestion, Units
 from metisfl.tables.questions import read_question
 from metisfl.tables.threads import in_threads
 from metisfl.wire.sums import Summands
-from metisfl_learner.tables.split import Split
+from metisfl_learner.tables.split import TableSplit
 
 _FAR = 2.0
 """The distance from the other sites' mean, in their standard deviations, above which a site's mean causes a warning."""
@@ -31,7 +31,7 @@ class SiteRows:
     """Answers the questions about table statistics from a site's training rows. It implements `Contribution`."""
 
     table: TableSpec
-    split: Split
+    split: TableSplit
     log: ContextLogger
     by_person: bool = False
     """Whether persons are the unit of private statistics."""

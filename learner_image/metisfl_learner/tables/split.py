@@ -16,7 +16,7 @@ from metisfl.spec.table import TableSpec
 from metisfl.tables.preparation import is_missing
 from metisfl_learner.tables.digests import Digests
 from metisfl_learner.tables.errors import TableError
-from metisfl_learner.tables.reading import Rows
+from metisfl_learner.tables.reading import TableRows
 from metisfl_learner.tables.splitting import Share
 
 _GOLDEN = np.uint64(0x9E3779B97F4A7C15)
@@ -24,10 +24,10 @@ _GOLDEN = np.uint64(0x9E3779B97F4A7C15)
 
 
 @dataclass(frozen=True)
-class Split:
+class TableSplit:
     """The division of a table into training rows and held-out rows, as indices into `rows`."""
 
-    rows: Rows
+    rows: TableRows
     names: Digests
     """A number for each row that tells it, or its person, apart from the others."""
 
@@ -40,7 +40,9 @@ class Split:
     with different targets would differ by the few rows that lack one, and reveal them."""
 
     @classmethod
-    def of(cls, rows: Rows, table: TableSpec, share: Share, key: str = "", *, by_position: bool = False) -> Split:
+    def of(
+        cls, rows: TableRows, table: TableSpec, share: Share, key: str = "", *, by_position: bool = False
+    ) -> TableSplit:
         """Divide the rows. `key` is the site's secret, if any. With `by_position`, `train` and `test` are those of
         release 0.2. Raises TableError if no row has a target."""
         assert rows.digests is not None

@@ -14,7 +14,7 @@ import numpy as np
 
 from metisfl.host.extras import lacking
 from metisfl_learner.tables import sas_transport
-from metisfl_learner.tables.cells import IMPOSSIBLE_DATE, Request, Sheet, decoded
+from metisfl_learner.tables.cells import IMPOSSIBLE_DATE, ReaderArguments, Sheet, decoded
 from metisfl_learner.tables.errors import TableError, decoding
 from metisfl_learner.tables.frames import CELL_BYTES, read_frame
 from metisfl_learner.tables.options import PREFIX
@@ -54,7 +54,7 @@ def package_of(content: bytes) -> Package | None:
     return next((package for package in _PACKAGES if re.match(package.beginning, content)), None)
 
 
-def read_package(content: bytes, package: Package, request: Request) -> Sheet:
+def read_package(content: bytes, package: Package, request: ReaderArguments) -> Sheet:
     """Read a file in a package's format. Values that the file defines as missing are missing. Raises TableError."""
     if problem := lacking("tables", "pyreadstat"):
         raise TableError(f"it is a {package.name} file, and reading it {problem}")
@@ -86,7 +86,7 @@ def read_package(content: bytes, package: Package, request: Request) -> Sheet:
     return sheet
 
 
-def _sheet(frame: Any, metadata: Any, request: Request, text_of: Callable[[str], str]) -> Sheet:
+def _sheet(frame: Any, metadata: Any, request: ReaderArguments, text_of: Callable[[str], str]) -> Sheet:
     """Convert what pyreadstat has read to a sheet. `text_of` converts the headings and the labels."""
     float32_names = [name for name, kind in metadata.readstat_variable_types.items() if kind == "float"]
     frame = frame.astype({name: np.float32 for name in float32_names if frame[name].dtype.kind == "f"})
@@ -106,7 +106,7 @@ def _sheet(frame: Any, metadata: Any, request: Request, text_of: Callable[[str],
     return replace(sheet, columns=columns)
 
 
-def _read_leniently(read: _Read, request: Request) -> Sheet:
+def _read_leniently(read: _Read, request: ReaderArguments) -> Sheet:
     """Read a file on which the normal reader has failed.
 
     Each text is decoded on its own, and columns with impossible dates stay numbers. Every column is kept, because a row

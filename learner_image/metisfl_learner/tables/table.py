@@ -13,7 +13,7 @@ from numpy.typing import NDArray
 from metisfl.spec.table import TableSpec
 from metisfl.tables.preparation import Preparation, is_missing
 from metisfl_learner.tables.errors import TableError
-from metisfl_learner.tables.split import Split
+from metisfl_learner.tables.split import TableSplit
 from metisfl_learner.warnings.pending_warnings import Warn
 
 
@@ -31,7 +31,7 @@ class Examples(NamedTuple):
 
 
 def report_missing(
-    split: Split, table: TableSpec, log: Callable[[str], None], warn: Warn, unreported: Collection[str] = ()
+    split: TableSplit, table: TableSpec, log: Callable[[str], None], warn: Warn, unreported: Collection[str] = ()
 ) -> None:
     """Log the numbers of missing values, and warn of dropped rows and of mostly empty columns. Counts stay in the
     site's log. No warning names a column in `unreported`."""
@@ -53,7 +53,7 @@ class Table:
     """A site's rows, prepared for a model. `LearnerContext.table` creates this object. Raises TableError if the rows
     have invalid values."""
 
-    def __init__(self, split: Split, preparation: Preparation) -> None:
+    def __init__(self, split: TableSplit, preparation: Preparation) -> None:
         self._rows = split.rows
         self._preparation = preparation
         self._table = preparation.table

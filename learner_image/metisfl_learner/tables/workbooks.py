@@ -14,7 +14,7 @@ from typing import Any
 
 import numpy as np
 
-from metisfl_learner.tables.cells import Cells, Request, Sheet
+from metisfl_learner.tables.cells import Cells, ReaderArguments, Sheet
 from metisfl_learner.tables.errors import TableError, decoding, shown
 from metisfl_learner.tables.headings import HEAD_ROWS, Head, best_match, find_headings, width
 from metisfl_learner.tables.options import PREFIX
@@ -23,7 +23,7 @@ _MAX_ROWS = 1 << 20
 """The largest number of rows that Excel allows in a sheet."""
 
 
-def read_workbook(content: bytes, request: Request) -> Sheet:
+def read_workbook(content: bytes, request: ReaderArguments) -> Sheet:
     """Read the table in the content of an .xlsx file. Raises TableError."""
     import openpyxl
 
@@ -56,7 +56,7 @@ def _as_texts(row: Sequence[Any], length: int) -> list[str]:
     return texts + [""] * (length - len(texts))
 
 
-def _choose_sheet(heads: Mapping[str, Head], request: Request) -> str:
+def _choose_sheet(heads: Mapping[str, Head], request: ReaderArguments) -> str:
     """Return the title of the sheet with the most expected headings, or of the widest sheet if none has any."""
     scores = {title: best_match(head, request.headings)[1] for title, head in heads.items()}
     if not any(scores.values()):

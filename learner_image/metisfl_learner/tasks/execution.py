@@ -58,7 +58,7 @@ from metisfl_learner.tasks.local_baseline import LocalBaseline
 from metisfl_learner.terms import Terms
 from metisfl_learner.updates.encoder import Content, Stores, UpdateEncoder
 from metisfl_learner.updates.results import ReceivedModel, Result, Trained
-from metisfl_learner.updates.share import Share
+from metisfl_learner.updates.share import NoisyGradients
 from metisfl_learner.user_code import checks, frozen
 from metisfl_learner.user_code.checks import Description, LearnerError, RaisedError
 from metisfl_learner.user_code.loading import EntrypointError, construct, explain
@@ -452,7 +452,7 @@ def fit(
         return Trained(trained, report)
 
     # With shared noise, the update is this learner's share of one step.
-    share = Share.of(privacy, prepared.layout, prepared.description.unsent.ties)
+    share = NoisyGradients.of(privacy, prepared.layout, prepared.description.unsent.ties)
     report.step_size = privacy.shared.step_size(privacy.clip_norm)
     # The mean of such models, weighted by the examples, is the step of all learners.
     share.apply(prepared.layout, trained, -report.step_size / privacy.examples)

@@ -19,7 +19,7 @@ from metisfl.wire.rpc import AGGREGATOR
 from metisfl_learner.context.usage import Usage
 from metisfl_learner.exits import ExitCode, FatalError
 from metisfl_learner.learner import Progress, TaskCancelled
-from metisfl_learner.privacy.budgets import Steps
+from metisfl_learner.privacy.budgets import ChargedSteps
 from metisfl_learner.privacy.gate import Gate
 from metisfl_learner.private_training import PrivateTraining
 from metisfl_learner.script.learner import ScriptLearner
@@ -128,7 +128,7 @@ class TaskSteps:
         persons = prepared.description.persons
         assert budget.persons == (persons is not None)
         rate, count = execution.private_steps(prepared, self.task)
-        steps = Steps.of(self.task, rate, count)
+        steps = ChargedSteps.of(self.task, rate, count)
         if budget.colluders:
             steps = steps.of_shared(_shared_step(self.task))
 

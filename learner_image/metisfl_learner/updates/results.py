@@ -8,7 +8,7 @@ from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.wire.layout import Buffer
 from metisfl.wire.unsent import ALL_SENT, UnsentTensors
 from metisfl_learner.updates.encoder import Content
-from metisfl_learner.updates.share import Share
+from metisfl_learner.updates.share import NoisyGradients
 
 
 @dataclass(frozen=True)
@@ -31,7 +31,7 @@ class Trained:
 
     model: Buffer
     report: pb.TrainingReport
-    share: Share | None = None
+    share: NoisyGradients | None = None
 
 
 @dataclass(frozen=True)
@@ -54,7 +54,7 @@ class Result:
     merged: bool = False
     """Whether the result is the mean of a round's updates."""
     encrypted: bool = False
-    share: Share | None = None
+    share: NoisyGradients | None = None
     """With shared noise, the noisy gradients that are masked and sent.
 
     `content` then has the same step as an ordinary update, which only simulations use.

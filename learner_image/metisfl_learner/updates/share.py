@@ -17,7 +17,7 @@ from metisfl_learner.user_code.checks import DivergedError, LearnerError
 
 
 @dataclass(eq=False)
-class Share:
+class NoisyGradients:
     """The gradients with this learner's share of the noise. Copies of a result have the same instance."""
 
     step: SharedStep
@@ -30,7 +30,7 @@ class Share:
     is_masked: bool = False
 
     @classmethod
-    def of(cls, privacy: PrivateTraining, layout: Layout, ties: Mapping[str, str]) -> Share:
+    def of(cls, privacy: PrivateTraining, layout: Layout, ties: Mapping[str, str]) -> NoisyGradients:
         """Add this learner's share of the noise to the gradient sums that `train` has submitted.
 
         Raises LearnerError if the sums do not fit the model, or are too large to have been clipped.

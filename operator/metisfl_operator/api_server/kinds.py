@@ -15,7 +15,7 @@ _KUEUE = "kueue.x-k8s.io"
 
 
 @dataclass(frozen=True)
-class Kind:
+class ResourceKind:
     """Where the API server has the objects of a kind, and what the operator does with them."""
 
     name: str
@@ -40,27 +40,27 @@ class Kind:
 
 
 _ROWS = (
-    Kind(KIND, API_GROUP, API_VERSION, PLURAL, "", watched=True, owned=True, pruned=True),
-    Kind("Pod", "", "v1", "pods", _MANAGED, watched=True),
+    ResourceKind(KIND, API_GROUP, API_VERSION, PLURAL, "", watched=True, owned=True, pruned=True),
+    ResourceKind("Pod", "", "v1", "pods", _MANAGED, watched=True),
     # Claims are never pruned, because their volumes contain trained models.
-    Kind("PersistentVolumeClaim", "", "v1", "persistentvolumeclaims", _MANAGED, watched=True, owned=True),
-    Kind("ConfigMap", "", "v1", "configmaps", _MANAGED, watched=True, owned=True, pruned=True),
-    Kind("Secret", "", "v1", "secrets", _MANAGED, watched=True, owned=True, pruned=True),
-    Kind("Service", "", "v1", "services", _MANAGED, watched=True, owned=True, pruned=True),
-    Kind("StatefulSet", "apps", "v1", "statefulsets", _MANAGED, watched=True, owned=True, pruned=True),
-    Kind(
+    ResourceKind("PersistentVolumeClaim", "", "v1", "persistentvolumeclaims", _MANAGED, watched=True, owned=True),
+    ResourceKind("ConfigMap", "", "v1", "configmaps", _MANAGED, watched=True, owned=True, pruned=True),
+    ResourceKind("Secret", "", "v1", "secrets", _MANAGED, watched=True, owned=True, pruned=True),
+    ResourceKind("Service", "", "v1", "services", _MANAGED, watched=True, owned=True, pruned=True),
+    ResourceKind("StatefulSet", "apps", "v1", "statefulsets", _MANAGED, watched=True, owned=True, pruned=True),
+    ResourceKind(
         "NetworkPolicy", "networking.k8s.io", "v1", "networkpolicies", _MANAGED, watched=True, owned=True, pruned=True
     ),
-    Kind("Ingress", "networking.k8s.io", "v1", "ingresses", _MANAGED, watched=True, owned=True, pruned=True),
-    Kind("PodDisruptionBudget", "policy", "v1", "poddisruptionbudgets", _MANAGED, owned=True, pruned=True),
-    Kind("TLSRoute", "gateway.networking.k8s.io", "v1", "tlsroutes", _MANAGED, owned=True, pruned=True),
-    Kind("Certificate", "cert-manager.io", "v1", "certificates", _MANAGED, owned=True, pruned=True),
-    Kind("Workload", _KUEUE, "v1beta2", "workloads", LABEL_FEDERATION, watched=True),
-    Kind("ResourceFlavor", _KUEUE, "v1beta2", "resourceflavors"),
-    Kind("WorkloadPriorityClass", _KUEUE, "v1beta2", "workloadpriorityclasses"),
-    Kind("PriorityClass", "scheduling.k8s.io", "v1", "priorityclasses"),
-    Kind("Event", "", "v1", "events"),
-    Kind("Lease", "coordination.k8s.io", "v1", "leases"),
+    ResourceKind("Ingress", "networking.k8s.io", "v1", "ingresses", _MANAGED, watched=True, owned=True, pruned=True),
+    ResourceKind("PodDisruptionBudget", "policy", "v1", "poddisruptionbudgets", _MANAGED, owned=True, pruned=True),
+    ResourceKind("TLSRoute", "gateway.networking.k8s.io", "v1", "tlsroutes", _MANAGED, owned=True, pruned=True),
+    ResourceKind("Certificate", "cert-manager.io", "v1", "certificates", _MANAGED, owned=True, pruned=True),
+    ResourceKind("Workload", _KUEUE, "v1beta2", "workloads", LABEL_FEDERATION, watched=True),
+    ResourceKind("ResourceFlavor", _KUEUE, "v1beta2", "resourceflavors"),
+    ResourceKind("WorkloadPriorityClass", _KUEUE, "v1beta2", "workloadpriorityclasses"),
+    ResourceKind("PriorityClass", "scheduling.k8s.io", "v1", "priorityclasses"),
+    ResourceKind("Event", "", "v1", "events"),
+    ResourceKind("Lease", "coordination.k8s.io", "v1", "leases"),
 )
 
 KINDS = {kind.name: kind for kind in _ROWS}

@@ -27,7 +27,7 @@ from metisfl_operator.reconcile.observe import Observed
 from metisfl_operator.resources.configmap import accepted_federation
 from metisfl_operator.resources.edition import CONTINUE_ANNOTATION, FIRST_EDITION, SOURCE_ANNOTATION, Edition
 from metisfl_operator.resources.metadata import Manifest, Owner
-from metisfl_operator.resources.source import Source, origin_of
+from metisfl_operator.resources.source import SourceConfigMap, origin_of
 
 _PINNED = f"{API_GROUP}/source"
 _RETRY = f"{API_GROUP}/retry-requested-at"
@@ -129,7 +129,7 @@ def is_retried(spec: FederationSpec, configuration: Manifest | None) -> bool:
 
 def _source(
     kube: Kube, owner: Owner, federation: Federation, stored: dict[str, str], *, frozen: bool, fresh: bool = False
-) -> Source | None:
+) -> SourceConfigMap | None:
     """Return the ConfigMap with the learners' code, or None if there is none.
 
     With `frozen`, the code that is already in use is returned, because a run that has ended keeps its code. With
@@ -138,7 +138,7 @@ def _source(
     reference = federation.spec.learner.source_ref
     pinned = kube.peek("ConfigMap", owner.namespace, stored[_PINNED]) if _PINNED in stored else None
     if frozen:
-        return Source.of(owner, pinned) if pinned else None
+        return SourceConfigMap.of(owner, pinned) if pinned else None
     if reference is None:
         return None
 
@@ -146,7 +146,7 @@ def _source(
     config_map = read("ConfigMap", owner.namespace, reference.name)
     if config_map is None and pinned is not None and origin_of(pinned) == reference.name:
         config_map = pinned
-    return Source.of(owner, config_map) if config_map else None
+    return SourceConfigMap.of(owner, config_map) if config_map else None
 
 
 def _ending_of_parent(observed: Observed) -> Ending | None:

@@ -14,7 +14,7 @@ from metisfl_operator.resources.claim import claim_name
 from metisfl_operator.resources.edition import CONTINUE_ANNOTATION, FIRST_EDITION, Edition
 from metisfl_operator.resources.groups import ENDPOINT_FILE, aggregator, parent_volumes
 from metisfl_operator.resources.metadata import Manifest, Owner, digest, metadata
-from metisfl_operator.resources.source import Code
+from metisfl_operator.resources.source import CodeMounts
 from metisfl_operator.settings import Settings
 
 EARLIER_TOKEN = "earlier-token"
@@ -143,15 +143,15 @@ def _environment(owner: Owner, federation: Federation, settings: Settings, editi
     )
 
 
-def _learner_code(federation: Federation, settings: Settings, edition: Edition) -> Code:
+def _learner_code(federation: Federation, settings: Settings, edition: Edition) -> CodeMounts:
     """Return the volume and mount that give the controller a copy of the learners' code, if it needs one.
 
     The controller compares the code of external sites with this copy, and never runs it.
     """
     has_sites = any(group.external for group in federation.spec.learner_groups)
     if edition.source is None or not has_sites or settings.template_version < 2:
-        return Code()
-    return Code(
+        return CodeMounts()
+    return CodeMounts(
         volumes=[{"name": pod.LEARNER_CODE_VOLUME, "configMap": {"name": edition.source.name, "optional": True}}],
         mounts=[pod.mount(pod.LEARNER_CODE_VOLUME, pod.LEARNER_CODE_DIRECTORY, read_only=True)],
         import_path=pod.LEARNER_CODE_DIRECTORY,

@@ -9,7 +9,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from metisfl.spec import API_GROUP
-from metisfl_operator.resources.source import Source
+from metisfl_operator.resources.source import SourceConfigMap
 
 SOURCE_ANNOTATION = f"{API_GROUP}/source-sha256"
 CONTINUE_ANNOTATION = f"{API_GROUP}/continue-before"
@@ -17,7 +17,7 @@ CONTINUE_ANNOTATION = f"{API_GROUP}/continue-before"
 
 @dataclass(frozen=True)
 class Edition:
-    source: Source | None = None
+    source: SourceConfigMap | None = None
     """The learners' code, if it is in a ConfigMap that exists."""
 
     continue_before: int | None = None

@@ -14,7 +14,7 @@ from metisfl_operator import names
 from metisfl_operator.resources import pod
 from metisfl_operator.resources.edition import FIRST_EDITION, Edition
 from metisfl_operator.resources.metadata import Manifest, Owner, metadata
-from metisfl_operator.resources.source import Code, Source, code_in_workspace, mounted_code, project_code
+from metisfl_operator.resources.source import CodeMounts, SourceConfigMap, code_in_workspace, mounted_code, project_code
 from metisfl_operator.resources.volume import claim_of, claim_spec, class_annotation
 from metisfl_operator.settings import Settings
 
@@ -104,12 +104,14 @@ def _claim_spec(storage: LearnerStorage) -> Manifest:
     return claim_spec(storage.size, storage.storage_class_name)
 
 
-def _code(federation: Federation, group: LearnerGroup, settings: Settings, source: Source | None) -> Code:
+def _code(
+    federation: Federation, group: LearnerGroup, settings: Settings, source: SourceConfigMap | None
+) -> CodeMounts:
     """Return the parts of a learner's pod that provide its code, depending on where that code is stored."""
     reference = federation.spec.learner.source_ref
     if source is None:
         # Mount the ConfigMap although it does not exist. The pods then cannot start, and Kubernetes reports why.
-        return Code() if reference is None else mounted_code(reference.name)
+        return CodeMounts() if reference is None else mounted_code(reference.name)
     if ARCHIVE in source.keys:
         return project_code(source, group, group.image or settings.learner_image, settings.image_pull_policy)
     return code_in_workspace(source, group) if settings.template_version >= 2 else mounted_code(source.name)
@@ -121,7 +123,9 @@ def _resources(group: LearnerGroup, settings: Settings) -> Manifest:
     return pod.resources(group.resources)
 
 
-def _container(owner: Owner, federation: Federation, group: LearnerGroup, settings: Settings, code: Code) -> Manifest:
+def _container(
+    owner: Owner, federation: Federation, group: LearnerGroup, settings: Settings, code: CodeMounts
+) -> Manifest:
     mounts = [
         pod.mount(pod.STATE_VOLUME, pod.STATE_DIRECTORY),
         pod.mount(pod.SCRATCH_VOLUME, pod.SCRATCH_DIRECTORY),
@@ -148,7 +152,7 @@ def _container(owner: Owner, federation: Federation, group: LearnerGroup, settin
 
 
 def _environment(
-    owner: Owner, federation: Federation, group: LearnerGroup, settings: Settings, code: Code
+    owner: Owner, federation: Federation, group: LearnerGroup, settings: Settings, code: CodeMounts
 ) -> list[Manifest]:
     learner = federation.spec.learner
     fixed_seeds = federation.spec.aggregation.deterministic or federation.spec.training.seed is not None
@@ -178,7 +182,7 @@ def _environment(
     ]
 
 
-def _command(arguments: list[str] | None, code: Code) -> dict[str, str]:
+def _command(arguments: list[str] | None, code: CodeMounts) -> dict[str, str]:
     """Return the environment variables that tell a learner which command to run, if the spec has one."""
     if arguments is None:
         return {}

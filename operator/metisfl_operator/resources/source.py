@@ -21,7 +21,7 @@ _UNPACKING_DIRECTORY = "/opt/metisfl-workspace"
 
 
 @dataclass(frozen=True)
-class Source:
+class SourceConfigMap:
     """An immutable ConfigMap."""
 
     name: str
@@ -31,7 +31,7 @@ class Source:
     """The object, if the operator creates it."""
 
     @classmethod
-    def of(cls, owner: Owner, found: Manifest) -> Source:
+    def of(cls, owner: Owner, found: Manifest) -> SourceConfigMap:
         """Return the immutable source for the ConfigMap `found`.
 
         If `found` cannot change, it is used directly. Otherwise, the source is a copy, which is deleted with the
@@ -64,7 +64,7 @@ def origin_of(config_map: Manifest) -> str:
 
 
 @dataclass(frozen=True)
-class Code:
+class CodeMounts:
     """The parts of a learner's pod that depend on where its code is. By default, the code is in the image."""
 
     volumes: list[Manifest] = field(default_factory=list)
@@ -75,16 +75,16 @@ class Code:
     python: str = "python"
 
 
-def mounted_code(config_map: str) -> Code:
+def mounted_code(config_map: str) -> CodeMounts:
     """Return the code as a read-only folder whose files are the keys of the ConfigMap."""
-    return Code(
+    return CodeMounts(
         volumes=[{"name": pod.SOURCE_VOLUME, "configMap": {"name": config_map}}],
         mounts=[pod.mount(pod.SOURCE_VOLUME, pod.SOURCE_DIRECTORY, read_only=True)],
         import_path=pod.SOURCE_DIRECTORY,
     )
 
 
-def code_in_workspace(source: Source, group: LearnerGroup) -> Code:
+def code_in_workspace(source: SourceConfigMap, group: LearnerGroup) -> CodeMounts:
     """Return the volumes and mounts that put each key of the ConfigMap into a writable working directory, as a file.
 
     Each file has its own mount, because an init container that copies them would delay the start.
@@ -98,7 +98,7 @@ def code_in_workspace(source: Source, group: LearnerGroup) -> Code:
         path = f"{workspace.DIRECTORY}/{key}"
         if path not in user_mount_paths:
             mounts.append({**pod.mount(pod.SOURCE_VOLUME, path, read_only=True), "subPath": key})
-    return Code(
+    return CodeMounts(
         volumes=[*mounted.volumes, {"name": _FILES_VOLUME, "emptyDir": {}}],
         mounts=mounts,
         import_path=workspace.DIRECTORY,
@@ -106,7 +106,7 @@ def code_in_workspace(source: Source, group: LearnerGroup) -> Code:
     )
 
 
-def project_code(source: Source, group: LearnerGroup, image: str, pull_policy: str) -> Code:
+def project_code(source: SourceConfigMap, group: LearnerGroup, image: str, pull_policy: str) -> CodeMounts:
     """Return the volumes and the init container that unpack and install a project of `metisfl submit`.
 
     The init container gets the group's variables and volumes, which may configure pip, and its resources, which a quota
@@ -129,7 +129,7 @@ def project_code(source: Source, group: LearnerGroup, image: str, pull_policy: s
             *group.volume_mounts,
         ],
     )
-    return Code(
+    return CodeMounts(
         volumes=[*mounted.volumes, *({"name": name, "emptyDir": {}} for name in (_FILES_VOLUME, _PACKAGES_VOLUME))],
         mounts=[
             pod.mount(_FILES_VOLUME, workspace.DIRECTORY),

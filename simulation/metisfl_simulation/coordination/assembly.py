@@ -46,7 +46,7 @@ from metisfl_simulation.coordination.simulation import Simulation
 from metisfl_simulation.coordination.tally import Tally
 from metisfl_simulation.coordination.tasks import Traffic
 from metisfl_simulation.errors import LearnerEndedError, SimulationError
-from metisfl_simulation.messages import Ended, Note, Request, Status
+from metisfl_simulation.messages import Ended, Note, SimulationRequest, Status
 from metisfl_simulation.workers import jobs
 from metisfl_simulation.workers.local import LocalWorker, gpus_of_workers, worker_environment
 from metisfl_simulation.workers.pool import Worker, Workers
@@ -68,7 +68,7 @@ _NOT_REPEATABLE = (
 class Coordination:
     """Runs one simulation in the coordination process. `environment` is the environment of its workers."""
 
-    def __init__(self, request: Request, user: Connection, environment: dict[str, str]) -> None:
+    def __init__(self, request: SimulationRequest, user: Connection, environment: dict[str, str]) -> None:
         if began_with_earlier_defaults(request.folder.root / HISTORY):
             federation = with_earlier_defaults(request.scenario.federation)
             request = replace(request, scenario=replace(request.scenario, federation=federation))

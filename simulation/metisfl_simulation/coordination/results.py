@@ -19,7 +19,7 @@ from metisfl_driver.local.folder.run_folder import RunFolder
 from metisfl_driver.local.results.record import RunRecord
 from metisfl_driver.local.results.report import write_report
 from metisfl_driver.local.run import Failure, conclude
-from metisfl_driver.local.session import Findings
+from metisfl_driver.local.session import CollectedResults
 from metisfl_simulation.coordination.clock import SimulatedClock
 from metisfl_simulation.coordination.tally import Tally
 from metisfl_simulation.messages import Ended
@@ -74,7 +74,7 @@ async def write_results(
     return Ended(outcome, summary)
 
 
-async def _findings(conductor: Conductor, folder: RunFolder | None) -> Findings:
+async def _findings(conductor: Conductor, folder: RunFolder | None) -> CollectedResults:
     """Return the controller's documents. With a `folder`, also save the published and the best model in it."""
     committed = conductor.committed
     store = committed.store
@@ -103,7 +103,7 @@ async def _findings(conductor: Conductor, folder: RunFolder | None) -> Findings:
     stored_versions = await committed.in_store(store.history.stored)
     models = [documents.model_document(version, committed) for version in stored_versions]
     activities = conductor.connections.activities.after(0)
-    return Findings(
+    return CollectedResults(
         document=document,
         rounds=rounds,
         models=models,
@@ -125,7 +125,7 @@ def _save_version(store: Store, number: int, file: Path) -> Path:
     return file
 
 
-def _seconds_to_target(findings: Findings, epoch: float) -> float | None:
+def _seconds_to_target(findings: CollectedResults, epoch: float) -> float | None:
     """Return the simulated time at which the target metric was reached, or None if the run ended otherwise."""
     model = findings.document.global_model
     if findings.document.reason != RunReason.TARGET_METRIC_REACHED or model is None:

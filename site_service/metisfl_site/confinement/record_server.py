@@ -19,7 +19,7 @@ from metisfl.host.durability import make_directory
 from metisfl.sites import record_files
 from metisfl.sites.budget_file import RecordError, accounts_of, checked, read_checked
 from metisfl.sites.record import LIMITS, Record
-from metisfl.sites.record_files import Request
+from metisfl.sites.record_files import FileOperation
 from metisfl.sites.row_history import INDEX, KEY_BYTES, RowHistory
 
 
@@ -51,7 +51,7 @@ class RecordServer:
                 record_files.send(connection, record_files.FAILED, content=str(error).encode(errors="replace"))
             else:
                 record_files.send(connection, record_files.DONE, content=answer)
-                if request == Request.LOCK:
+                if request == FileOperation.LOCK:
                     connection.recv(1)
 
     def _answer(self, request: str, path: Path, content: bytes, stack: ExitStack) -> bytes:
@@ -61,13 +61,13 @@ class RecordServer:
         Raises PermissionError if the request is not allowed.
         """
         is_row_set = path.parent == self._sets and re.fullmatch("[0-9a-f]{64}", path.name)
-        if request == Request.LOCK and path == self._record.budget.path.with_suffix(".lock"):
+        if request == FileOperation.LOCK and path == self._record.budget.path.with_suffix(".lock"):
             stack.enter_context(record_files.locked(path))
             self._set_locked(True)
             stack.callback(self._set_locked, False)
-        elif request == Request.READ and (is_row_set or path in self._rules):
+        elif request == FileOperation.READ and (is_row_set or path in self._rules):
             return path.read_bytes()
-        elif request == Request.WRITE and (is_row_set or path in self._rules):
+        elif request == FileOperation.WRITE and (is_row_set or path in self._rules):
             with self._changing:
                 if not (self._is_locked and self._only_adds(path, content)):
                     raise PermissionError("a confined study can only add to the record")

@@ -66,7 +66,7 @@ class StudyAccount:
 
 
 @dataclass(frozen=True)
-class Account:
+class SiteAccount:
     """A site's account of its studies and limits. `problems` says why it may be incomplete."""
 
     site: Site
@@ -78,7 +78,7 @@ class Account:
     period: Period = ALL_TIME
 
     @classmethod
-    def of(cls, folder: SiteFolder, site: Site, period: Period = ALL_TIME) -> Account:
+    def of(cls, folder: SiteFolder, site: Site, period: Period = ALL_TIME) -> SiteAccount:
         """Build the report on the studies that were active in the period.
 
         It has their decisions up to the end of the period, and what they sent during it. Raises OfferError if the

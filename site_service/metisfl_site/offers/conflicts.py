@@ -16,7 +16,7 @@ from metisfl.spec.studies import analyses_json
 from metisfl.wire.transport import Transport
 from metisfl_learner.learner import PartitionPlace
 from metisfl_learner.privacy.analyses import check_analyses
-from metisfl_learner.privacy.rules import PolicyError, Rules
+from metisfl_learner.privacy.rules import PolicyError, PolicyRules
 from metisfl_learner.terms import Terms
 from metisfl_site.record_text import left_of
 
@@ -29,7 +29,7 @@ def conflicts(policy: PolicySpec, study: StudyTerms, own_parameters: Mapping[str
     reasons = []
     # A check ends at its first conflict, so the fields of the policy are also applied one by one.
     for part in (policy, *(_single_field_policy(policy, name) for name in sorted(policy.model_fields_set))):
-        for check in _checks(Rules(part, own_parameters), study, whole=part is policy):
+        for check in _checks(PolicyRules(part, own_parameters), study, whole=part is policy):
             try:
                 check()
             except PolicyError as error:
@@ -90,7 +90,7 @@ def learner_terms(study: StudyTerms) -> Terms:
     )
 
 
-def _checks(rules: Rules, study: StudyTerms, *, whole: bool) -> Iterator[Callable[[], None]]:
+def _checks(rules: PolicyRules, study: StudyTerms, *, whole: bool) -> Iterator[Callable[[], None]]:
     """Yield the checks that a learner makes. `whole` says that the rules have the whole policy, and not one field."""
     terms = learner_terms(study)
     yield partial(rules.check_entrypoint, study.entrypoint)

@@ -28,7 +28,7 @@ from metisfl.wire import rpc
 from metisfl_controller.state.records import StateError
 from metisfl_driver.local.folder.certificates import CertificateFolder
 from metisfl_learner.connection.certificates import CertificateStore
-from metisfl_learner.connection.client import ControllerClient
+from metisfl_learner.connection.client import GrpcClient
 from metisfl_learner.exits import FatalError
 from tests.integration.controller.edits import edit
 from tests.integration.controller.secured import (
@@ -168,6 +168,6 @@ async def test_a_clock_that_is_behind_is_told_of(served: Callable[..., Any], tmp
         certificates = CertificateStore(
             certificates.learners("a"), tmp_path / "learner", "a", None, "", lambda: time.time() - 3600.0
         )
-        async with ControllerClient(table.grpc, certificates) as client:
+        async with GrpcClient(table.grpc, certificates) as client:
             with pytest.raises(FatalError, match="check this machine's clock"):
                 await client.certify()

@@ -16,7 +16,7 @@ import pytest
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.proto.v1 import model_pb2
 from metisfl.wire import frames, rpc
-from metisfl.wire.capabilities import Capability, Need
+from metisfl.wire.capabilities import Need, ProtocolCapability
 from metisfl.wire.limits import CHUNK_BYTES, MAX_MESSAGE_BYTES
 from metisfl.wire.transport import Transport
 from metisfl_controller.conductor import assembly
@@ -100,7 +100,7 @@ async def test_a_learner_whose_code_cannot_do_what_the_spec_asks_for_is_refused_
 async def test_a_learner_of_a_release_without_a_needed_capability_is_refused_with_the_one_that_has_it(
     served: Served, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    made_up: Any = Capability(1000, "TimeTravel", since="3.1.4", meaning="train before it is asked")  # type: ignore[arg-type]
+    made_up: Any = ProtocolCapability(1000, "TimeTravel", since="3.1.4", meaning="train before it is asked")  # type: ignore[arg-type]
     need = Need(made_up, "training.travel is true", "set travel to false")
     monkeypatch.setattr(assembly, "required_capabilities", lambda spec: (need,))
     async with served() as table:

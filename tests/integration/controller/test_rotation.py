@@ -20,7 +20,7 @@ from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.wire.transport import supported_codecs, supported_compressions
 from metisfl_driver.local.folder.certificates import CertificateFolder
 from metisfl_learner.connection.certificates import OTHER_SERVER, CertificateStore
-from metisfl_learner.connection.client import ControllerClient
+from metisfl_learner.connection.client import GrpcClient
 from metisfl_learner.exits import ExitCode, FatalError
 from metisfl_learner.learner import LearnerContext, PartitionPlace
 from metisfl_learner.session.loop import Session
@@ -51,7 +51,7 @@ async def learning(address: str, given: Path, state: Path, ordinal: int | None =
     request = pb.JoinRequest(
         protocol_version=1, group="a", codecs=supported_codecs(), compressions=supported_compressions()
     )
-    async with ControllerClient(address, CertificateStore(given, state, "a", ordinal, "")) as client:
+    async with GrpcClient(address, CertificateStore(given, state, "a", ordinal, "")) as client:
         session = asyncio.create_task(Session(client, request, make, Worker(), 30.0, log).run())
         try:
             yield session

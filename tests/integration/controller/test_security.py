@@ -24,7 +24,7 @@ from metisfl.wire import rpc
 from metisfl_controller.security.credentials import CredentialsError
 from metisfl_driver.local.folder.certificates import CertificateFolder
 from metisfl_learner.connection.certificates import CertificateStore
-from metisfl_learner.connection.client import ControllerClient
+from metisfl_learner.connection.client import GrpcClient
 from tests.integration.controller.conftest import MODEL, Player
 from tests.integration.controller.edits import edit
 from tests.integration.controller.secured import (
@@ -222,7 +222,7 @@ async def test_server_and_learners_may_have_different_roots(served: Callable[...
     settings = {"METISFL_TLS_DIR": str(ours.controller), "METISFL_FEDERATION_UID": UID}
     async with served(settings=settings, security={"tls": {"mode": "Auto"}}) as table:
         certificates = CertificateStore(clients.learners("a"), tmp_path / "learner", "a", None, "")
-        async with ControllerClient(table.grpc, certificates) as client:
+        async with GrpcClient(table.grpc, certificates) as client:
             await client.certify()
             assert client.identity == LearnerIdentity(UID, "a", 0)
         assert CertificateStore(clients.learners("a"), tmp_path / "learner", "a", None, "").usable()

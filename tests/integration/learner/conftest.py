@@ -342,7 +342,7 @@ def launch(tmp_path: Path) -> Iterator[Launch]:
 def attach() -> Callable[..., Any]:
     """An async context manager that runs a Session for a Learner class in this process."""
     from metisfl import logs
-    from metisfl_learner.connection.client import ControllerClient
+    from metisfl_learner.connection.client import GrpcClient
     from metisfl_learner.learner import LearnerContext, PartitionPlace
     from metisfl_learner.session.loop import Session
     from metisfl_learner.tasks.execution import prepare
@@ -371,7 +371,7 @@ def attach() -> Callable[..., Any]:
             )
             return prepare("test:Learner", learner_class, context, terms.transport)
 
-        async with ControllerClient(address) as client:
+        async with GrpcClient(address) as client:
             request = pb.JoinRequest(protocol_version=1, group="silo", ordinal=0)
             session = Session(client, request, make, Worker(), connect_deadline_seconds, log, needs)
             task = asyncio.create_task(session.run())

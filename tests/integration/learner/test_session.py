@@ -11,9 +11,9 @@ import numpy as np
 import pytest
 
 from metisfl.proto.v1 import controller_pb2 as pb
-from metisfl.wire.capabilities import Capability, Need
+from metisfl.wire.capabilities import Need, ProtocolCapability
 from metisfl_learner import Evaluation, Learner, TrainingResult
-from metisfl_learner.connection.client import ControllerClient
+from metisfl_learner.connection.client import GrpcClient
 from metisfl_learner.exits import ExitCode, FatalError
 from tests.integration.learner.session_tasks import contents, train
 from tests.support.waiting import until
@@ -119,15 +119,15 @@ async def test_a_task_that_comes_while_a_certificate_is_renewed_is_done(
     """Its download is under way when the new connection takes the place of the one before."""
     due = asyncio.Event()
 
-    async def renewal_due(client: ControllerClient) -> None:
+    async def renewal_due(client: GrpcClient) -> None:
         await due.wait()
         due.clear()
 
-    async def renew(client: ControllerClient) -> None:
+    async def renew(client: GrpcClient) -> None:
         await controller.holding.wait()
 
-    monkeypatch.setattr(ControllerClient, "renewal_due", renewal_due)
-    monkeypatch.setattr(ControllerClient, "renew", renew)
+    monkeypatch.setattr(GrpcClient, "renewal_due", renewal_due)
+    monkeypatch.setattr(GrpcClient, "renew", renew)
     async with attach(controller.address, AddOne):
         assert (await controller.next_ready()).running_task == ""
         due.set()
@@ -256,7 +256,7 @@ async def test_refused_update_is_forgotten(controller: Any, attach: Any, outcome
 
 async def test_a_learner_does_not_work_for_a_controller_that_lacks_what_it_needs(controller: Any, attach: Any) -> None:
     """It announces nothing, as controllers of the first release do."""
-    made_up: Any = Capability(1000, "TimeTravel", since="3.1.4", meaning="wait for yesterday's updates")  # type: ignore[arg-type]
+    made_up: Any = ProtocolCapability(1000, "TimeTravel", since="3.1.4", meaning="wait for yesterday's updates")  # type: ignore[arg-type]
     need = Need(made_up, "this learner trains in the past", "use another class")
     async with attach(controller.address, AddOne, needs=[need]) as session:
         with pytest.raises(FatalError) as error:

@@ -8,7 +8,7 @@ import pytest
 from metisfl.api import FederationState
 from metisfl_driver.cluster import federations
 from metisfl_driver.cluster.access import Cluster, ClusterError
-from metisfl_driver.cluster.diagnosis import Findings, diagnosis
+from metisfl_driver.cluster.diagnosis import ClusterFindings, diagnosis
 from metisfl_driver.cluster.formatting import details, state
 from metisfl_operator.api_server.kube import KubeClient, KubeError
 from metisfl_operator.reconcile import reconciler
@@ -344,7 +344,7 @@ class TestWithKueue:
         queue.federate(learnerGroups=[{"name": "a", "aggregator": {"learners": 1}}])
         queue.until(lambda: len(queue.space.names("statefulsets")) == 3, "the group exists")
         parent, group = (queue.space.get("federations", name) for name in ("demo", "demo-a-0"))
-        assert "metisfl resume" not in "".join(diagnosis(Findings(parent, groups=[group]), world.clock[0]))
+        assert "metisfl resume" not in "".join(diagnosis(ClusterFindings(parent, groups=[group]), world.clock[0]))
         with pytest.raises(ClusterError, match="waits with its parent: metisfl status demo"):
             federations.suspend(Cluster(api_client, "test", queue.space.name), "demo-a-0", suspended=False)
 

@@ -5,7 +5,7 @@ from datetime import UTC, datetime
 import pytest
 
 from metisfl.api import FederationState, GlobalModel
-from metisfl_driver.cluster.diagnosis import Findings, diagnosis
+from metisfl_driver.cluster.diagnosis import ClusterFindings, diagnosis
 from tests.integration.operator.editions import look
 from tests.integration.operator.world import PODS
 from tests.support.waiting import eventually
@@ -58,7 +58,7 @@ def test_a_deleted_claim_is_not_replaced_until_a_retry(world, state):
         assert (figures(world), world.condition("Complete")) == (before, complete)
         world.space.pods()
     assert ("Warning", "StateLost") in [event[:2] for event in world.space.events()]
-    described = "\n".join(diagnosis(Findings(world.space.get("federations", "demo")), LATER))
+    described = "\n".join(diagnosis(ClusterFindings(world.space.get("federations", "demo")), LATER))
     assert "What is wrong:\n  StateLost: PersistentVolumeClaim demo-controller was deleted, so version 42" in described
 
     retry(world)

@@ -17,7 +17,7 @@ from metisfl.sites.policy import PolicySpec
 from metisfl.spec.training import TrainingSpec
 from metisfl_learner import TaskCancelled
 from metisfl_learner.context.usage import Usage
-from metisfl_learner.privacy.rules import PolicyError, Rules
+from metisfl_learner.privacy.rules import PolicyError, PolicyRules
 from metisfl_learner.script.exchange import Exchange
 from metisfl_learner.script.job import ScriptError
 from metisfl_learner.script.learner import DEFAULT_BATCH_SIZE, DEFAULT_LEARNING_RATE
@@ -166,9 +166,9 @@ def test_a_slurm_job_is_cancelled(start, tmp_path, monkeypatch, submitted, cance
 
 
 def test_a_minimum_batch_size_needs_a_declared_one():
-    rules = Rules(PolicySpec(min_batch_size=8))
+    rules = PolicyRules(PolicySpec(min_batch_size=8))
     rules.check_script(8)
-    Rules(PolicySpec()).check_script(None)
+    PolicyRules(PolicySpec()).check_script(None)
     for declared, message in ((None, "must declare its batch size"), (7, "8 or more")):
         with pytest.raises(PolicyError, match=message):
             rules.check_script(declared)

@@ -10,7 +10,7 @@ import pytest
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.sites.policy import PolicySpec
 from metisfl_learner import Evaluation, Learner, TrainingResult
-from metisfl_learner.privacy.rules import PolicyError, Rules
+from metisfl_learner.privacy.rules import PolicyError, PolicyRules
 from tests.support.in_process import controller, federation, learn
 from tests.support.site_policies import entries, policy
 
@@ -88,5 +88,5 @@ async def test_only_allowed_results_leave_the_site_and_the_ledger_lists_them(tmp
 def test_sums_of_pooled_metrics_follow_the_same_rules():
     sums = [pb.MetricSums(name="f1"), pb.MetricSums(name="r2"), pb.MetricSums(name="mae", examples=2)]
     evaluation = pb.Evaluation(examples=10, sums=sums)
-    Rules(PolicySpec(metrics=["f1", "mae"], min_examples=5)).drop_metrics(evaluation, lambda *_: None)
+    PolicyRules(PolicySpec(metrics=["f1", "mae"], min_examples=5)).drop_metrics(evaluation, lambda *_: None)
     assert [each.name for each in evaluation.sums] == ["f1"]

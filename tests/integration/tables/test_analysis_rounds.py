@@ -31,7 +31,7 @@ from metisfl_learner.aggregator.learner import Aggregator
 from metisfl_learner.exits import FatalError
 from metisfl_learner.privacy.gate import Gate
 from metisfl_learner.privacy.masking import Masks
-from metisfl_learner.privacy.rules import PolicyError, Rules
+from metisfl_learner.privacy.rules import PolicyError, PolicyRules
 from metisfl_learner.process.run import run_learner
 from metisfl_learner.process.settings import Settings
 from metisfl_learner.user_code.worker import Worker
@@ -557,7 +557,7 @@ async def test_a_policy_binds_the_parameters_of_a_custom_analysis(tmp_path):
 
 def gate_with(**fields):
     # The site's own parameter of the same name does not reach the analysis.
-    return Gate(Rules(PolicySpec.model_validate(fields), {"oldest": "120"}))
+    return Gate(PolicyRules(PolicySpec.model_validate(fields), {"oldest": "120"}))
 
 
 @pytest.mark.slow

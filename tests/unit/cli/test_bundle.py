@@ -22,11 +22,11 @@ from metisfl_driver.bundle import (
     write_bundle,
 )
 from metisfl_learner.process.settings import Settings
-from metisfl_site.environment import Site, SiteError, environment
+from metisfl_site.environment import SiteEnvironment, SiteError, environment
 from tests.unit.cli.bundles import TLS, bundle
 
 
-def site(folder: Path, **changes: Any) -> Site:
+def site(folder: Path, **changes: Any) -> SiteEnvironment:
     values = {
         "entrypoint": "mine:Mine",
         "parameters": {"data": "/data"},
@@ -35,7 +35,7 @@ def site(folder: Path, **changes: Any) -> Site:
         "patience": 60.0,
         "import_path": folder,
     }
-    return Site(**{**values, **changes})
+    return SiteEnvironment(**{**values, **changes})
 
 
 @given(

@@ -23,7 +23,7 @@ from metisfl.tls.pem import certificates_pem
 from metisfl_driver.bundle import read_bundle
 from metisfl_driver.cluster.access import ClusterError, connect
 from metisfl_driver.cluster.crd import crd
-from metisfl_driver.cluster.diagnosis import ADVICE, Findings, diagnosis
+from metisfl_driver.cluster.diagnosis import ADVICE, ClusterFindings, diagnosis
 from metisfl_driver.cluster.logs import read_log, readable
 from metisfl_driver.cluster.watching import PATIENCE_SECONDS, Watch
 from metisfl_operator import names as operators_names
@@ -165,17 +165,17 @@ def test_groups_behind_aggregators_are_named_with_their_problems(server: ApiServ
 def test_a_federation_that_nobody_looked_at_points_to_the_operator() -> None:
     found = federation()
     del found["status"]
-    text = "\n".join(diagnosis(Findings(found), NOW))
+    text = "\n".join(diagnosis(ClusterFindings(found), NOW))
     assert "The operator has not processed this federation" in text
     assert "metisfl install" in text
 
 
 def test_a_suspended_federation_is_resumed_and_a_complete_one_is_well() -> None:
     suspended = "\n".join(
-        diagnosis(Findings(federation(("Suspended", "True", "Suspended", "spec.suspend is true"))), NOW)
+        diagnosis(ClusterFindings(federation(("Suspended", "True", "Suspended", "spec.suspend is true"))), NOW)
     )
     assert "metisfl resume digits -n lab" in suspended
-    complete = "\n".join(diagnosis(Findings(federation(("Complete", "True", "MaxRoundsReached", "done"))), NOW))
+    complete = "\n".join(diagnosis(ClusterFindings(federation(("Complete", "True", "MaxRoundsReached", "done"))), NOW))
     assert "What is wrong" not in complete
 
 
@@ -197,7 +197,7 @@ def test_events_are_told_with_their_age() -> None:
         "lastTimestamp": (NOW - timedelta(minutes=3)).isoformat(),
         "count": 4,
     }
-    lines = diagnosis(Findings(federation(), events=[event]), NOW)
+    lines = diagnosis(ClusterFindings(federation(), events=[event]), NOW)
     assert lines[-1] == "  3 min ago, Pod digits-silo-0: Failed: no image (4 times)"
 
 
@@ -576,12 +576,12 @@ def test_objects_are_named_as_the_operator_names_them() -> None:
 @pytest.mark.parametrize("reason", ["LearnersFailed", "QuorumNotReached"])
 def test_a_refusal_by_a_policy_is_not_blamed_on_the_code(reason: str) -> None:
     message = "every learner failed: silo-0: refused by the site's policy, spec.minBatchSize: 1 is less than 16"
-    text = "\n".join(diagnosis(Findings(federation(("Failed", "True", reason, message))), NOW))
+    text = "\n".join(diagnosis(ClusterFindings(federation(("Failed", "True", reason, message))), NOW))
     assert ADVICE["RefusedByPolicy"] in text
     assert ADVICE[reason] not in text
 
 
 def test_a_failure_after_evictions_gets_the_advice_for_evictions_first() -> None:
     failed = federation(("Failed", "True", "QuorumNotReached", "No update arrived; f-a-0: evicted 3 times: No room"))
-    lines = diagnosis(Findings(failed), NOW)
+    lines = diagnosis(ClusterFindings(failed), NOW)
     assert "ephemeral-storage" in lines[lines.index("What to do:") + 1]

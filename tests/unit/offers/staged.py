@@ -11,7 +11,7 @@ from metisfl_driver.local.folder.preparation import prepare_run
 from metisfl_driver.local.folder.run_folder import RunFolder
 from metisfl_site.offers import folder, records, review
 from metisfl_site.offers.serving import service
-from metisfl_site.offers.serving.learners import Ending
+from metisfl_site.offers.serving.learners import JoinEnding
 from metisfl_site.offers.studies import State
 from tests.support.consortium import Consortium
 
@@ -27,7 +27,7 @@ class Stage(Consortium):
         self.folder, self.is_full = folder.SiteFolder(root / SITE), False
         self.learners, self.down, self.complete, self.broken, self.heard = [], set(), set(), set(), {}
         monkeypatch.setenv("XDG_STATE_HOME", self.environment(SITE)["XDG_STATE_HOME"])
-        monkeypatch.setattr(service, "Learner", lambda *arguments: StandIn(self, *arguments))
+        monkeypatch.setattr(service, "JoinProcess", lambda *arguments: StandIn(self, *arguments))
         monkeypatch.setattr(service, "_RETRIES", Backoff(first=1e-9, longest=1e-9))
         monkeypatch.setattr(service, "_TURN_SECONDS", 0)
         monkeypatch.setattr(review, "read_in_child", lambda *_: [])
@@ -112,14 +112,14 @@ class StandIn:
     def ending(self):
         stage, study = self.stage, self.offer.study_id
         if self.is_stopping:
-            ending = Ending(None, "stopped by a signal", lasting=False)
+            ending = JoinEnding(None, "stopped by a signal", lasting=False)
         elif self.plan.policy is None:
             stage.heard |= {} if self.is_cut_off else {study: self.plan.reason or "Declined"}
-            ending = Ending(None, "the controller could not be told" if self.is_cut_off else TOLD, lasting=False)
+            ending = JoinEnding(None, "the controller could not be told" if self.is_cut_off else TOLD, lasting=False)
         elif self.is_cut_off or study not in stage.complete | stage.broken:
             return None
         else:
-            ending = Ending(State.ENDED if study in stage.complete else State.FAILED, "a cell: Ada Lovelace")
+            ending = JoinEnding(State.ENDED if study in stage.complete else State.FAILED, "a cell: Ada Lovelace")
             stage.complete.discard(study)
             stage.broken.discard(study)
             stage.heard[study] = ending.state

@@ -4,14 +4,14 @@ import logging
 
 import pytest
 
-from metisfl_site.offers.serving.learners import Learner, Plan
+from metisfl_site.offers.serving.learners import JoinProcess, Plan
 from tests.support.waiting import eventually
 
 
 def ending(stage, script, **plan):
     study = stage.receive("study")
     place = stage.folder.workplace(study.key)
-    learner = Learner(place, study.offer, Plan(("sh", "-c", script), None, stage.root, **plan))
+    learner = JoinProcess(place, study.offer, Plan(("sh", "-c", script), None, stage.root, **plan))
     return eventually(learner.ending, "the process ends")
 
 
@@ -43,7 +43,7 @@ def test_what_stays_outside_the_confinement_starts_in_an_empty_folder(staged, po
     study = stage.receive("study")
     place = stage.folder.workplace(study.key)
     plan = Plan(("sh", "-c", "echo $(pwd -P) $(ls -A); exit 1"), policy, stage.root, confinement="{}")
-    assert eventually(Learner(place, study.offer, plan).ending, "the end").message == str(place.resolve() / "empty")
+    assert eventually(JoinProcess(place, study.offer, plan).ending, "the end").message == str(place.resolve() / "empty")
 
 
 @pytest.mark.parametrize(

@@ -21,7 +21,7 @@ from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.sites.policy import PolicySpec
 from metisfl.sites.study_terms import StudyTerms
 from metisfl.spec import parse_federation
-from metisfl_cli.offer_making import Source, read_cards
+from metisfl_cli.offer_making import OfferedFederation, read_cards
 from metisfl_driver.local.folder.bundles import write_bundles
 from metisfl_driver.local.folder.preparation import prepare_run
 from metisfl_driver.local.folder.run_folder import RunFolder
@@ -275,10 +275,10 @@ def test_a_steward_sees_the_analyses_and_approves_only_those(group):
 def test_a_run_that_has_ended_is_not_offered(group):
     RunFolder(group.root / "one").summary.write_text('{"final": true}')
     with pytest.raises(OfferError, match="has ended"):
-        Source.of_run(group.root / "one")
+        OfferedFederation.of_run(group.root / "one")
     complete = group.federation("one") | {"status": {"conditions": [{"type": "Complete", "status": "True"}]}}
     with pytest.raises(OfferError, match="has ended"):
-        Source.in_cluster(SimpleNamespace(namespace="lab", get=lambda path: complete), "one", None)
+        OfferedFederation.in_cluster(SimpleNamespace(namespace="lab", get=lambda path: complete), "one", None)
 
 
 def test_a_missing_inbox_is_named(group):
@@ -288,7 +288,7 @@ def test_a_missing_inbox_is_named(group):
 
 def test_a_study_that_waits_for_its_turn_says_so(group, monkeypatch):
     running = {"ending": lambda: None, "is_cut_off": False, "is_stopping": False}
-    monkeypatch.setattr(service, "Learner", lambda place, offer, plan: SimpleNamespace(plan=plan, **running))
+    monkeypatch.setattr(service, "JoinProcess", lambda place, offer, plan: SimpleNamespace(plan=plan, **running))
     prepare(group, "two")
     group.offer("two")
     group.edit("site-a", lambda spec: spec.update(maxRunning=1))

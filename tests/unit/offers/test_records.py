@@ -8,7 +8,7 @@ import yaml
 
 from metisfl_driver.submission import files
 from metisfl_driver.submission.records import looks_like_records
-from metisfl_driver.submission.sending import Request
+from metisfl_driver.submission.sending import SubmitArguments
 
 
 def forms(seed, count):
@@ -118,7 +118,7 @@ def test_submit_sends_them_with_a_warning(staged):
     stage = staged()
     (stage.project / "tried.txt").write_text(dict(forms(0, 30))["0.txt"])
     (stage.project / "federation.yaml").write_text(yaml.safe_dump(stage.federation("one")))
-    request = Request(stage.project, (), (), None, None)
+    request = SubmitArguments(stage.project, (), (), None, None)
     submission = request.submission(request.project(), None, None)
     (warning,) = (line for line in submission.listing() if "look like tables" in line)
     assert "tried.txt" in warning

@@ -25,7 +25,7 @@ from metisfl_operator.resources.configmap import controller_config
 from metisfl_operator.resources.controller import controller_set
 from metisfl_operator.resources.edition import Edition
 from metisfl_operator.resources.metadata import DIGEST_ANNOTATION, Owner
-from metisfl_operator.resources.source import Source
+from metisfl_operator.resources.source import SourceConfigMap
 from metisfl_operator.settings import Settings
 from tests.support.pod_security import violations
 
@@ -386,7 +386,7 @@ def test_the_controller_can_read_the_code_that_external_sites_should_run(
     group = {"name": "a", "external": True, "maxLearners": 1} if has_sites else {"name": "a"}
     head = {"apiVersion": "metisfl.dev/v1alpha1", "kind": "Federation", "metadata": {"name": "f"}}
     found = parse_federation(head | {"spec": {"learner": FULL["learner"], "learnerGroups": [group]}})
-    edition = Edition(Source("pinned", "0" * 64, frozenset({"learner.py"})))
+    edition = Edition(SourceConfigMap("pinned", "0" * 64, frozenset({"learner.py"})))
     pod = controller_set(owner, found, settings, 1, edition)["spec"]["template"]["spec"]
     (container,) = pod["containers"]
     volumes = [each["name"] for each in pod["volumes"] if each.get("configMap", {}).get("name") == "pinned"]

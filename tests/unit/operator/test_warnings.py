@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from metisfl.api import FederationDocument, WarningDocument
 from metisfl.spec.status import ConditionType, FederationStatus
-from metisfl_driver.cluster.diagnosis import Findings, diagnosis
+from metisfl_driver.cluster.diagnosis import ClusterFindings, diagnosis
 from metisfl_driver.cluster.formatting import details, table
 from metisfl_operator.reconcile.conditions import find
 from metisfl_operator.reconcile.events import Notice, notices
@@ -55,6 +55,6 @@ def test_the_condition_counts_warnings_beyond_twenty_lines():
 def test_status_and_describe_show_each_warning_once():
     found = {**DOCUMENT, "metadata": {"name": "demo", "namespace": "lab"}}
     found["status"] = status(FAILED).model_dump(mode="json", by_alias=True, exclude_none=True)
-    for lines in (details(found), diagnosis(Findings(found), NOW)):
+    for lines in (details(found), diagnosis(ClusterFindings(found), NOW)):
         assert [line for line in lines if LINE in line] == [f"warning: {LINE}"]
     assert table([found], NOW, namespaces=False)[-1] == "demo has warnings: metisfl status demo -n lab"

@@ -3,10 +3,10 @@
 import pytest
 
 from metisfl.spec import FederationSpec
-from metisfl.spec.conditions import Place, above, below, equals, has, one_of, twins
+from metisfl.spec.conditions import FieldPath, above, below, equals, has, one_of, twins
 from metisfl.spec.structural import structural_schema
 
-SPEC = Place("self", structural_schema(FederationSpec), FederationSpec)
+SPEC = FieldPath("self", structural_schema(FederationSpec), FederationSpec)
 LATE = "protocol.synchronous.lateUpdates"
 PARENT, TABLE, OUTPUT = has("parent"), has("table"), has("output")
 

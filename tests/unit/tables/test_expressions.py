@@ -10,7 +10,7 @@ import pytest
 from metisfl.analyses import flow
 from metisfl.spec import SpecError, parse_federation
 from metisfl.spec.derived import Recipe, read_table
-from metisfl.tables.evaluation import Evaluation
+from metisfl.tables.evaluation import DerivedColumns
 
 NAN = math.nan
 COLUMNS = [
@@ -25,7 +25,7 @@ COLUMNS = [
 def computed(value, values=None, **columns):
     recipe = Recipe(table={"columns": COLUMNS}, derived=[{"name": "it", "value": value, "values": values}])
     arrays = {name: np.array(each, np.int32 if name == "stage" else float) for name, each in columns.items()}
-    evaluation = Evaluation(recipe, arrays, size := len(next(iter(arrays.values()))))
+    evaluation = DerivedColumns(recipe, arrays, size := len(next(iter(arrays.values()))))
     faults = evaluation.trace(["it"], np.ones(size, bool)).faults
     return evaluation.column("it"), {place.node.text: np.flatnonzero(rows).tolist() for place, rows in faults.items()}
 
@@ -196,7 +196,7 @@ def test_many_rows_of_a_few_persons_are_a_small_count():
 def merged(value):
     table = {"columns": [{"name": "x", "type": "Category", "values": ["colon", "heart", "other"]}, {"name": "age"}]}
     recipe = Recipe(table=table, derived=[{"name": "y", "value": value, "values": ["heart", "other"]}])
-    return Evaluation(recipe, {"x": np.array([0, 1, 2, -1], np.int32), "age": np.ones(4)}, 4).column("y").tolist()
+    return DerivedColumns(recipe, {"x": np.array([0, 1, 2, -1], np.int32), "age": np.ones(4)}, 4).column("y").tolist()
 
 
 @pytest.mark.parametrize(

@@ -20,9 +20,9 @@ from metisfl.wire.limits import MAX_MESSAGE_BYTES
 from metisfl.wire.sums import MAX_COUNT, MAX_WIDE, Shape, SumError, Summands, signed_words
 from metisfl_cli.main import main
 from metisfl_driver.display.statistics import statistics_lines
-from metisfl_learner.tables.reading import Rows
+from metisfl_learner.tables.reading import TableRows
 from metisfl_learner.tables.site_rows import SiteRows
-from metisfl_learner.tables.split import Split
+from metisfl_learner.tables.split import TableSplit
 from metisfl_learner.tables.splitting import Share
 from tests.support.table_statistics import NUMBER, statistics, total_of
 
@@ -206,8 +206,8 @@ def test_a_site_with_another_unit_is_told(factor: float, skewed: bool, caplog: p
     sites["b"] *= factor
     document = statistics(NUMBER, *sites.values())
     for name, values in sites.items():
-        rows = Rows(name, {"n": values}, np.arange(len(values)), np.zeros(len(values), np.uint64))
-        SiteRows(NUMBER, Split.of(rows, NUMBER, Share(0, 0)), logs.logger("test")).compare(document)
+        rows = TableRows(name, {"n": values}, np.arange(len(values)), np.zeros(len(values), np.uint64))
+        SiteRows(NUMBER, TableSplit.of(rows, NUMBER, Share(0, 0)), logs.logger("test")).compare(document)
     assert [record.getMessage()[:13] for record in caplog.records] == ["b: column 'n'"] * (factor != 1)
 
 

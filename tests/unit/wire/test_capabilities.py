@@ -21,14 +21,14 @@ from metisfl.wire.capabilities import (
     SWARM,
     TABLES,
     VALIDATION,
-    Capability,
     Need,
+    ProtocolCapability,
     announced,
     refusal,
 )
-from metisfl_learner import Capability as OfClass
+from metisfl_learner import ProtocolCapability as OfClass
 
-TIME_TRAVEL: Any = Capability(1000, "TimeTravel", since="3.1.4", meaning="train before it is asked")  # type: ignore[arg-type]
+TIME_TRAVEL: Any = ProtocolCapability(1000, "TimeTravel", since="3.1.4", meaning="train before it is asked")  # type: ignore[arg-type]
 NEEDS = [
     Need(PROXIMAL_TERM, "training.proximalMu is 0.1", "set proximalMu to 0"),
     Need(TIME_TRAVEL, "training.travel is true", "set travel to false"),

@@ -11,7 +11,7 @@ from metisfl.analyses.built_in import (
     MIN_SITES,
     BuiltIn,
     Counts,
-    Rules,
+    DisclosureRules,
     counts_sites,
     level_count,
     power_sums,
@@ -20,8 +20,8 @@ from metisfl.analyses.built_in import (
     without,
 )
 from metisfl.analyses.descriptive import quartiles
-from metisfl.analyses.descriptive.fit import Mask, Moments, TableSums, parts_of
-from metisfl.analyses.descriptive.stages import Ranking, Reviewing
+from metisfl.analyses.descriptive.fit import CellMoments, Mask, TableSums, parts_of
+from metisfl.analyses.descriptive.stages import Ranking, ReviewingCells
 from metisfl.analyses.interface import Arrays, Question, Rows, refuse_small
 from metisfl.disclosure import values as rules
 from metisfl.disclosure.sites import varies
@@ -35,7 +35,7 @@ shown.
 """
 
 
-class Admission(Rules):
+class DescriptiveAdmission(DisclosureRules):
     def __init__(self, analysis: BuiltIn, sums: TableSums) -> None:
         super().__init__(analysis)
         self.sums = sums
@@ -102,7 +102,7 @@ class Admission(Rules):
         allowed = np.array([self._may_describe(counts[column.name]) for column in self.sums.numbers], np.bool_)
         return np.asarray(allowed.reshape(verdicts.shape) & (verdicts == SHOWN))
 
-    def review(self, question: Question, moments: Moments) -> Question | None:
+    def review(self, question: Question, moments: CellMoments) -> Question | None:
         """Return the question that asks for histograms of the suspect cells, or None if no suspect is left."""
         is_varying = moments.deviations > 1e-15 * np.abs(moments.means)  # Anything less is a rounding error.
         suspects = question["suspects"] & moments.wanted & is_varying
@@ -114,7 +114,7 @@ class Admission(Rules):
         origins = np.round(moments.means / scales) * scales * suspects
         return question.replace(suspects=suspects, scales=scales, origins=origins)
 
-    def histograms(self, rows: Rows, question: Question, stage: Reviewing) -> dict[str, ArrayLike]:
+    def histograms(self, rows: Rows, question: Question, stage: ReviewingCells) -> dict[str, ArrayLike]:
         """Return a site's histograms and power sums for as many of the suspect cells as fit into one answer."""
         suspect_places = np.argwhere(stage.suspects)[:_HISTOGRAMS]
         cells = np.zeros((len(suspect_places), rules.CELLS), np.int64)

@@ -15,10 +15,10 @@ from numpy.typing import ArrayLike
 from metisfl.analyses.built_in import (
     BuiltIn,
 )
-from metisfl.analyses.descriptive.admit import Admission
+from metisfl.analyses.descriptive.admit import DescriptiveAdmission
 from metisfl.analyses.descriptive.fit import TableSums
-from metisfl.analyses.descriptive.result import Results
-from metisfl.analyses.descriptive.stages import Counting, Ranking, Reviewing, Summing, stage_of
+from metisfl.analyses.descriptive.result import DescriptiveResultBuilder
+from metisfl.analyses.descriptive.stages import Counting, Ranking, ReviewingCells, Summing, stage_of
 from metisfl.analyses.interface import Arrays, Question, Rows
 from metisfl.api.analyses import TableResult
 from metisfl.spec.analyses import AnalysisSpec
@@ -29,8 +29,8 @@ class Table(BuiltIn):
     def __init__(self, spec: AnalysisSpec, table: TableSpec, masked: bool) -> None:
         super().__init__(spec, table, masked)
         self.sums = TableSums(self)
-        self._admission = Admission(self, self.sums)
-        self._results = Results(self, self.sums)
+        self._admission = DescriptiveAdmission(self, self.sums)
+        self._results = DescriptiveResultBuilder(self, self.sums)
 
     @property
     def required(self) -> list[str]:
@@ -51,7 +51,7 @@ class Table(BuiltIn):
                 return counts | self._admission.fine_histograms(rows, question, stage)
             case Summing() as stage:
                 return counts | {"moments": self.sums.power_sums(rows, stage)}
-            case Reviewing() as stage:
+            case ReviewingCells() as stage:
                 return self._admission.histograms(rows, question, stage)
 
     def step(self, question: Question, totals: Arrays) -> Question | TableResult:
@@ -63,7 +63,7 @@ class Table(BuiltIn):
     def exact_step(self, question: Question, totals: Arrays) -> Question | TableResult:
         """Take a step like `step`, but return a result that has only exact counts."""
         stage = self._stage(question)
-        if isinstance(stage, Reviewing):
+        if isinstance(stage, ReviewingCells):
             return self._admission.judge(question, totals)
         counts = self.sums.counts_by_column(totals)
         question = self._surveyed(question, totals)
@@ -85,5 +85,5 @@ class Table(BuiltIn):
             return question
         return question.replace(**self._admission.surveyed(question, totals))
 
-    def _stage(self, question: Question) -> Counting | Ranking | Summing | Reviewing:
+    def _stage(self, question: Question) -> Counting | Ranking | Summing | ReviewingCells:
         return stage_of(question, len(self.sums.numbers), len(self.sums.ranked), len(self.groups))

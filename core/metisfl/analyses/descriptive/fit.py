@@ -24,7 +24,7 @@ Mask: TypeAlias = NDArray[np.bool_]
 
 
 @dataclass(frozen=True)
-class Moments:
+class CellMoments:
     """The means and standard deviations of a table, with the shape (numeric columns, groups).
 
     Only the `wanted` cells have values.
@@ -83,7 +83,7 @@ class TableSums:
             moments[:, index] = [np.bincount(group, summands, group_count) for summands in (values, values * values)]
         return moments * stage.wanted
 
-    def moments(self, question: Question, totals: Arrays, wanted: Mask) -> Question | Moments:
+    def moments(self, question: Question, totals: Arrays, wanted: Mask) -> Question | CellMoments:
         """Return the means and standard deviations of the `wanted` cells, or the next question if sums are still
         needed.
 
@@ -109,7 +109,7 @@ class TableSums:
             step = 2.0 ** np.ceil(np.log2(least_step))
             return question.replace(centres=np.round(means / step) * step * loses_precision, centred=1)
         deviations = np.sqrt(centred_squares / np.maximum(present - 1, 1))
-        return Moments(wanted, means, deviations)
+        return CellMoments(wanted, means, deviations)
 
     def by_group(self, rows: Rows, column: ColumnSpec) -> list[Floats]:
         """Return a column's values that are not missing, for each group."""

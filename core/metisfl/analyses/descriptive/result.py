@@ -14,15 +14,15 @@ import numpy as np
 from metisfl.analyses.built_in import (
     BuiltIn,
     Counts,
+    DisclosureRules,
     Floats,
-    Rules,
     listed,
     rounded,
 )
 from metisfl.analyses.descriptive import quartiles
 from metisfl.analyses.descriptive.across_groups import standardised_difference, total_of
 from metisfl.analyses.descriptive.admit import FEW_ROWS, FEW_SITES, SHOWN
-from metisfl.analyses.descriptive.fit import Mask, Moments, TableSums, parts_of
+from metisfl.analyses.descriptive.fit import CellMoments, Mask, TableSums, parts_of
 from metisfl.analyses.descriptive.ranges import with_ranges
 from metisfl.analyses.interface import Arrays, Question
 from metisfl.api.analyses import Cell, Characteristic, Group, Problem, ProblemReason, TableResult
@@ -30,12 +30,12 @@ from metisfl.disclosure.counts import hidden_parts, rounded_count
 from metisfl.spec.table import ColumnSpec
 
 
-class Results(Rules):
+class DescriptiveResultBuilder(DisclosureRules):
     def __init__(self, analysis: BuiltIn, sums: TableSums) -> None:
         super().__init__(analysis)
         self.sums = sums
 
-    def result(self, question: Question, totals: Arrays, found: Moments) -> TableResult:
+    def result(self, question: Question, totals: Arrays, found: CellMoments) -> TableResult:
         """Build the table from the totals and the moments, hiding the cells that would reveal a few rows or sites."""
         sizes = totals["sizes"]
         counts = self.sums.counts_by_column(totals)

@@ -49,7 +49,7 @@ class Summing:
 
 
 @dataclass(frozen=True)
-class Reviewing:
+class ReviewingCells:
     """The stage in which sites send histograms of the cells that a few rows or sites may dominate."""
 
     suspects: NDArray[np.bool_]
@@ -57,7 +57,9 @@ class Reviewing:
     scales: Floats
 
 
-def stage_of(question: Question, numeric: int, ranked: int, groups: int) -> Counting | Ranking | Summing | Reviewing:
+def stage_of(
+    question: Question, numeric: int, ranked: int, groups: int
+) -> Counting | Ranking | Summing | ReviewingCells:
     """Return the stage that a question asks for, which follows from the names of its arrays.
 
     `numeric` is the number of numeric columns, `ranked` the number of those with quartiles, and `groups` the number of
@@ -75,7 +77,7 @@ def stage_of(question: Question, numeric: int, ranked: int, groups: int) -> Coun
 
     shape = (numeric, groups)
     if "scales" in question:
-        return Reviewing(
+        return ReviewingCells(
             suspects=_mask(question, "suspects", shape),
             origins=question.checked("origins", shape, -_LARGEST_VALUE, _LARGEST_VALUE),
             scales=question.checked("scales", shape, _SMALLEST_SCALE, _LARGEST_VALUE),

@@ -16,8 +16,8 @@ from metisfl.analyses.built_in import (
     MIN_SITES,
     BuiltIn,
     Counts,
+    DisclosureRules,
     Floats,
-    Rules,
     counts_sites,
     effective_rows,
     listed,
@@ -29,12 +29,12 @@ from metisfl.analyses.interface import Arrays, Question, Rows, refuse_small
 from metisfl.analyses.regression import design_review, newton
 from metisfl.analyses.regression.coding import ABSENT, COMMON, RARE, Coding
 from metisfl.analyses.regression.description import Description
-from metisfl.analyses.regression.model import Model
+from metisfl.analyses.regression.model import RegressionModel
 from metisfl.analyses.regression.piecewise import AT_RISK, PiecewiseCox
 from metisfl.analyses.regression.stages import (
     ONLY_POOLED,
-    Reviewing,
-    Scaling,
+    ReviewingDesign,
+    TermScaling,
     scaling_of,
 )
 from metisfl.api.analyses import Problem, ProblemReason
@@ -49,8 +49,8 @@ _CELLS = 4096
 """The number of cells in which equal rows of a design are counted. A hash chooses the cell."""
 
 
-class Admission(Rules):
-    def __init__(self, analysis: BuiltIn, model: Model) -> None:
+class RegressionAdmission(DisclosureRules):
+    def __init__(self, analysis: BuiltIn, model: RegressionModel) -> None:
         super().__init__(analysis)
         self.model = model
         self.description = Description(model)
@@ -177,7 +177,7 @@ class Admission(Rules):
             return design_review.START
         return {}
 
-    def review_sums(self, rows: Rows, stage: Reviewing) -> dict[str, ArrayLike]:
+    def review_sums(self, rows: Rows, stage: ReviewingDesign) -> dict[str, ArrayLike]:
         """Return a site's sums for one step of the design review. The first step also has the `_cell_counts`."""
         design = self._reviewed_design(rows, stage.scaling)
         persons = self.model.persons(rows)
@@ -197,7 +197,7 @@ class Admission(Rules):
             weights=rows.weights,
         )
 
-    def review(self, stage: Reviewing, totals: Arrays) -> Question | Problem:
+    def review(self, stage: ReviewingDesign, totals: Arrays) -> Question | Problem:
         """Advance the design review, and return its next question, the first question of the fit, or why there is no
         model.
         """
@@ -227,7 +227,7 @@ class Admission(Rules):
         )
         return Problem(reason=ProblemReason.FEW_ROWS_DOMINATE, message=message, terms=names)
 
-    def _end_review(self, stage: Reviewing, totals: Arrays, unshown: design_review.Unshown) -> Question | Problem:
+    def _end_review(self, stage: ReviewingDesign, totals: Arrays, unshown: design_review.Unshown) -> Question | Problem:
         """Return the first question of the fit, unless a number whose sum the result shows varies at too few sites."""
         question = stage.question
         summed = self._summed_names(stage.scaling)
@@ -240,7 +240,7 @@ class Admission(Rules):
             question = question.replace(**{ONLY_POOLED: 1})
         return without(question, *design_review.STATE)
 
-    def _unshown(self, stage: Reviewing) -> design_review.Unshown:
+    def _unshown(self, stage: ReviewingDesign) -> design_review.Unshown:
         """Return the parts of the `_reviewed_design` for which the result has no coefficient."""
         summed_count = len(self._summed_names(stage.scaling))
         rare = stage.coding.rare_combinations(stage.scaling.centre, stage.scaling.scale)
@@ -248,16 +248,16 @@ class Admission(Rules):
         dropped = np.pad(stage.coding.dropped[self.model.has_intercept :], (1, summed_count))
         return design_review.Unshown(dropped, np.pad(rare, ((0, 0), (0, summed_count))))
 
-    def _reviewed_design(self, rows: Rows, scaling: Scaling) -> Floats:
+    def _reviewed_design(self, rows: Rows, scaling: TermScaling) -> Floats:
         """Return the design that is reviewed: a constant, the other terms, and the model's `summed` numbers."""
         terms = self.model.scaled_design(rows, scaling)[self.model.has_intercept :]
         return np.vstack([np.ones(terms.shape[1]), terms, *self.model.summed(rows, scaling).values()])
 
-    def _summed_names(self, scaling: Scaling) -> list[str]:
-        """Return the names of the numbers that `Model.summed` adds to the reviewed design."""
+    def _summed_names(self, scaling: TermScaling) -> list[str]:
+        """Return the names of the numbers that `RegressionModel.summed` adds to the reviewed design."""
         return list(self.model.summed(Rows.empty([*self.analysis.columns, *self.analysis.also_required]), scaling))
 
-    def _combination(self, finding: design_review.Finding, scaling: Scaling) -> tuple[str, list[str]]:
+    def _combination(self, finding: design_review.Finding, scaling: TermScaling) -> tuple[str, list[str]]:
         """Return a finding's combination in words, and the names of its columns."""
         summed = self._summed_names(scaling)
         # The table's columns behind each line of the `_reviewed_design`. Its constant has none.
@@ -385,7 +385,7 @@ class Admission(Rules):
                 yield column.name
 
 
-class PiecewiseAdmission(Admission):
+class PiecewiseAdmission(RegressionAdmission):
     """Decides whether a Cox model with a shared baseline may be fitted.
 
     It also checks the events and the persons at risk in each piece of the baseline, because the sums of the fit reveal

@@ -19,18 +19,18 @@ from metisfl.analyses.built_in import (
 )
 from metisfl.analyses.interface import Arrays, Question, Rows
 from metisfl.analyses.regression import diagnostics, heterogeneity
-from metisfl.analyses.regression.admit import Admission, PiecewiseAdmission
+from metisfl.analyses.regression.admit import PiecewiseAdmission, RegressionAdmission
 from metisfl.analyses.regression.cox import Cox
 from metisfl.analyses.regression.description import Description
 from metisfl.analyses.regression.fit import Fitter
 from metisfl.analyses.regression.glm import Glm
-from metisfl.analyses.regression.model import Model
+from metisfl.analyses.regression.model import RegressionModel
 from metisfl.analyses.regression.piecewise import PiecewiseCox
-from metisfl.analyses.regression.result import Results
+from metisfl.analyses.regression.result import RegressionResultBuilder
 from metisfl.analyses.regression.stages import (
     Describing,
     Fitting,
-    Reviewing,
+    ReviewingDesign,
 )
 from metisfl.api.analyses import Problem, RegressionResult
 from metisfl.spec.analyses import AnalysisSpec, AnalysisType
@@ -40,17 +40,17 @@ from metisfl.spec.table import TableSpec
 class Regression(BuiltIn):
     def __init__(self, spec: AnalysisSpec, table: TableSpec, masked: bool) -> None:
         super().__init__(spec, table, masked)
-        self.model: Model
-        self._admission: Admission
+        self.model: RegressionModel
+        self._admission: RegressionAdmission
         if spec.baseline:
             self.model = PiecewiseCox(self)
             self._admission = PiecewiseAdmission(self, self.model)
         else:
             self.model = Cox(self) if spec.type is AnalysisType.COX else Glm(self)
-            self._admission = Admission(self, self.model)
+            self._admission = RegressionAdmission(self, self.model)
         self._description = Description(self.model)
         self._fitter = Fitter(self.model)
-        self._results = Results(self, self.model)
+        self._results = RegressionResultBuilder(self, self.model)
 
     @property
     def required(self) -> list[str]:
@@ -60,7 +60,7 @@ class Regression(BuiltIn):
         super().check(rows, min_count)
         self._admission.check(rows, min_count)
 
-    def stage(self, question: Question) -> Describing | Reviewing | Fitting:
+    def stage(self, question: Question) -> Describing | ReviewingDesign | Fitting:
         return self.model.stage(question)
 
     def contribute(self, rows: Rows, question: Question) -> Mapping[str, ArrayLike]:
@@ -68,7 +68,7 @@ class Regression(BuiltIn):
             case Describing():
                 description_sums = self._description.counts(rows) | self._description.describe(rows)
                 return description_sums | self._admission.survey(rows, question)
-            case Reviewing() as stage:
+            case ReviewingDesign() as stage:
                 return self._description.counts(rows) | self._admission.review_sums(rows, stage)
             case Fitting() as stage:
                 sums = self._fitter.contribute(rows, stage) | self._results.contribute(rows, stage)
@@ -80,7 +80,7 @@ class Regression(BuiltIn):
         match self.stage(question):
             case Describing():
                 return self._admit(question, totals)
-            case Reviewing() as stage:
+            case ReviewingDesign() as stage:
                 question_or_problem = self._admission.review(stage, totals)
                 if isinstance(question_or_problem, Problem):
                     return self._results.result(totals, [question_or_problem])

@@ -21,7 +21,7 @@ from metisfl.analyses.built_in import (
 from metisfl.analyses.distributions import chi_square_p
 from metisfl.analyses.interface import Arrays, Rows
 from metisfl.analyses.regression import newton
-from metisfl.analyses.regression.model import Estimates, Model, meat_of
+from metisfl.analyses.regression.model import Estimates, RegressionModel, meat_of
 from metisfl.analyses.regression.stages import (
     Fitting,
 )
@@ -141,7 +141,7 @@ class _Stratum:
         return likelihood, score, np.block(blocks), meat
 
 
-class Hazards(Model):
+class Hazards(RegressionModel):
     """What the models of proportional hazards share.
 
     Their test is the score test of Grambsch and Therneau (Biometrika 81:515, 1994): whether a coefficient changes along

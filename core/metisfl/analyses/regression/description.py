@@ -20,13 +20,13 @@ from metisfl.analyses.built_in import (
     rough_scale,
 )
 from metisfl.analyses.interface import Arrays, Rows
-from metisfl.analyses.regression.model import Model
+from metisfl.analyses.regression.model import RegressionModel
 from metisfl.spec.analyses import Errors
 from metisfl.spec.table import ColumnSpec
 
 
 class Description:
-    def __init__(self, model: Model) -> None:
+    def __init__(self, model: RegressionModel) -> None:
         self.model = model
         self.reader = model.reader
         self.spec = model.spec

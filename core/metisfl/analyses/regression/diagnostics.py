@@ -16,7 +16,7 @@ from metisfl.analyses.built_in import (
 from metisfl.analyses.interface import Arrays, Rows
 from metisfl.analyses.regression import newton, site_effects
 from metisfl.analyses.regression.coding import Coding
-from metisfl.analyses.regression.model import MOST_DIAGNOSED, Estimates, Model
+from metisfl.analyses.regression.model import MOST_DIAGNOSED, Estimates, RegressionModel
 from metisfl.analyses.regression.stages import (
     Fitting,
 )
@@ -33,14 +33,14 @@ _FEWEST_CLUSTERS = 30
 _CLUSTERS = "cluster sizes by "
 
 
-def pooling_sums(model: Model, score: Floats, information: Floats, stage: Fitting) -> dict[str, ArrayLike]:
+def pooling_sums(model: RegressionModel, score: Floats, information: Floats, stage: Fitting) -> dict[str, ArrayLike]:
     """Return a site's sums for the test in `confounding`. The first coefficient must be an intercept."""
     with_terms = model.is_small_enough_to_diagnose and not stage.is_only_pooled
     return site_effects.pooling_sums(score, information, with_terms=with_terms)
 
 
 def confounding(
-    model: Model, coding: Coding, totals: Arrays, fit: newton.Fit, dispersion: float, remedy: str
+    model: RegressionModel, coding: Coding, totals: Arrays, fit: newton.Fit, dispersion: float, remedy: str
 ) -> list[Problem]:
     """Return a problem if differences between the sites confound a pooled model, or else an empty list.
 
@@ -74,7 +74,7 @@ def confounding(
 
 
 def collinear(
-    model: Model, stage: Fitting, estimates: Estimates, *, is_alone: bool
+    model: RegressionModel, stage: Fitting, estimates: Estimates, *, is_alone: bool
 ) -> tuple[NDArray[np.bool_], list[Problem]]:
     """Return a mask of the terms that have no estimate because they are collinear, and the problem that says so.
 
@@ -110,7 +110,7 @@ def collinear(
     return unknown, [Problem(reason=ProblemReason.COLLINEAR, message=message, terms=names)]
 
 
-def faults(model: Model, coding: Coding, fit: newton.Fit, totals: Arrays) -> Iterator[Problem]:
+def faults(model: RegressionModel, coding: Coding, fit: newton.Fit, totals: Arrays) -> Iterator[Problem]:
     """Yield the problems of a fit that has infinite coefficients, too few events for its terms, or too few persons."""
     if names := model.names(fit.unbounded & ~coding.hidden):
         message = (
@@ -131,7 +131,7 @@ def faults(model: Model, coding: Coding, fit: newton.Fit, totals: Arrays) -> Ite
         yield from few_clusters(totals)
 
 
-def cluster_sizes(model: Model, rows: Rows, persons: NDArray[np.intp], weights: Floats) -> dict[str, Floats]:
+def cluster_sizes(model: RegressionModel, rows: Rows, persons: NDArray[np.intp], weights: Floats) -> dict[str, Floats]:
     """Return the `power_sums` of the persons' total weights, for all rows and for each group of the design."""
 
     def sums(chosen: NDArray[np.bool_] | slice) -> Floats:
@@ -143,7 +143,7 @@ def cluster_sizes(model: Model, rows: Rows, persons: NDArray[np.intp], weights: 
     return sizes
 
 
-def is_too_small_for_sandwich(model: Model, rows: Rows) -> bool:
+def is_too_small_for_sandwich(model: RegressionModel, rows: Rows) -> bool:
     """Whether the robust or clustered errors of this site's own fit tend to be too small."""
     if model.errors is Errors.MODEL:
         return False

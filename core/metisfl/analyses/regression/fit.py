@@ -17,10 +17,10 @@ from metisfl.analyses.interface import Arrays, Question, Rows
 from metisfl.analyses.regression import diagnostics, firth, newton
 from metisfl.analyses.regression.coding import ABSENT, RARE, Coding
 from metisfl.analyses.regression.description import Description
-from metisfl.analyses.regression.model import Model
+from metisfl.analyses.regression.model import RegressionModel
 from metisfl.analyses.regression.stages import (
     Fitting,
-    Scaling,
+    TermScaling,
 )
 
 _LARGEST_SUM = 1e60
@@ -33,7 +33,7 @@ With fewer, its standard errors are too uncertain to weight its estimates.
 
 
 class Fitter:
-    def __init__(self, model: Model) -> None:
+    def __init__(self, model: RegressionModel) -> None:
         self.model = model
         self.description = Description(model)
 
@@ -127,7 +127,7 @@ class Fitter:
         return np.array([units @ beta, np.sqrt((units @ covariance @ units.T).diagonal())])
 
     def _units(self, stage: Fitting) -> Floats:
-        """Return the matrix `Model.units`, with leading columns of zeros for the hidden coefficients."""
+        """Return the matrix `RegressionModel.units`, with leading columns of zeros for the hidden coefficients."""
         return np.pad(self.model.units(stage), ((0, 0), (self.model.hidden_coefficients, 0)))
 
     def _own_coding(self, coding: Coding, totals: Arrays) -> Coding:
@@ -139,15 +139,15 @@ class Fitter:
                 states[column.name] = np.where(is_absent, ABSENT, states[column.name])
         return Coding(self.model.design, states, has_intercept=self.model.has_intercept)
 
-    def _prepared(self, rows: Rows, scaling: Scaling) -> Any:
-        """Return the result of `Model.prepare` for these rows. It is cached until the scaling changes."""
+    def _prepared(self, rows: Rows, scaling: TermScaling) -> Any:
+        """Return the result of `RegressionModel.prepare` for these rows. It is cached until the scaling changes."""
         key = [scaling.centre.tolist(), scaling.scale.tolist()]
         if rows.cache.get("scaling") != key:
             rows.cache.update(prepared=self.model.prepare(rows, self.model.scaled_design(rows, scaling)), scaling=key)
         return rows.cache["prepared"]
 
 
-def parameters(totals: Arrays, fit: newton.Fit, model: Model) -> int:
+def parameters(totals: Arrays, fit: newton.Fit, model: RegressionModel) -> int:
     """The number of estimated coefficients, with the sites' intercepts."""
     intercepts = int(totals.get("strata", 0)) if model.is_stratified else 0
     return int(fit.kept.sum()) + intercepts

@@ -19,10 +19,10 @@ from metisfl.analyses.built_in import (
 from metisfl.analyses.interface import AnalysisError, Arrays, Rows
 from metisfl.analyses.regression import diagnostics, newton, site_effects
 from metisfl.analyses.regression.fit import parameters
-from metisfl.analyses.regression.model import Estimates, Model, meat_of
+from metisfl.analyses.regression.model import Estimates, RegressionModel, meat_of
 from metisfl.analyses.regression.stages import (
     Fitting,
-    Scaling,
+    TermScaling,
 )
 from metisfl.api.analyses import Problem, ProblemReason
 from metisfl.spec.analyses import Errors, Family, Sites
@@ -65,7 +65,7 @@ class _Prepared:
     informs: bool
 
 
-class Glm(Model):
+class Glm(RegressionModel):
     """A generalised linear model.
 
     The sums' `likelihood` is minus half the deviance. A linear model's outcome is centred and scaled, too.
@@ -121,7 +121,7 @@ class Glm(Model):
         }
         return readers[self.family](rows, named(self.spec.outcome))
 
-    def summed(self, rows: Rows, scaling: Scaling) -> dict[str, Floats]:
+    def summed(self, rows: Rows, scaling: TermScaling) -> dict[str, Floats]:
         if self.family is Family.BINOMIAL:
             return {}
         centre, scale = scaling.outcome if self.family is Family.GAUSSIAN else (0, 1)

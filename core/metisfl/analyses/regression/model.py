@@ -21,8 +21,8 @@ from metisfl.analyses.regression.design import Design
 from metisfl.analyses.regression.stages import (
     Describing,
     Fitting,
-    Reviewing,
-    Scaling,
+    ReviewingDesign,
+    TermScaling,
     stage_of,
 )
 from metisfl.api.analyses import HazardsTest, Problem, Term
@@ -56,7 +56,7 @@ class Estimates:
         return np.asarray(np.sqrt(np.maximum(self.covariance.diagonal(), 0)))
 
 
-class Model(ABC):
+class RegressionModel(ABC):
     """A model with one coefficient for each numeric column, and for each value of a category except the first."""
 
     has_intercept: bool
@@ -85,7 +85,7 @@ class Model(ABC):
     def outcome(self, rows: Rows) -> Floats:
         """The outcome of the used rows."""
 
-    def summed(self, rows: Rows, scaling: Scaling) -> dict[str, Floats]:
+    def summed(self, rows: Rows, scaling: TermScaling) -> dict[str, Floats]:
         """Return the columns other than the terms whose sums the result shows, such as a count outcome, by name.
 
         The design review checks them together with the terms.
@@ -196,7 +196,7 @@ class Model(ABC):
         """Return the names of the terms that a mask chooses."""
         return [term.name for term, is_chosen in zip(self.terms, chosen, strict=True) if is_chosen]
 
-    def stage(self, question: Question) -> Describing | Reviewing | Fitting:
+    def stage(self, question: Question) -> Describing | ReviewingDesign | Fitting:
         return stage_of(question, self.design, self.hidden_coefficients, has_intercept=self.has_intercept)
 
     def can_begin(self, totals: Arrays) -> bool:
@@ -210,7 +210,7 @@ class Model(ABC):
             units[0] -= stage.scaling.centre / stage.scaling.scale
         return stage.coding.change @ units
 
-    def scaled_design(self, rows: Rows, scaling: Scaling) -> Floats:
+    def scaled_design(self, rows: Rows, scaling: TermScaling) -> Floats:
         """Return the centred and scaled design, with the shape (terms, used rows)."""
         design = np.ones((len(self.terms), self.reader.used(rows).sum()))
         lines = self.design.lines(lambda name: self.reader.values(rows, name))

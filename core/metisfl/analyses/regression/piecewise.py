@@ -29,7 +29,7 @@ from metisfl.analyses.regression.description import Description
 from metisfl.analyses.regression.model import meat_of
 from metisfl.analyses.regression.stages import (
     Fitting,
-    Scaling,
+    TermScaling,
 )
 from metisfl.api.analyses import Problem, ProblemReason
 
@@ -58,7 +58,7 @@ class PiecewiseCox(Hazards):
         self.time_scale = "Pieces"
         self.method = f"Proportional hazards with a shared baseline in {self.hidden_coefficients} pieces"
 
-    def summed(self, rows: Rows, scaling: Scaling) -> dict[str, Floats]:
+    def summed(self, rows: Rows, scaling: TermScaling) -> dict[str, Floats]:
         return {named(self.spec.time): self.times(rows) / self.cuts[-1]}
 
     def starting_sums(self, rows: Rows) -> dict[str, ArrayLike]:

@@ -25,7 +25,7 @@ from numpy.typing import ArrayLike
 from metisfl.analyses.built_in import Floats, without
 from metisfl.analyses.interface import AnalysisError, Arrays, Question, Rows
 from metisfl.analyses.regression.analysis import Regression
-from metisfl.analyses.regression.stages import Describing, Fitting, Reviewing
+from metisfl.analyses.regression.stages import Describing, Fitting, ReviewingDesign
 from metisfl.analyses.survival.kaplan_meier import KaplanMeier
 from metisfl.analyses.survival.pooled import interval_ends
 from metisfl.api.analyses import AnalysisResult, RegressionResult, SurvivalResult
@@ -90,7 +90,7 @@ class CoxWithPooledCurve(Regression):
             return self.first().replace(**{CURVE: curves.pooled_survival})
         return self.first()
 
-    def stage(self, question: Question) -> Describing | Reviewing | Fitting:
+    def stage(self, question: Question) -> Describing | ReviewingDesign | Fitting:
         stage = super().stage(question)
         if isinstance(stage, Fitting) and CURVE in question:
             survival = question.checked(CURVE, self._ends.shape, 0, 1).astype(np.float64)

@@ -13,7 +13,7 @@ from numpy.typing import ArrayLike
 from metisfl.analyses.built_in import (
     MIN_SITES,
     BuiltIn,
-    Rules,
+    DisclosureRules,
     counts_sites,
     listed,
     power_sums,
@@ -26,10 +26,10 @@ from metisfl.analyses.regression.coding import Coding
 from metisfl.analyses.regression.cox import Hazards
 from metisfl.analyses.regression.description import Description
 from metisfl.analyses.regression.fit import parameters
-from metisfl.analyses.regression.model import MOST_DIAGNOSED, Estimates, Model
+from metisfl.analyses.regression.model import MOST_DIAGNOSED, Estimates, RegressionModel
 from metisfl.analyses.regression.stages import (
     Fitting,
-    Scaling,
+    TermScaling,
 )
 from metisfl.analyses.regression.value_counts import ValueCounts
 from metisfl.api.analyses import HazardsTest, Problem, ProblemReason, RegressionResult, Term
@@ -40,8 +40,8 @@ from metisfl.spec.table import ColumnSpec
 _SIGNIFICANT = 0.01
 
 
-class Results(Rules):
-    def __init__(self, analysis: BuiltIn, model: Model) -> None:
+class RegressionResultBuilder(DisclosureRules):
+    def __init__(self, analysis: BuiltIn, model: RegressionModel) -> None:
         super().__init__(analysis)
         self.model = model
         self.description = Description(model)
@@ -178,7 +178,7 @@ class Results(Rules):
         checked_counts = {name: counts[name] for name in ("by_value", "other_outcomes") if name in counts}
         return {**counts, **presence(stage.question, **checked_counts)}
 
-    def _count_values(self, rows: Rows, scaling: Scaling) -> dict[str, ArrayLike]:
+    def _count_values(self, rows: Rows, scaling: TermScaling) -> dict[str, ArrayLike]:
         """Count a site's rows and events for each value of the columns, and its persons whose outcome is not 0 or 1."""
         outcome = self.model.outcome(rows)
         columns = [term.column for term in self.model.terms]
@@ -240,7 +240,7 @@ class Results(Rules):
         )
         return terms, [Problem(reason=ProblemReason.COUNTS_WITHHELD, message=message, terms=names)]
 
-    def _review_of_events(self, rows: Rows, scaling: Scaling) -> dict[str, ArrayLike]:
+    def _review_of_events(self, rows: Rows, scaling: TermScaling) -> dict[str, ArrayLike]:
         """Return the sums with which the terms are reviewed in the rows with an event. A person counts once.
 
         These are a histogram and power sums for each term and each category's reference value, and the number of

@@ -22,7 +22,7 @@ sites.
 
 
 @dataclass(frozen=True)
-class Scaling:
+class TermScaling:
     """The centre and the scale of each term, and of the outcome of a linear model."""
 
     centre: Floats
@@ -38,11 +38,11 @@ class Describing:
 
 
 @dataclass(frozen=True)
-class Reviewing:
+class ReviewingDesign:
     """The stage in which sites send the sums of `design_review`, which keeps its state in the question."""
 
     question: Question
-    scaling: Scaling
+    scaling: TermScaling
     coding: Coding
     is_first: bool
 
@@ -55,7 +55,7 @@ class Fitting:
     """
 
     question: Question
-    scaling: Scaling
+    scaling: TermScaling
     coding: Coding
     beta: Floats
     is_final: bool
@@ -72,7 +72,7 @@ class Fitting:
 
 def stage_of(
     question: Question, design: Design, hidden_coefficients: int, *, has_intercept: bool
-) -> Describing | Reviewing | Fitting:
+) -> Describing | ReviewingDesign | Fitting:
     """Decode the stage of a question. Raises AnalysisError if the question does not fit this design."""
     if "beta" not in question:
         return Describing(question)
@@ -80,7 +80,7 @@ def stage_of(
     terms = len(coding.terms)
     scaling = scaling_of(question, terms)
     if "review" in question:
-        return Reviewing(question, scaling, coding, is_first="basis" not in question)
+        return ReviewingDesign(question, scaling, coding, is_first="basis" not in question)
     return Fitting(
         question,
         scaling,
@@ -93,13 +93,13 @@ def stage_of(
     )
 
 
-def scaling_of(question: Question, terms: int) -> Scaling:
+def scaling_of(question: Question, terms: int) -> TermScaling:
     """Read the centres and scales of `terms` terms and of the outcome from a question. Raises AnalysisError."""
     centre = 0.0
     scale = 1.0
     if "outcome" in question:
         centre, scale = question.checked("outcome", (2,)).tolist()
-    return Scaling(
+    return TermScaling(
         centre=question.checked("centre", (terms,)),
         scale=question.checked("scale", (terms,), low=1e-100),
         outcome=(centre, scale),

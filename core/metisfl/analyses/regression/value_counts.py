@@ -27,7 +27,7 @@ _FEW_VALUES = 3
 _CELLS = 9
 
 
-class Counted(NamedTuple):
+class ColumnCounts(NamedTuple):
     """One column's counts, in the order of its values. Those that are unknown or withheld are None."""
 
     rows: Sequence[int | None]
@@ -45,16 +45,16 @@ class Counted(NamedTuple):
             "counts_rounded": self.is_rounded or None,
         }
 
-    def rounded(self, cells: Counts, of_few_sites: NDArray[np.bool_], min_count: int) -> Counted:
+    def rounded(self, cells: Counts, of_few_sites: NDArray[np.bool_], min_count: int) -> ColumnCounts:
         """Return rounded counts, with the small ones hidden, for a column whose exact counts may not be shown.
 
         `cells` and `of_few_sites` are the column's parts of `by_value` and of its mask.
         """
         small = is_small(cells, min_count)
         if (of_few_sites & ~small).any():
-            return Counted([None] * len(self.rows), [None] * len(self.rows))
+            return ColumnCounts([None] * len(self.rows), [None] * len(self.rows))
         rows = _rounded(self.rows, is_small(cells.sum(axis=0), min_count) | of_few_sites.all(axis=0))
-        return Counted(rows, _rounded(self.events, small[0] | small[1]), is_rounded=True)
+        return ColumnCounts(rows, _rounded(self.events, small[0] | small[1]), is_rounded=True)
 
 
 @dataclass(frozen=True)
@@ -122,14 +122,14 @@ class ValueCounts:
         )
         return {column.name for column in self.columns if column.values and (withholds_all or column.name in revealing)}
 
-    def counted(self, totals: Arrays, *, with_events: bool) -> Iterator[tuple[str, Counted]]:
+    def counted(self, totals: Arrays, *, with_events: bool) -> Iterator[tuple[str, ColumnCounts]]:
         """Yield each column's name and counts. Sums of events that are not whole numbers are left out."""
         cells = totals["by_value"]
         events = totals.get("sum_by_value", cells[1])
         with_events &= bool((events == events.round()).all())
         by_column = zip(self.columns, self.split(cells.sum(axis=0)), self.split(events), strict=True)
         for column, rows, column_events in by_column:
-            counted = Counted(rows.tolist(), list(map(int, column_events)) if with_events else [None] * len(rows))
+            counted = ColumnCounts(rows.tolist(), list(map(int, column_events)) if with_events else [None] * len(rows))
             yield column.name, counted
 
     @property

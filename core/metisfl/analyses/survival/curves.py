@@ -25,7 +25,7 @@ from metisfl.disclosure.counts import bounds_of, is_small, rounded_count, spaced
 _Mask: TypeAlias = NDArray[np.bool_]
 
 
-class Estimate:
+class GroupEstimate:
     """The Kaplan-Meier estimate of a group that has at least `min_count` rows.
 
     `counts`: the censored rows and the events, with shape (2, cells). `edges`: the time at which each cell ends.

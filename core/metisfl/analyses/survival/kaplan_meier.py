@@ -15,7 +15,7 @@ from numpy.typing import ArrayLike
 
 from metisfl.analyses.built_in import BuiltIn, Counts, Floats, listed, named, presence, round_step, symmetric, triangle
 from metisfl.analyses.interface import AnalysisError, Arrays, Question, Rows, refuse_small
-from metisfl.analyses.survival.curves import Estimate, withheld_median
+from metisfl.analyses.survival.curves import GroupEstimate, withheld_median
 from metisfl.analyses.survival.fit import log_rank_sums, log_rank_test
 from metisfl.analyses.survival.pooled import pooled_survival
 from metisfl.api.analyses import Curve, Problem, ProblemReason, SurvivalResult
@@ -135,8 +135,8 @@ class KaplanMeier(BuiltIn):
         """Return the numbers of rows and of events in each group that are compared with minCount."""
         return totals["counts"].sum(axis=(1, 2)), totals["counts"][:, 1].sum(axis=1)
 
-    def estimate(self, totals: Arrays, group: int, stride: int, chosen: list[int]) -> Estimate:
-        return Estimate(totals["counts"][group], self.edges, stride, chosen, self.table.min_count)
+    def estimate(self, totals: Arrays, group: int, stride: int, chosen: list[int]) -> GroupEstimate:
+        return GroupEstimate(totals["counts"][group], self.edges, stride, chosen, self.table.min_count)
 
     def log_rank_sums(self, totals: Arrays) -> tuple[Floats, Floats]:
         return log_rank_sums(totals["counts"])

@@ -15,7 +15,7 @@ from numpy.typing import ArrayLike, NDArray
 
 from metisfl.analyses.built_in import Counts, Floats, effective_rows, named, significant, triangle
 from metisfl.analyses.interface import Arrays, Question, Rows
-from metisfl.analyses.survival.curves import Estimate
+from metisfl.analyses.survival.curves import GroupEstimate
 from metisfl.analyses.survival.fit import at_risk
 from metisfl.analyses.survival.kaplan_meier import KaplanMeier
 from metisfl.analyses.survival.rounded import RoundedEstimate, estimate_of_rounded
@@ -35,7 +35,7 @@ class WeightedKaplanMeier(KaplanMeier):
         excess, variance = _log_rank_sums(sums)
         return {**unweighted, "weights": sums, "excess": excess, "variance": triangle(variance)}
 
-    def estimate(self, totals: Arrays, group: int, stride: int, chosen: list[int]) -> Estimate:
+    def estimate(self, totals: Arrays, group: int, stride: int, chosen: list[int]) -> GroupEstimate:
         counts = totals["counts"][group]
         sums = totals["weights"][group]
         return _WeightedEstimate(sums, counts, self.edges, stride, chosen, self.table.min_count)
@@ -49,7 +49,7 @@ class WeightedKaplanMeier(KaplanMeier):
         return effective_rows(sums.sum(axis=-1)), effective_rows(sums[..., 1])
 
 
-class _WeightedEstimate(Estimate):
+class _WeightedEstimate(GroupEstimate):
     """A Kaplan-Meier estimate of weighted rows.
 
     The disclosure rules on the numbers of events and of remaining rows also apply to their effective numbers. The

@@ -10,8 +10,8 @@ from numpy.typing import ArrayLike
 from metisfl.analyses.built_in import (
     BuiltIn,
     Counts,
+    DisclosureRules,
     Floats,
-    Rules,
     counts_sites,
     level_count,
     power_sums,
@@ -32,7 +32,7 @@ from metisfl.disclosure.sites import varies
 from metisfl.spec.analyses import Family
 
 
-class Admission(Rules):
+class TreesAdmission(DisclosureRules):
     def __init__(self, analysis: BuiltIn, booster: Booster) -> None:
         super().__init__(analysis)
         self.booster = booster

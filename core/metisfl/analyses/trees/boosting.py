@@ -11,10 +11,10 @@ from metisfl.analyses.built_in import (
     BuiltIn,
 )
 from metisfl.analyses.interface import Arrays, Question, Rows
-from metisfl.analyses.trees.admit import Admission
+from metisfl.analyses.trees.admit import TreesAdmission
 from metisfl.analyses.trees.fit import Booster
-from metisfl.analyses.trees.result import Results
-from metisfl.analyses.trees.stages import Binning, CheckingCuts, Describing, Evaluating, Growing, stage_of
+from metisfl.analyses.trees.result import TreesResultBuilder
+from metisfl.analyses.trees.stages import Binning, CheckingCuts, DescribingFeatures, Evaluating, Growing, stage_of
 from metisfl.api.analyses import Problem, TreesResult
 from metisfl.spec.analyses import AnalysisSpec
 from metisfl.spec.table import TableSpec
@@ -26,8 +26,8 @@ class BoostedTrees(BuiltIn):
     def __init__(self, spec: AnalysisSpec, table: TableSpec, masked: bool) -> None:
         super().__init__(spec, table, masked)
         self._booster = Booster(self)
-        self._admission = Admission(self, self._booster)
-        self._results = Results(self, self._booster)
+        self._admission = TreesAdmission(self, self._booster)
+        self._results = TreesResultBuilder(self, self._booster)
 
     @property
     def required(self) -> list[str]:
@@ -39,7 +39,7 @@ class BoostedTrees(BuiltIn):
 
     def contribute(self, rows: Rows, question: Question) -> Mapping[str, ArrayLike]:
         match stage_of(question, self.spec.depth):
-            case Describing():
+            case DescribingFeatures():
                 return self._booster.counts(rows) | self._booster.describe(rows)
             case Binning(with_outcome):
                 sums = self._booster.fine_histograms(rows, question)
@@ -55,7 +55,7 @@ class BoostedTrees(BuiltIn):
 
     def step(self, question: Question, totals: Arrays) -> Question | TreesResult:
         match stage_of(question, self.spec.depth):
-            case Describing():
+            case DescribingFeatures():
                 progress = self._admission.begin(question, totals)
             case Binning() as stage:
                 progress = self._admission.choose_cuts(question, stage, totals)

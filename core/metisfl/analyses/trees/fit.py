@@ -22,7 +22,7 @@ from metisfl.analyses.built_in import (
 from metisfl.analyses.interface import AnalysisError, Arrays, Question, Rows
 from metisfl.analyses.trees import bins
 from metisfl.analyses.trees.forest import Forest, SplitRule
-from metisfl.analyses.trees.histograms import FINEST_UNIT, Descent, Loss
+from metisfl.analyses.trees.histograms import FINEST_UNIT, Descent, TreeLoss
 from metisfl.analyses.trees.stages import HALVES, Evaluating, Growing
 from metisfl.disclosure import values as rules
 from metisfl.metrics import roc
@@ -199,9 +199,9 @@ class Booster:
         return descent, targets
 
 
-def _loss(question: Question) -> Loss:
+def _loss(question: Question) -> TreeLoss:
     bound, unit = question.checked("rounding", (2,), 1, FINEST_UNIT).tolist()
-    return Loss(bool(question.checked("logistic", (), 0, 1)), bound, unit)
+    return TreeLoss(bool(question.checked("logistic", (), 0, 1)), bound, unit)
 
 
 def _with_siblings(forest: Forest, level: int, halves: Floats, above: Floats) -> Floats:

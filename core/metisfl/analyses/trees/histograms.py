@@ -30,7 +30,7 @@ parts stay below 2⁵³, and so are exact.
 
 
 @dataclass(frozen=True)
-class Loss:
+class TreeLoss:
     """The logistic loss or the squared error. A score is a logit, or in the scale of the outcome."""
 
     is_logistic: bool
@@ -92,7 +92,9 @@ class Descent:
             self._move(forest, len(forest), 0)
         return self._scores
 
-    def histograms(self, forest: Forest, level: int, nodes: NDArray[np.intp], loss: Loss, targets: Floats) -> Counts:
+    def histograms(
+        self, forest: Forest, level: int, nodes: NDArray[np.intp], loss: TreeLoss, targets: Floats
+    ) -> Counts:
         """Return the sums of rows, gradients and Hessians in these open nodes of the last tree.
 
         The result has the shape (3, nodes, features, bins).

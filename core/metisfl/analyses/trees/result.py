@@ -9,7 +9,7 @@ import numpy as np
 
 from metisfl.analyses.built_in import (
     BuiltIn,
-    Rules,
+    DisclosureRules,
     listed,
 )
 from metisfl.analyses.interface import Arrays, Question
@@ -22,7 +22,7 @@ from metisfl.api.analyses import Problem, ProblemReason, TreesResult
 from metisfl.spec.analyses import Family
 
 
-class Results(Rules):
+class TreesResultBuilder(DisclosureRules):
     def __init__(self, analysis: BuiltIn, booster: Booster) -> None:
         super().__init__(analysis)
         self.booster = booster

@@ -17,7 +17,7 @@ The controller computes the other by subtracting it from their parent's.
 
 
 @dataclass(frozen=True)
-class Describing:
+class DescribingFeatures:
     """The stage in which sites send counts and moments."""
 
 
@@ -54,10 +54,10 @@ class Evaluating:
     with_outcome: bool
 
 
-def stage_of(question: Question, depth: int) -> Describing | Binning | CheckingCuts | Growing | Evaluating:
+def stage_of(question: Question, depth: int) -> DescribingFeatures | Binning | CheckingCuts | Growing | Evaluating:
     """Decode the stage of a question. Raises AnalysisError."""
     if "grids" not in question:
-        return Describing()
+        return DescribingFeatures()
     if "sides" in question:
         return CheckingCuts()
     if "cuts" not in question:

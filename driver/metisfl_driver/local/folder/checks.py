@@ -5,7 +5,7 @@ from __future__ import annotations
 from metisfl.federation.fixed_fields import FixedFieldsError, check_resumed
 from metisfl.spec import Federation
 from metisfl_driver.local.folder import stored_fields
-from metisfl_driver.local.folder.ending import Ending
+from metisfl_driver.local.folder.ending import RunEnding
 from metisfl_driver.local.folder.marker import RunIdentity
 from metisfl_driver.local.folder.run_folder import CHOOSE_ANOTHER, RunFolder, RunFolderError
 
@@ -46,7 +46,7 @@ def _check_more_to_do(folder: RunFolder, federation: Federation) -> None:
     """Raise RunFolderError unless the termination criteria of `federation` let the ended run continue."""
     prefix = f"{folder.root} contains a run that has ended"
     try:
-        ending = Ending.read(folder.summary)
+        ending = RunEnding.read(folder.summary)
     except (OSError, ValueError, KeyError) as error:
         raise RunFolderError(f"{prefix}, and {folder.summary.name} does not say how; {CHOOSE_ANOTHER}") from error
     if needed_edit := ending.obstacle(federation):

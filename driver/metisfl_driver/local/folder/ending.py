@@ -14,14 +14,14 @@ from metisfl.spec.termination import TerminationSpec
 
 
 @dataclass(frozen=True)
-class Ending:
+class RunEnding:
     """Says how a run has ended: the controller's last status, and the termination criteria at that time."""
 
     document: FederationDocument
     termination: TerminationSpec
 
     @classmethod
-    def read(cls, summary: Path) -> Ending:
+    def read(cls, summary: Path) -> RunEnding:
         """Read the summary of a run that has ended. Raises OSError, ValueError and KeyError."""
         record = json.loads(summary.read_text(encoding="utf-8"))
         federation = FederationFile(record["federationYaml"]).federation()

@@ -8,7 +8,7 @@ from pathlib import Path
 from metisfl.api import FederationState
 from metisfl.spec import Federation, SpecError
 from metisfl.spec.initial_model import InitialModelSource, InitialModelSpec
-from metisfl_driver.local.folder.ending import Ending
+from metisfl_driver.local.folder.ending import RunEnding
 from metisfl_driver.local.folder.marker import RunIdentity
 from metisfl_driver.local.folder.run_folder import RunFolder
 
@@ -71,7 +71,7 @@ class _Progress(IntEnum):
 def _progress(run: Path) -> _Progress:
     """Return how far the run in a folder has come, according to its summary."""
     try:
-        document = Ending.read(RunFolder(run).summary).document
+        document = RunEnding.read(RunFolder(run).summary).document
     except (OSError, ValueError, KeyError):
         return _Progress.TRAINED  # Only its model is known.
     if document.state is FederationState.COMPLETE:

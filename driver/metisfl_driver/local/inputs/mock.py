@@ -20,10 +20,10 @@ from metisfl.host.files import write_text
 from metisfl.spec import Federation, FederationSpec, SpecError, parse_federation
 from metisfl.spec.analyses import Family
 from metisfl.spec.derived import Recipe
-from metisfl.spec.expressions import Kind, Node
+from metisfl.spec.expressions import Node, ValueKind
 from metisfl.spec.federation import MAX_NAME_LENGTH, MOCK_ANNOTATION
 from metisfl.spec.table import ColumnSpec, ColumnType
-from metisfl.tables.evaluation import Evaluation
+from metisfl.tables.evaluation import DerivedColumns
 
 NOTICE = "this is a mock run on invented rows; its results say nothing about any real data"
 PREFIX = "mock-"
@@ -156,7 +156,7 @@ def _valid_rows(
     """Return a mask of the rows in which all expressions have a value, and all derived durations are positive."""
     arrays = {column.name: _as_read(column, columns[column.name]) for column in recipe.table.columns}
     row_count = len(columns[recipe.table.columns[0].name])
-    evaluation = Evaluation(recipe, arrays, row_count)
+    evaluation = DerivedColumns(recipe, arrays, row_count)
 
     valid = np.ones(evaluation.size, np.bool_)
     traces = [evaluation.trace(recipe.formulas, valid)]
@@ -218,7 +218,7 @@ def _number_kinds(spec: FederationSpec, recipe: Recipe, nodes: list[Node]) -> di
 
 def _source_columns(node: Node) -> Iterator[str]:
     """Yield the names of the numeric columns whose values an expression can return unchanged."""
-    if node.operation == "column" and node.type.kind is Kind.NUMBER:
+    if node.operation == "column" and node.type.kind is ValueKind.NUMBER:
         yield node.text
     elif node.operation in ("if", "min", "max", "same"):
         for argument in node.arguments:

@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import TypeVar
 
 from metisfl.display.formatting import best_text, duration, number, size, training_time
-from metisfl.page.comparison import Comparison, Point
+from metisfl.page.comparison import Point, RunComparison
 from metisfl.spec.flat import flat_fields, shown_value
 from metisfl_driver.display.columns import in_columns
 from metisfl_driver.local.results.metrics import by_shown_name, metrics_by_round
@@ -26,16 +26,16 @@ def run_names(folders: Sequence[Path]) -> list[str]:
     return [_printable(str(path.relative_to(common))) for path in paths]
 
 
-def compare(names: Sequence[str], records: Sequence[RunRecord]) -> Comparison:
+def compare(names: Sequence[str], records: Sequence[RunRecord]) -> RunComparison:
     """Return the settings that differ between the runs, their results and their curves. Raises SpecError."""
     settings = _differing_settings(records)
     curves = _by_name([_curves(record) for record in records], missing=[])
     totals = _by_name([_totals(record) for record in records], missing=_NONE)
     metrics = _by_name([_metric_cells(record) for record in records], missing=_NONE)
-    return Comparison(runs=list(names), settings=settings, results=totals | metrics, curves=curves)
+    return RunComparison(runs=list(names), settings=settings, results=totals | metrics, curves=curves)
 
 
-def comparison_lines(comparison: Comparison) -> list[str]:
+def comparison_lines(comparison: RunComparison) -> list[str]:
     """A table with a column for each run."""
     rows = [["", *comparison.runs]]
     rows += [[name, *cells] for name, cells in comparison.settings.items()]

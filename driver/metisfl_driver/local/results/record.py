@@ -95,7 +95,7 @@ class RunRecord(BaseModel):
         return parse_federation(yaml.safe_load(self.federation_yaml))
 
 
-class RecordError(Exception):
+class SummaryError(Exception):
     """A folder does not have the summary of a run. The message says why."""
 
 
@@ -105,13 +105,15 @@ def read_record(summary: Path) -> RunRecord:
         record = RunRecord.model_validate_json(summary.read_bytes().removeprefix(BOM_UTF8))
         _ = record.federation
     except (FileNotFoundError, NotADirectoryError):
-        raise RecordError(
+        raise SummaryError(
             f"{summary.parent} has no {summary.name}: give the output folder of a run that has ended or failed"
         ) from None
     except OSError as error:
-        raise RecordError(f"{summary} cannot be read: {error.strerror or error}") from error
+        raise SummaryError(f"{summary} cannot be read: {error.strerror or error}") from error
     except (ValidationError, SpecError, yaml.YAMLError) as error:
-        raise RecordError(f"{summary} is damaged, or not the summary of a run of this or an earlier release") from error
+        raise SummaryError(
+            f"{summary} is damaged, or not the summary of a run of this or an earlier release"
+        ) from error
     return record
 
 

@@ -11,7 +11,7 @@ from metisfl_learner.learner import LearnerContext
 from metisfl_learner.state.checkpoints import Checkpoints
 
 
-class KeptState:
+class KeptClientState:
     """A client's state, kept in the learner's state directory, or in memory without one. The format is that of Flower's
     own messages."""
 

@@ -18,7 +18,7 @@ from metisfl.wire.tensor_files import DTYPES
 from metisfl_learner.adapters.buffers import buffers
 from metisfl_learner.adapters.common import metric_names
 from metisfl_learner.adapters.flower.app_settings import AppSettings
-from metisfl_learner.adapters.flower.kept_state import KeptState
+from metisfl_learner.adapters.flower.kept_state import KeptClientState
 from metisfl_learner.adapters.flower.records import ClientRecords, FunctionRecords, Records, Reply
 from metisfl_learner.adapters.flower.weights import Model, by_name, in_dtypes_of
 from metisfl_learner.adapters.stepped import stepped_tensors, warn_of_unsent
@@ -88,7 +88,7 @@ class FlowerLearner(Learner):
         self.__flower_context = Context(
             run_id=_NODE, node_id=_NODE, node_config=node_config, state=RecordDict(), run_config={}
         )
-        self.__kept_state = KeptState(context)
+        self.__kept_state = KeptClientState(context)
         self._last_reported_examples = 0
 
         placeholders = TrainingTask(round=0, epochs=1, batch_size=_BATCH_WITHOUT_TASK, learning_rate=0.0, seed=0)

@@ -11,7 +11,7 @@ import jax
 import numpy as np
 
 from metisfl_learner.adapters.jax.examples import Examples, count, take
-from metisfl_learner.adapters.jax.steps import Steps, TrainState
+from metisfl_learner.adapters.jax.steps import JaxSteps, TrainState
 from metisfl_learner.adapters.jax.weights import reseeded
 from metisfl_learner.learner import Array
 
@@ -28,7 +28,7 @@ _VALUES = 1 << 12
 _TOLERANCE = 0.05
 
 
-def compares_examples(steps: Steps, start: TrainState, examples: Examples) -> bool:
+def compares_examples(steps: JaxSteps, start: TrainState, examples: Examples) -> bool:
     """Return whether the loss compares the examples of a batch with each other.
 
     It does if a batch's gradient is not a linear combination of its examples' own gradients. The result is False if no

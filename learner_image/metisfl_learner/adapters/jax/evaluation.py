@@ -12,7 +12,7 @@ import jax
 from metisfl_learner.adapters.common import batches_in_order, metric_names
 from metisfl_learner.adapters.evaluation_size import evaluation_size
 from metisfl_learner.adapters.jax.examples import Examples, count, take
-from metisfl_learner.adapters.jax.loss import Loss, arguments
+from metisfl_learner.adapters.jax.loss import JaxLoss, arguments
 from metisfl_learner.adapters.jax.pooling import Pooling
 from metisfl_learner.adapters.jax.weights import Tree
 from metisfl_learner.learner import Evaluation
@@ -23,7 +23,7 @@ class HeldOut:
     """Evaluates a model on held-out examples, with the user's `metrics` function or, without one, with the loss."""
 
     def __init__(
-        self, examples: Examples, loss: Loss, metrics: Callable[..., Mapping[str, Any]] | None, pooling: Pooling
+        self, examples: Examples, loss: JaxLoss, metrics: Callable[..., Mapping[str, Any]] | None, pooling: Pooling
     ) -> None:
         self.count = count("test", examples)
         self._examples = examples

@@ -14,10 +14,10 @@ from metisfl_learner.adapters.jax.devices import placed
 from metisfl_learner.adapters.jax.evaluation import HeldOut
 from metisfl_learner.adapters.jax.examples import Examples, as_arrays, count, take
 from metisfl_learner.adapters.jax.loader import ModelLoader
-from metisfl_learner.adapters.jax.loss import Loss
+from metisfl_learner.adapters.jax.loss import JaxLoss
 from metisfl_learner.adapters.jax.pooling import Pooling
 from metisfl_learner.adapters.jax.private_steps import PrivateSteps
-from metisfl_learner.adapters.jax.steps import Optimizer, Settings, Steps, TrainState, has_schedule
+from metisfl_learner.adapters.jax.steps import JaxSteps, Optimizer, StepSettings, TrainState, has_schedule
 from metisfl_learner.adapters.jax.weights import (
     STATE,
     Tree,
@@ -106,14 +106,14 @@ class JaxLearner(Learner):
         context.person_ids.note_inputs(_first_array(self._train), _first_array(test))
 
         pooling = Pooling(pooled_names(pooled_metrics, private=context.private_metrics), predict)
-        self._held_out = HeldOut(test, Loss(loss), metrics, pooling)
+        self._held_out = HeldOut(test, JaxLoss(loss), metrics, pooling)
         self.train_examples = count("train", self._train)
         self.test_examples = self._held_out.count
         if self.train_examples == 0 and not context.evaluator:
             raise ValueError("there are no training examples")
         self.not_trainable = list(named_arrays(self._state, STATE))
 
-        self._steps = Steps(self._params, Loss(loss), optimizer)
+        self._steps = JaxSteps(self._params, JaxLoss(loss), optimizer)
         self._has_own_rate = not callable(optimizer)
         # Compiled once for all rounds, and once more for a last batch that is smaller.
         self._step = jax.jit(self._steps.step)
@@ -152,7 +152,7 @@ class JaxLearner(Learner):
 
         if self._has_own_rate:
             warn_if_given(self.context, task, "learning_rate", "the optimizer was created with its own")
-        settings = Settings(
+        settings = StepSettings(
             key=jax.random.key(seed),
             learning_rate=task.learning_rate,
             proximal_mu=task.proximal_mu,
@@ -202,7 +202,7 @@ class JaxLearner(Learner):
         """Try a step, for which only shapes are computed, and warn of settings that will not work as intended."""
         start = self._steps.start(self._params, self._state, learning_rate=0.0)
         two_examples = take(self._train, slice(2))
-        settings = Settings(key=jax.random.key(0), learning_rate=0.0)
+        settings = StepSettings(key=jax.random.key(0), learning_rate=0.0)
         jax.eval_shape(self._steps.step, start, two_examples, 0, settings)
 
         if self.context.private_training:

@@ -12,7 +12,7 @@ from metisfl_learner.adapters.jax.examples import Examples
 from metisfl_learner.adapters.jax.weights import Tree
 
 
-class Loss:
+class JaxLoss:
     """Wraps the user's loss in one fixed signature: (params, state, batch, key) returns the loss and the next state."""
 
     def __init__(self, function: Callable[..., Any]) -> None:

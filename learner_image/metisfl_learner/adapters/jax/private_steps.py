@@ -13,7 +13,7 @@ import numpy as np
 from metisfl.differential_privacy.randomness import gaussian
 from metisfl_learner.adapters.jax.batch_dependent_losses import compares_examples
 from metisfl_learner.adapters.jax.examples import Examples, take
-from metisfl_learner.adapters.jax.steps import Settings, Steps, TrainState
+from metisfl_learner.adapters.jax.steps import JaxSteps, StepSettings, TrainState
 from metisfl_learner.adapters.jax.weights import Tree, reseeded
 from metisfl_learner.learner import Array
 from metisfl_learner.private_training import COMPARING_LOSS, PrivateTraining
@@ -38,7 +38,7 @@ class PrivateSteps:
     """Takes the steps of DP-SGD. The loss gets each example as a batch of one. The model's state stays as it was
     received."""
 
-    def __init__(self, steps: Steps, examples: Examples) -> None:
+    def __init__(self, steps: JaxSteps, examples: Examples) -> None:
         self._steps = steps
         self._examples = examples
         self._compiled_add = jax.jit(self._add_clipped)
@@ -64,7 +64,7 @@ class PrivateSteps:
                     "batch normalisation by group or layer normalisation, or freeze its statistics"
                 )
 
-    def step(self, current: TrainState, rows: Array, settings: Settings, privacy: PrivateTraining) -> TrainState:
+    def step(self, current: TrainState, rows: Array, settings: StepSettings, privacy: PrivateTraining) -> TrainState:
         """Return the state after one step on these examples."""
         total = self.clipped_sum(current, rows, privacy)
         noise = _noise(privacy, total, _device_for_noise(current.params))
@@ -118,7 +118,7 @@ class PrivateSteps:
         return jax.tree.map(lambda leaf, units: leaf + units.sum(axis=0).astype(leaf.dtype), total, unit_gradients)
 
     def _update_with_sum(
-        self, current: TrainState, total: Tree, flat_noise: Any, factor: float, settings: Settings
+        self, current: TrainState, total: Tree, flat_noise: Any, factor: float, settings: StepSettings
     ) -> TrainState:
         """Return the state after a step with the gradient (`total` + noise) * `factor`. `flat_noise` has the noise of
         all leaves in one vector."""

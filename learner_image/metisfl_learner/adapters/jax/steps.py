@@ -8,7 +8,7 @@ import jax
 import numpy as np
 
 from metisfl_learner.adapters.jax.examples import Examples
-from metisfl_learner.adapters.jax.loss import Loss
+from metisfl_learner.adapters.jax.loss import JaxLoss
 from metisfl_learner.adapters.jax.weights import Tree
 
 Optimizer: TypeAlias = Any
@@ -27,7 +27,7 @@ class TrainState(NamedTuple):
     optimizer_state: Tree
 
 
-class Settings(NamedTuple):
+class StepSettings(NamedTuple):
     """The settings that stay constant during a task.
 
     It is an argument of the step, so that one compilation serves all tasks.
@@ -42,10 +42,10 @@ class Settings(NamedTuple):
     """SCAFFOLD: c − c_i, which corrects each update of the optimiser."""
 
 
-class Steps:
+class JaxSteps:
     """Trains parameters that have the structure and the dtypes of `like`."""
 
-    def __init__(self, like: Tree, loss: Loss, optimizer: Optimizer) -> None:
+    def __init__(self, like: Tree, loss: JaxLoss, optimizer: Optimizer) -> None:
         self._dtypes = jax.tree.map(lambda leaf: leaf.dtype, like)
         self._loss = loss
         self._optimizer = optimizer if callable(optimizer) else lambda learning_rate: optimizer
@@ -61,7 +61,7 @@ class Steps:
         """Return the parameters converted back to the model's own dtypes."""
         return jax.tree.map(_in_dtype, params, self._dtypes)
 
-    def step(self, current: TrainState, batch: Examples, number: int, settings: Settings) -> tuple[TrainState, Any]:
+    def step(self, current: TrainState, batch: Examples, number: int, settings: StepSettings) -> tuple[TrainState, Any]:
         """Return the state after step `number` of a task, and the batch's loss."""
         (loss, state), gradients = self.gradients(current, batch, jax.random.fold_in(settings.key, number))
         return self.update(current._replace(state=state), gradients, settings), loss
@@ -74,7 +74,7 @@ class Steps:
 
         return jax.value_and_grad(loss, has_aux=True)(current.params)
 
-    def update(self, current: TrainState, gradients: Tree, settings: Settings) -> TrainState:
+    def update(self, current: TrainState, gradients: Tree, settings: StepSettings) -> TrainState:
         """Apply the optimiser, with FedProx's term in its gradients and SCAFFOLD's correction of its updates."""
         params = current.params
         mu = settings.proximal_mu

@@ -16,7 +16,7 @@ from metisfl_learner.adapters.keras.weights import array_of
 from metisfl_learner.learner import LearnerContext, TaskCancelled, TrainingTask
 
 
-class Fitting:
+class KerasFitting:
     """Calls `fit` so that callbacks see the epochs of one long training."""
 
     def __init__(

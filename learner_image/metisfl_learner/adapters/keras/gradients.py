@@ -12,7 +12,7 @@ from metisfl_learner.adapters.keras.weights import array_of, named_variables
 from metisfl_learner.learner import TrainingTask, Weights
 
 
-class StepTerms:
+class KerasStepTerms:
     """Adds mu · (w − w_received) to the gradients of a model's optimiser, and −η · (c − c_i) to its steps.
 
     Steps are compiled once, so what changes from task to task must be in variables. They belong to the optimiser, as a

@@ -15,8 +15,8 @@ from metisfl_learner.adapters.keras.batches import TrainingData
 from metisfl_learner.adapters.keras.devices import record_placement
 from metisfl_learner.adapters.keras.examples import Examples
 from metisfl_learner.adapters.keras.export import export_keras
-from metisfl_learner.adapters.keras.fitting import Fitting, has_schedule
-from metisfl_learner.adapters.keras.gradients import StepTerms
+from metisfl_learner.adapters.keras.fitting import KerasFitting, has_schedule
+from metisfl_learner.adapters.keras.gradients import KerasStepTerms
 from metisfl_learner.adapters.keras.names import input_names
 from metisfl_learner.adapters.keras.optimizer_state import OptimizerState, inner_optimizer
 from metisfl_learner.adapters.keras.pooling import pooled_sums
@@ -92,7 +92,7 @@ class KerasLearner(Learner):
         self._pooled_metrics = PooledMetrics(pooled_metrics).names
         self._keep_optimizer = keep_optimizer
         self._learning_rate_of_task = learning_rate_of_task
-        self._terms: StepTerms | None = None
+        self._terms: KerasStepTerms | None = None
         self._batch_size: int | None = None
 
         data = TrainingData(train)
@@ -109,7 +109,7 @@ class KerasLearner(Learner):
         record_placement(context, model)
 
         self._optimizer_state = OptimizerState(context, model, keep_optimizer)
-        self._fitting = Fitting(context, model, data, callbacks, class_weight)
+        self._fitting = KerasFitting(context, model, data, callbacks, class_weight)
         self._accuracy_fault = metrics.accuracy_fault(model, train if self.train_examples else test)
         declare(self, "input_names", input_names(model, train, test))
         trainable_ids = {id(variable) for variable in model.trainable_variables}
@@ -214,7 +214,7 @@ class KerasLearner(Learner):
     def _set_terms(self, weights: Weights, task: TrainingTask, full_rate: float) -> None:
         """Set the task's FedProx and SCAFFOLD terms. The optimiser is only patched once a task needs one of them."""
         if self._terms is None and (task.proximal_mu or task.correction is not None):
-            self._terms = StepTerms(self.model)
+            self._terms = KerasStepTerms(self.model)
         if self._terms is not None:
             self._terms.set(weights, task, full_rate)
 

@@ -55,7 +55,7 @@ class OptimizerState:
             self._loss_scale.save(_arrays(self._scale_variables()))
 
     def _variables(self) -> Sequence[Any]:
-        """Return the optimiser's own variables, without those of `StepTerms`."""
+        """Return the optimiser's own variables, without those of `KerasStepTerms`."""
         variables: Sequence[Any] = self._model.optimizer.variables[: len(self._initial_values)]
         return variables
 

@@ -12,14 +12,14 @@ from torch.optim.lr_scheduler import ReduceLROnPlateau
 
 from metisfl_learner.adapters.lightning.progress import KeptProgress
 from metisfl_learner.adapters.torch.batches import batch_size
-from metisfl_learner.adapters.torch.gradients import StepTerms
+from metisfl_learner.adapters.torch.gradients import TorchStepTerms
 from metisfl_learner.adapters.torch.means import Mean, Means
 from metisfl_learner.adapters.torch.optimizers import learning_rates
 from metisfl_learner.adapters.torch.tensors.parameter_names import parameters_in_state
 from metisfl_learner.learner import TrainingTask
 
 
-class Fitting:
+class LightningFitting:
     """Provides the Trainer's hooks for one training task.
 
     They restore the last task's progress, add the FedProx and SCAFFOLD terms to each step, and stop after the task's
@@ -30,13 +30,13 @@ class Fitting:
         self,
         task: TrainingTask,
         progress: KeptProgress,
-        terms: Callable[[Iterable[nn.Parameter], TrainingTask], StepTerms],
+        terms: Callable[[Iterable[nn.Parameter], TrainingTask], TorchStepTerms],
     ) -> None:
         self._task = task
         self._progress = progress
         self._create_terms = terms
-        self._terms: dict[Any, StepTerms] = {}
-        self._correction = StepTerms(task.learning_rate)
+        self._terms: dict[Any, TorchStepTerms] = {}
+        self._correction = TorchStepTerms(task.learning_rate)
         self._stepped_optimizers: set[Any] = set()
         self._epochs_left = 1 if task.steps else task.epochs
         self._last_global_step = 0

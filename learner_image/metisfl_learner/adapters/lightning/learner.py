@@ -13,7 +13,7 @@ import torch
 from metisfl_learner.adapters.best_values import BestValues
 from metisfl_learner.adapters.common import metric_names
 from metisfl_learner.adapters.lightning.data import Epochs, examples_of, held_out, overrides, set_up_once, without_last
-from metisfl_learner.adapters.lightning.fitting import Fitting
+from metisfl_learner.adapters.lightning.fitting import LightningFitting
 from metisfl_learner.adapters.lightning.pooling import pooling_hooks
 from metisfl_learner.adapters.lightning.progress import KeptProgress
 from metisfl_learner.adapters.lightning.trainers import Trainers, unwrapped
@@ -131,7 +131,7 @@ class LightningLearner(ModuleLearner):
     def train(self, weights: Weights, task: TrainingTask) -> TrainingResult:
         if task.steps:
             task = replace(task, steps=task.steps * self._batches_per_trainer_step)
-        fitting = Fitting(task, self._progress, self._terms)
+        fitting = LightningFitting(task, self._progress, self._terms)
 
         def note_validation(trainer: Any, module: Any) -> None:
             self._best_values.add_local(trainer.callback_metrics)

@@ -78,7 +78,7 @@ class Correction:
 
 
 @dataclass
-class StepTerms:
+class TorchStepTerms:
     """Applies a task's FedProx term and SCAFFOLD correction around each optimiser step.
 
     `learning_rate` is the task's.

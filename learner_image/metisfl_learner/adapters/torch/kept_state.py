@@ -17,7 +17,7 @@ _ALIGNMENT = 64
 _ZIP = b"PK\x03\x04"
 
 
-class KeptState:
+class KeptOptimizerState:
     """An optimiser's state, kept in the learner's state directory, or in memory without one.
 
     Only what the optimiser keeps for each parameter: learning rate and other settings are those of the task.

@@ -27,9 +27,9 @@ from metisfl_learner.adapters.torch.calls import call
 from metisfl_learner.adapters.torch.devices import move_to_device
 from metisfl_learner.adapters.torch.evaluation_size import bytes_per_example
 from metisfl_learner.adapters.torch.generators import seeded
-from metisfl_learner.adapters.torch.kept_state import KeptState
+from metisfl_learner.adapters.torch.kept_state import KeptOptimizerState
 from metisfl_learner.adapters.torch.labels import predicted_tokens
-from metisfl_learner.adapters.torch.losses import BatchLoss, Loss, LossFunction, scores_of
+from metisfl_learner.adapters.torch.losses import BatchLoss, LossFunction, TorchLoss, scores_of
 from metisfl_learner.adapters.torch.means import Mean, Means, WeightedFloat, mean_of
 from metisfl_learner.adapters.torch.metrics import Collected, Metric
 from metisfl_learner.adapters.torch.module_learner import ModuleLearner
@@ -50,7 +50,7 @@ from metisfl_learner.adapters.torch.privacy.example_gradients import ExampleGrad
 from metisfl_learner.adapters.torch.privacy.private_gradients import PrivateGradients
 from metisfl_learner.adapters.torch.privacy.single_examples import SingleExamples
 from metisfl_learner.adapters.torch.schedules import Interval, Schedule, SchedulerFactory
-from metisfl_learner.adapters.torch.steps import Steps
+from metisfl_learner.adapters.torch.steps import TorchSteps
 from metisfl_learner.adapters.torch.tensors.buffers import restored_buffers
 from metisfl_learner.adapters.torch.tensors.parameter_names import first_names, parameters_in_state
 from metisfl_learner.adapters.torch.tensors.sending import Send
@@ -217,7 +217,7 @@ class TorchLearner(ModuleLearner):
         passing data to the constructor."""
         context = self.context
         self._begin_with(train, test, self.__collate)
-        self._kept = KeptState(context) if self.__keep_optimizer else None
+        self._kept = KeptOptimizerState(context) if self.__keep_optimizer else None
         context.person_ids.note_inputs(first_column(self._train.dataset), first_column(self._test.dataset))
         if context.private_metrics and context.person_ids.required and not keeps_order(test):
             # Each prediction is weighted by its person, who is known by the position.
@@ -263,7 +263,7 @@ class TorchLearner(ModuleLearner):
                 self._kept.restore(optimizer)
 
             terms = self._terms(parameters, task)
-            steps = Steps(optimizer, parameters, terms=terms, scaler=scaler, max_grad_norm=self._max_grad_norm)
+            steps = TorchSteps(optimizer, parameters, terms=terms, scaler=scaler, max_grad_norm=self._max_grad_norm)
             if task.privacy is None:
                 for batch in self._batches(batches, optimizer, task):
                     steps.take(self._losses(batch))
@@ -363,7 +363,7 @@ class TorchLearner(ModuleLearner):
             means["accuracy"] = accuracy
         return means
 
-    def _batch_accuracy(self, loss: Loss, scores: Any, targets: Any) -> Mean | None:
+    def _batch_accuracy(self, loss: TorchLoss, scores: Any, targets: Any) -> Mean | None:
         return loss.accuracy(scores, targets)
 
     def _pool(self, pooled: PooledMetrics, batch: Any, outputs: Any, targets: Any) -> None:
@@ -377,7 +377,7 @@ class TorchLearner(ModuleLearner):
         if "perplexity" in pooled.names:
             pooling.add_cross_entropy(pooled, self._loss(outputs, targets), predicted_tokens(self.model, batch))
 
-    def _pool_classes(self, pooled: PooledMetrics, loss: Loss, scores: Any, targets: Any) -> None:
+    def _pool_classes(self, pooled: PooledMetrics, loss: TorchLoss, scores: Any, targets: Any) -> None:
         pooling.add_predicted_classes(pooled, loss, scores, targets)
 
     def _evaluation_size(self) -> int:
@@ -460,7 +460,9 @@ class TorchLearner(ModuleLearner):
             )
         return without_single_examples(batches, task.usage)
 
-    def _take_private_steps(self, steps: Steps, optimizer: Any, task: TrainingTask, privacy: PrivateTraining) -> None:
+    def _take_private_steps(
+        self, steps: TorchSteps, optimizer: Any, task: TrainingTask, privacy: PrivateTraining
+    ) -> None:
         """Take the task's steps of DP-SGD, each with the noisy mean gradient of a sample of the examples."""
         samples: Iterator[Any] = task.batches(self.train_examples)
         if self._lr_schedule is not None:

@@ -34,7 +34,7 @@ def _output(outputs: Any, name: str) -> Any:
 
 
 @dataclass(frozen=True)
-class Loss:
+class TorchLoss:
     """The loss of a batch, and the one classification loss that it was computed with, if that is known."""
 
     value: Tensor
@@ -98,20 +98,20 @@ class BatchLoss:
         module = getattr(self._function, "__module__", None)
         return None if module in ("torch.nn.modules.loss", "torch.nn.functional") else self._function
 
-    def __call__(self, outputs: Any, targets: Any) -> Loss:
+    def __call__(self, outputs: Any, targets: Any) -> TorchLoss:
         function = self._function
         if function is None:
             if (model_loss := _output(outputs, "loss")) is not None:
-                return Loss(model_loss, from_model=True)
+                return TorchLoss(model_loss, from_model=True)
             call = self._default(scores_of(outputs), targets)
-            return Loss(call.result, call)
+            return TorchLoss(call.result, call)
 
         if not self._shapes_fit:
             refuse_broadcasting(function, outputs, targets)
             self._shapes_fit = True
         with ClassificationCalls() as calls:
             value = function(outputs, targets)
-        loss = Loss(value, calls.only)
+        loss = TorchLoss(value, calls.only)
         self.ignored_label = loss.ignored_label
         if _is_sum(function, loss):
             self._warn(
@@ -122,7 +122,7 @@ class BatchLoss:
         return loss
 
 
-def _is_sum(function: LossFunction, loss: Loss) -> bool:
+def _is_sum(function: LossFunction, loss: TorchLoss) -> bool:
     """Return whether a loss is a sum. This is only known for PyTorch's loss modules, and for functions that return one
     of its classification losses."""
     call = loss.whole_call

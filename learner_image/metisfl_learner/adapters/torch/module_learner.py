@@ -17,7 +17,7 @@ from metisfl_learner.adapters.stepped import stepped_tensors, warn_of_unsent
 from metisfl_learner.adapters.torch.batches import Collate, Examples, LoaderBatches, batches_of, labels_of
 from metisfl_learner.adapters.torch.export import export_module
 from metisfl_learner.adapters.torch.generators import seeded
-from metisfl_learner.adapters.torch.gradients import Correction, ProximalTerm, StepTerms
+from metisfl_learner.adapters.torch.gradients import Correction, ProximalTerm, TorchStepTerms
 from metisfl_learner.adapters.torch.tensors import quantized
 from metisfl_learner.adapters.torch.tensors import weights as state
 from metisfl_learner.adapters.torch.tensors.checksums import changed, checksums
@@ -186,12 +186,12 @@ class ModuleLearner(Learner):
         if names and not self._roles.personal:
             declare(self, "input_names", {kind: names})
 
-    def _terms(self, parameters: Iterable[nn.Parameter], task: TrainingTask) -> StepTerms:
+    def _terms(self, parameters: Iterable[nn.Parameter], task: TrainingTask) -> TorchStepTerms:
         """Return the task's FedProx and SCAFFOLD terms for these parameters.
 
         Personal parameters get none, because they have no global value.
         """
-        terms = StepTerms(task.learning_rate)
+        terms = TorchStepTerms(task.learning_rate)
         if not task.proximal_mu and task.correction is None:
             return terms
         chosen_ids = {id(parameter) for parameter in parameters}

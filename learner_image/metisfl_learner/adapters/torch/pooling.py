@@ -9,11 +9,11 @@ from torch import Tensor
 from torch.nn.functional import cross_entropy
 
 from metisfl_learner.adapters.torch.classification import THRESHOLDS
-from metisfl_learner.adapters.torch.losses import Loss
+from metisfl_learner.adapters.torch.losses import TorchLoss
 from metisfl_learner.pooling import PooledMetrics
 
 
-def add_predicted_classes(pooled: PooledMetrics, loss: Loss, scores: Any, targets: Any) -> None:
+def add_predicted_classes(pooled: PooledMetrics, loss: TorchLoss, scores: Any, targets: Any) -> None:
     """Add a batch's predicted classes to the pooled metrics, decided in the same way as for the accuracy.
 
     Nothing is added if the loss does not show how scores become classes.
@@ -63,7 +63,7 @@ def add_survival(pooled: PooledMetrics, risks: Any, targets: Any) -> None:
         pooled.add_survival(_array(targets), _array(risks))
 
 
-def add_cross_entropy(pooled: PooledMetrics, loss: Loss, tokens: int | None) -> None:
+def add_cross_entropy(pooled: PooledMetrics, loss: TorchLoss, tokens: int | None) -> None:
     """Add the cross-entropy without label smoothing and class weights. `tokens` is the number of terms in a loss that
     the model returns."""
     call = loss.call

@@ -39,7 +39,7 @@ from metisfl_learner.learner import Array, Weights
 
 
 class ScriptModule:
-    """Adapts a script's PyTorch module to `metisfl_learner.script.models.Model`.
+    """Adapts a script's PyTorch module to `metisfl_learner.script.models.ScriptModel`.
 
     Tensor names lack the prefixes of wrappers.
     """

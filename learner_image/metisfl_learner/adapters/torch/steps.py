@@ -8,11 +8,11 @@ from typing import Any
 import torch
 from torch import Tensor, nn
 
-from metisfl_learner.adapters.torch.gradients import StepTerms
+from metisfl_learner.adapters.torch.gradients import TorchStepTerms
 from metisfl_learner.adapters.torch.means import Mean, Means
 
 
-class Steps:
+class TorchSteps:
     """Takes the optimiser steps of one task, and counts them.
 
     Before each step, `terms` change the gradients of `parameters`, and their norm is then clipped to `max_grad_norm`.
@@ -23,7 +23,7 @@ class Steps:
         self,
         optimizer: Any,
         parameters: Sequence[nn.Parameter],
-        terms: StepTerms,
+        terms: TorchStepTerms,
         scaler: torch.amp.GradScaler | None,
         max_grad_norm: float | None,
     ) -> None:

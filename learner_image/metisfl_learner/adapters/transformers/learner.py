@@ -16,7 +16,7 @@ from metisfl_learner.adapters.pretrained_names import label_names, vocabulary
 from metisfl_learner.adapters.torch import TorchLearner, pooling
 from metisfl_learner.adapters.torch.classification import binary_accuracy, label_accuracy
 from metisfl_learner.adapters.torch.labels import IGNORED
-from metisfl_learner.adapters.torch.losses import Loss
+from metisfl_learner.adapters.torch.losses import TorchLoss
 from metisfl_learner.adapters.torch.means import Mean
 from metisfl_learner.adapters.torch.tensors.wrappers import unwrapped
 from metisfl_learner.adapters.transformers.padding import MASK, Collator, padded, padded_alone, without_unused_columns
@@ -99,7 +99,7 @@ class TransformersLearner(TorchLearner):
         # Drop other columns, because models forward unknown arguments to functions that reject them.
         return super().outputs_and_targets({name: batch[name] for name in batch if name in self._columns})
 
-    def _batch_accuracy(self, loss: Loss, scores: Any, targets: Any) -> Mean | None:
+    def _batch_accuracy(self, loss: TorchLoss, scores: Any, targets: Any) -> Mean | None:
         match self._prediction_kind(loss, scores, targets):
             case "tokens":
                 return label_accuracy(scores.argmax(dim=-1), targets)
@@ -107,7 +107,7 @@ class TransformersLearner(TorchLearner):
                 return binary_accuracy(scores > 0, targets)
         return super()._batch_accuracy(loss, scores, targets)
 
-    def _pool_classes(self, pooled: PooledMetrics, loss: Loss, scores: Any, targets: Any) -> None:
+    def _pool_classes(self, pooled: PooledMetrics, loss: TorchLoss, scores: Any, targets: Any) -> None:
         match self._prediction_kind(loss, scores, targets):
             case "tokens":
                 pooling.add_labels(pooled, scores, targets, IGNORED)
@@ -116,7 +116,7 @@ class TransformersLearner(TorchLearner):
             case _:
                 super()._pool_classes(pooled, loss, scores, targets)
 
-    def _prediction_kind(self, loss: Loss, scores: Any, targets: Any) -> Literal["tokens", "labels"] | None:
+    def _prediction_kind(self, loss: TorchLoss, scores: Any, targets: Any) -> Literal["tokens", "labels"] | None:
         """Return "tokens" if the model predicts a class for each token, "labels" if it is multi-label, and otherwise
         None.
 

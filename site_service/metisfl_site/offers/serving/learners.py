@@ -171,7 +171,7 @@ def _join_command(place: Path) -> tuple[str, ...]:
 
 
 @dataclass(frozen=True)
-class Ending:
+class JoinEnding:
     """How a learner has ended.
 
     `state` is None if the study has not ended with it. `lasting` says that another attempt would probably end alike.
@@ -187,7 +187,7 @@ class Ending:
         return self.message == TOLD
 
 
-class Learner:
+class JoinProcess:
     """A running `metisfl join`. Its processes end with this one, even if that is killed."""
 
     def __init__(self, place: Path, offer: Offer, plan: Plan) -> None:
@@ -257,7 +257,7 @@ class Learner:
             with suppress(OSError):
                 os.killpg(self._group, signal.SIGTERM)
 
-    def ending(self) -> Ending | None:
+    def ending(self) -> JoinEnding | None:
         """Return how the learner has ended, or None while it runs. After its end, none of its processes is left."""
         status = self._process.exit_code()
         self._show_output()
@@ -271,16 +271,16 @@ class Learner:
         outcome, message = self._outcome() or (JoinOutcome.ERROR, self._cause(status))
         _log.info("%s: the learner has ended with exit status %s", self._state_dir.parent.name, status)
         if outcome in _STATES:
-            return Ending(_STATES[outcome], message)
+            return JoinEnding(_STATES[outcome], message)
 
         # The outcome names no state, so the exit status decides whether the learner may be started again.
         if status is None or status <= 0:
-            return Ending(None, message, lasting=status != 0)
+            return JoinEnding(None, message, lasting=status != 0)
         exit_reason = LearnerExit(status)
         if exit_reason is LearnerExit.UNREACHABLE:
-            return Ending(None, message, lasting=False)
+            return JoinEnding(None, message, lasting=False)
         may_succeed_later = exit_reason.temporary or exit_reason is LearnerExit.UNEXPECTED
-        return Ending(None if may_succeed_later else State.FAILED, message)
+        return JoinEnding(None if may_succeed_later else State.FAILED, message)
 
     def _show_output(self) -> None:
         """Copy the learner's new output to the service's log, if the service runs in a pod."""

@@ -19,7 +19,7 @@ from metisfl_site.offers import OfferError, confining, journal, limits, records,
 from metisfl_site.offers.folder import SiteFolder
 from metisfl_site.offers.serving import changed_columns, notices
 from metisfl_site.offers.serving.data_watch import DataWatch
-from metisfl_site.offers.serving.learners import Ending, Learner, Plan
+from metisfl_site.offers.serving.learners import JoinEnding, JoinProcess, Plan
 from metisfl_site.offers.serving.problems import Problems
 from metisfl_site.offers.settings import ApprovalMode, Site
 from metisfl_site.offers.studies import REJECTED, Decider, Progress, State, Study, Work
@@ -42,7 +42,7 @@ _SILENT_SECONDS = 3600
 
 
 class _Started(NamedTuple):
-    learner: Learner
+    learner: JoinProcess
     study: Study
     at: float
     data: str
@@ -271,7 +271,7 @@ class Service:
         self._report(study, _idle_state(study), why)
         self._free_a_place(running)
 
-    def _free_a_place(self, running: dict[str, Learner]) -> None:
+    def _free_a_place(self, running: dict[str, JoinProcess]) -> None:
         """Make room for a waiting study by stopping a learner whose controller has not answered for _TURN_SECONDS.
 
         Nothing is stopped while another learner is already stopping.
@@ -315,11 +315,11 @@ class Service:
             data_identity = self._data.identity(self._site, study)
             if work is Work.LEARN:
                 self._data.compare(self._site, study)
-            learner = Learner(workplace, study.offer, plan)
+            learner = JoinProcess(workplace, study.offer, plan)
             self._learners[study.key] = _Started(learner=learner, study=study, at=time.monotonic(), data=data_identity)
             self._answered[study.key] = time.monotonic()
         except (OfferError, OSError) as error:
-            self._ended(study, work, Ending(State.FAILED, f"the learner cannot be started: {error}"))
+            self._ended(study, work, JoinEnding(State.FAILED, f"the learner cannot be started: {error}"))
 
     def _collect(self, key: str) -> None:
         """Report how a study's learner has ended, if it has."""
@@ -343,7 +343,7 @@ class Service:
             if running.work is Work.LEARN:
                 self._data.compare(self._site, study)
 
-    def _ended(self, study: Study, work: Work, ending: Ending) -> None:
+    def _ended(self, study: Study, work: Work, ending: JoinEnding) -> None:
         """Report how a study's process has ended, or schedule another attempt if that leaves its state open."""
         assert study.decision is not None
         attempt = _attempt_key(study)

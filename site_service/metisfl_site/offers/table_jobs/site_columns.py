@@ -38,7 +38,7 @@ _LEAST_STEP = 50
 
 def described(parameters: Mapping[str, str], policy: PolicySpec) -> dict[str, Any]:
     """Describe the size of the table, and the columns that the policy allows. Raises TableError."""
-    from metisfl_learner.tables.cells import Request
+    from metisfl_learner.tables.cells import ReaderArguments
     from metisfl_learner.tables.draft import draft
     from metisfl_learner.tables.reading import examples_of, logged, read_rows
 
@@ -48,7 +48,7 @@ def described(parameters: Mapping[str, str], policy: PolicySpec) -> dict[str, An
 
     # Read the headings, and guess the type of each column.
     drafted = {comparable(column["name"]): column for column in draft(file, None, options, _ignore)["columns"]}
-    sheet = examples_of(file, Request([], options, _ignore, _ignore, logged(_ignore)), [])
+    sheet = examples_of(file, ReaderArguments([], options, _ignore, _ignore, logged(_ignore)), [])
     renamed = {comparable(column.heading): column.name for column in options.columns.values() if column.heading}
     names = [
         renamed.get(comparable(heading)) or " ".join(heading.split()) for heading in sheet.headings if heading.strip()

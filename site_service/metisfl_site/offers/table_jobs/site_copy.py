@@ -21,7 +21,7 @@ from typing import Any, TypeAlias
 import numpy as np
 
 from metisfl.spec.table import comparable
-from metisfl_learner.tables.cells import Request, Sheet
+from metisfl_learner.tables.cells import ReaderArguments, Sheet
 from metisfl_learner.tables.errors import TableError
 from metisfl_learner.tables.numbers import legible_numbers
 from metisfl_learner.tables.options import PREFIX, FileOptions, column_key
@@ -46,7 +46,7 @@ def copy_columns(parameters: Mapping[str, str], columns: Sequence[str], folder: 
     warnings: list[str] = []
     status_before = source.stat()
     with naming(str(source)):
-        sheet = examples_of(source, Request(headings, options, ignore, ignore, logged(warnings.append)), [])
+        sheet = examples_of(source, ReaderArguments(headings, options, ignore, ignore, logged(warnings.append)), [])
         renamed = [column.name for column in options.columns.values() if column.heading]
         check_options(options, [*columns, *renamed, *sheet.headings])
         positions = _allowed_positions(sheet, headings)
@@ -192,7 +192,7 @@ def _text_rows(sheet: Sheet, options: FileOptions) -> Iterator[Sequence[str]]:
 
 
 def ignore(_: object) -> None:
-    """Do nothing. This is passed to a `Request` in place of a check or a log that is not needed."""
+    """Do nothing. This is passed to a `ReaderArguments` in place of a check or a log that is not needed."""
 
 
 def main() -> None:

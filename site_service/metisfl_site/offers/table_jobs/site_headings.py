@@ -11,7 +11,7 @@ from collections import defaultdict
 from collections.abc import Mapping, Sequence
 
 from metisfl.spec.table import comparable
-from metisfl_learner.tables.cells import Request
+from metisfl_learner.tables.cells import ReaderArguments
 from metisfl_learner.tables.errors import TableError
 from metisfl_learner.tables.files import open_sheet
 from metisfl_learner.tables.options import FileOptions
@@ -26,7 +26,7 @@ def locate(parameters: Mapping[str, str], columns: Sequence[str]) -> list[list[s
     """
     options = FileOptions().overridden_by(parameters)
     headings = headings_of(columns, options)
-    sheet = open_sheet(parameters["data"], Request(headings, options, ignore, ignore, logged(ignore)))
+    sheet = open_sheet(parameters["data"], ReaderArguments(headings, options, ignore, ignore, logged(ignore)))
     names = defaultdict(list)
     for name, heading in zip(columns, headings, strict=True):
         names[comparable(heading)].append(name)

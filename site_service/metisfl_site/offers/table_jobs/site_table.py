@@ -21,7 +21,7 @@ from metisfl_learner.tables.derivation import Derivation
 from metisfl_learner.tables.digests import row_digests
 from metisfl_learner.tables.errors import TableError
 from metisfl_learner.tables.options import FileOptions
-from metisfl_learner.tables.reading import Rows, read_rows
+from metisfl_learner.tables.reading import TableRows, read_rows
 
 _MAX_PROBLEMS = 5
 
@@ -34,7 +34,7 @@ def problems(
     Reading ends at the first problem, so it is repeated without the column that has it.
     """
     column_problems: list[tuple[str, str]] = []
-    read: Callable[..., Rows] = partial(read_clipped, outcomes=table.outcomes) if clips else read_rows
+    read: Callable[..., TableRows] = partial(read_clipped, outcomes=table.outcomes) if clips else read_rows
     columns = list(recipe_of(table).table.columns)
     names = [table.person, *(column.name for column in columns)]
     while columns and len(column_problems) < _MAX_PROBLEMS:
@@ -53,7 +53,7 @@ def problems(
 
 
 def _expression_problems(
-    rows: Rows, table: TableSpec, analyses: Sequence[AnalysisSpec], *, clips: bool
+    rows: TableRows, table: TableSpec, analyses: Sequence[AnalysisSpec], *, clips: bool
 ) -> list[tuple[str, str]]:
     """Return a problem if the study's derived columns and row criteria cannot be applied to these rows."""
     try:

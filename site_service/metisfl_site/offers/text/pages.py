@@ -19,7 +19,7 @@ from metisfl.spec.noise import noise_of
 from metisfl.text import plural
 from metisfl_site.confinement.gaps import NOT_CONFINED, Gap
 from metisfl_site.offers import limits
-from metisfl_site.offers.accounts import Account, StudyAccount, what, when, who
+from metisfl_site.offers.accounts import SiteAccount, StudyAccount, what, when, who
 from metisfl_site.offers.format.offer import SHORT_DIGEST, Offer
 from metisfl_site.offers.journal import Entry
 from metisfl_site.offers.settings import Dataset
@@ -144,7 +144,7 @@ def study_page(reading: Reading, now: datetime) -> str:
     )
 
 
-def report_page(account: Account) -> str:
+def report_page(account: SiteAccount) -> str:
     """Return the HTML page with a site's account of all its studies and limits."""
     parts = []
     if account.period.is_limited:
@@ -162,14 +162,14 @@ def report_page(account: Account) -> str:
     return _page(title, account.at, *parts)
 
 
-def _overview(account: Account) -> _Markup:
+def _overview(account: SiteAccount) -> _Markup:
     if not account.studies:
         return _tag("p", "No study was active." if account.period.is_limited else "No study has been offered.")
     rows = [(item.label, item.study.offer.terms.dataset, item.state, item.has_sent) for item in account.studies]
     return _table(("Study", "Data set", "State", "Was anything sent?"), rows)
 
 
-def _limits_section(account: Account) -> Iterator[_Markup]:
+def _limits_section(account: SiteAccount) -> Iterator[_Markup]:
     rows = [
         (dataset, _LIMITS.get(limit.name, limit.name), limit.text, _remaining(limit))
         for dataset, dataset_limits in account.limits.items()

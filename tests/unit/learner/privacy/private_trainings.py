@@ -4,12 +4,12 @@ from unittest.mock import Mock
 
 from metisfl.differential_privacy.accountant import divergences, epsilon_of
 from metisfl.proto.v1 import controller_pb2 as pb
-from metisfl_learner.privacy.budgets import Budgets, Steps
+from metisfl_learner.privacy.budgets import Budgets, ChargedSteps
 from metisfl_learner.privacy.rules import PolicyError
 from metisfl_learner.user_code.checks import OutOfBudgetError
 from tests.unit.learner.privacy.policy_terms import terms
 
-STEPS = Steps(rate=0.1, count=10, rounds_left=1, rounds=1)
+STEPS = ChargedSteps(rate=0.1, count=10, rounds_left=1, rounds=1)
 NOISE = 1.5
 AFFORDABLE = max(n for n in range(1, 20) if epsilon_of(divergences(0.1, NOISE, 10 * n), 1e-5) <= 3)
 

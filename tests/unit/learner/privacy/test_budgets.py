@@ -13,10 +13,10 @@ from metisfl.sites.budget_file import FILE
 from metisfl.sites.policy import PolicySpec
 from metisfl.sites.record import Record
 from metisfl_learner.exits import FatalError
-from metisfl_learner.privacy.budgets import Budgets, SiteBudget, Steps
+from metisfl_learner.privacy.budgets import Budgets, ChargedSteps, SiteBudget
 from metisfl_learner.privacy.gate import Gate
 from metisfl_learner.privacy.record import SiteRecord
-from metisfl_learner.privacy.rules import PolicyError, Rules
+from metisfl_learner.privacy.rules import PolicyError, PolicyRules
 from metisfl_learner.privacy.safeguards import Safeguards
 from tests.unit.learner.privacy.policy_terms import LOG, terms
 from tests.unit.learner.privacy.private_trainings import AFFORDABLE, NOISE, STEPS, private, trainings
@@ -51,9 +51,9 @@ def test_learners_behind_the_sites_aggregator_spend_side_by_side(tmp_path):
 
 def test_a_smaller_rest_of_the_sites_budget_raises_the_noise_with_a_warning(tmp_path):
     budgets, warn = Budgets(tmp_path, site(tmp_path)), Mock()
-    first = budgets.charge(private(noise=0), Steps(0.1, 100, 2, 2), (), warn)
+    first = budgets.charge(private(noise=0), ChargedSteps(0.1, 100, 2, 2), (), warn)
     assert not warn.called
-    second = budgets.charge(private("second", noise=0), Steps(0.1, 100, 2, 2), (), warn)
+    second = budgets.charge(private("second", noise=0), ChargedSteps(0.1, 100, 2, 2), (), warn)
     assert second.noise_multiplier > 1.2 * first.noise_multiplier
     assert warn.call_args.args[0] == "NoiseRaised"
 
@@ -101,7 +101,7 @@ def test_weaker_noise_is_refused_by_the_record_and_by_a_policy(tmp_path, offered
     with pytest.raises(FatalError, match=problem):
         Gate(budgets=Budgets(tmp_path), safeguards=Safeguards(None, tmp_path)).accept(offered, LOG)
     with pytest.raises(PolicyError, match=r"spec\.differentialPrivacy"):
-        Rules(PolicySpec.model_validate({"differentialPrivacy": {"maxEpsilon": "3"}})).check_terms(offered)
+        PolicyRules(PolicySpec.model_validate({"differentialPrivacy": {"maxEpsilon": "3"}})).check_terms(offered)
 
 
 def test_a_learner_without_a_state_directory_refuses():

@@ -17,8 +17,8 @@ from metisfl_cli.ledger_text import ledger_lines
 from metisfl_learner import Evaluation, Learner, TrainingResult, TrainingTask
 from metisfl_learner.adapters.sklearn import SklearnLearner
 from metisfl_learner.exits import shareable_text
-from metisfl_learner.privacy.ledger import Ledger, Site
-from metisfl_learner.privacy.rules import PolicyError, Rules
+from metisfl_learner.privacy.ledger import Ledger, SiteChoices
+from metisfl_learner.privacy.rules import PolicyError, PolicyRules
 from metisfl_learner.tasks.failures import MAX_FAILURES, failure_of
 from metisfl_learner.user_code.checks import RaisedError
 from tests.support.site_gate import GatedSite, really_used
@@ -97,7 +97,7 @@ def test_steps_with_strong_noise_are_judged_by_the_rows_of_the_site(tmp_path):
 
 @pytest.mark.parametrize(("masks", "shares", "allowed"), [({}, 999, True), (None, 2, True), (None, 999, False)])
 def test_only_a_policy_with_masks_relies_on_the_noise_of_other_sites(masks, shares, allowed):
-    rules = Rules(PolicySpec.model_validate({"minExamples": 50, "secureAggregation": masks}))
+    rules = PolicyRules(PolicySpec.model_validate({"minExamples": 50, "secureAggregation": masks}))
     step = SharedStep(0.018, 1.2, shares, 0.5)
     assert rules.relies_on_noise(pb.DifferentialPrivacy(epsilon=1, delta=1e-5), step) is allowed
     assert not rules.relies_on_noise(pb.DifferentialPrivacy(epsilon=1, delta=0.5), step)
@@ -203,7 +203,7 @@ def test_a_learner_that_ends_says_no_more_than_its_failure(tmp_path, private):
 
 def test_the_ledger_names_the_class_the_own_parameters_and_each_question(tmp_path):
     own = {"data": "cohort.csv", "dbPassword": "hunter2", "db": "postgres://ann:hunter2@host/db", "tokenizer": "bert"}
-    ledger, question = Ledger(tmp_path, site=Site("mine:Mine", own)), '{"grids": "' + "1" * 10_000 + '"}'
+    ledger, question = Ledger(tmp_path, site=SiteChoices("mine:Mine", own)), '{"grids": "' + "1" * 10_000 + '"}'
     asyncio.run(ledger.joined(pb.JoinResponse(parameters={"data": "example.csv", "hidden": "32"})))
     ledger.question(question, 61)
     joined, asked = entries = list(read_ledger(tmp_path / FILE))

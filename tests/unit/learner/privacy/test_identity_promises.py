@@ -14,7 +14,7 @@ from metisfl.secure_aggregation.errors import SecureAggregationError
 from metisfl.sites.policy import MaskingPolicy, PolicySpec
 from metisfl.wire.layout import Layout
 from metisfl_learner.exits import FatalError
-from metisfl_learner.privacy.rules import PolicyError, Rules
+from metisfl_learner.privacy.rules import PolicyError, PolicyRules
 from metisfl_learner.privacy.safeguards import Safeguards
 from tests.support.masking_sessions import identities
 from tests.unit.learner.privacy.identity_stories import (
@@ -186,7 +186,7 @@ def test_a_policy_refuses_earlier_sites_and_controllers():
     assert controller.share() == {}
     assert "1 of 4 learners does not attest" in controller.refusals[0]
     assert controller.ask(lambda _: {"shares": {}}) == {}
-    rules = Rules(PolicySpec(secure_aggregation=STRICT))
+    rules = PolicyRules(PolicySpec(secure_aggregation=STRICT))
     rules.check_terms(Story().terms)
     with pytest.raises(PolicyError, match="requireAttestations"):
         rules.check_terms(Story(joined={"capabilities": [pb.CAPABILITY_IDENTITY_KEYS]}).terms)

@@ -20,10 +20,10 @@ from metisfl.tables.private_statistics import PrivateDeviations, PrivateMeans, T
 from metisfl.tables.questions import Moments, Presence
 from metisfl.wire.sums import SumError, Summands
 from metisfl_learner.exits import FatalError
-from metisfl_learner.privacy.budgets import Budgets, SiteBudget, Steps
+from metisfl_learner.privacy.budgets import Budgets, ChargedSteps, SiteBudget
 from metisfl_learner.privacy.gate import Gate
 from metisfl_learner.privacy.record import SiteRecord
-from metisfl_learner.privacy.rules import PolicyError, Rules
+from metisfl_learner.privacy.rules import PolicyError, PolicyRules
 from metisfl_learner.privacy.safeguards import Safeguards
 from metisfl_learner.tables.access import TableAccess
 from metisfl_learner.tables.contribution import StatisticsNeeded
@@ -49,7 +49,7 @@ def study(uid="first", evaluations=2, epsilon=3, table=TABLE, persons=False, **f
 
 def started(folder, offered=None, site=None, **policy):
     """The gate of a new process."""
-    rules = Rules(PolicySpec.model_validate(policy)) if policy else None
+    rules = PolicyRules(PolicySpec.model_validate(policy)) if policy else None
     gate = Gate(rules, budgets=Budgets(folder, site), safeguards=Safeguards(state_dir=folder))
     gate.accept(offered or study(), LOG)
     return gate
@@ -115,7 +115,9 @@ def test_the_noise_of_each_answer_has_the_deviation_that_was_charged(tmp_path):
 def test_statistics_fix_the_order_that_suits_the_training(tmp_path):
     asked(tmp_path).release_answer(MEANS.to_json(), EXACT)
     asked(tmp_path).release_answer(PrivateDeviations(centres={"age": 0}).to_json(), Summands((2000, 0), EXACT.counts))
-    charges = [Budgets(tmp_path).charge(study(), Steps(0.01, 100, left, 10), (), Mock()) for left in range(10, 0, -1)]
+    charges = [
+        Budgets(tmp_path).charge(study(), ChargedSteps(0.01, 100, left, 10), (), Mock()) for left in range(10, 0, -1)
+    ]
     noise = charges[0].noise_multiplier
     assert noise == pytest.approx(Budget(3, 1e-5, statistics_cost(3, 1e-5)).noise_for(0.01, 100, 10, 10), rel=1e-5)
     expected = accountant.epsilon(
@@ -149,7 +151,7 @@ def test_the_data_sets_record_adds_both_accounts_and_training_leaves_room_for_th
     record = Record(tmp_path, "tumours")
     site, warn = SiteBudget(SiteRecord(record), 4, 1e-5), Mock()
     for left in (2, 1):
-        Budgets(tmp_path, site).charge(study(), Steps(0.1, 50, left, 2), (), warn)
+        Budgets(tmp_path, site).charge(study(), ChargedSteps(0.1, 50, left, 2), (), warn)
     assert warn.call_args.args[0] == "NoiseRaised"
     assert all(histogram(started(tmp_path, site=site), version) for version in (1, 2))
     assert 3.95 < epsilon_of(total(record.budget.read()), 1e-5) <= 4
@@ -247,8 +249,8 @@ def test_a_federation_cannot_count_a_value_by_declaring_it_missing(tmp_path, nam
             started(tmp_path, offered, differentialPrivacy=STRICT, **policy)
     started(tmp_path, offered, differentialPrivacy=STRICT, parameters={name: ["f"]})
     policy = PolicySpec.model_validate({"differentialPrivacy": STRICT})
-    Rules(policy, {name: "?"}).check_terms(offered)
-    Rules.of_member(policy).check_terms(offered)
+    PolicyRules(policy, {name: "?"}).check_terms(offered)
+    PolicyRules.of_member(policy).check_terms(offered)
 
 
 def test_a_federation_cannot_count_a_value_by_holding_it_out_as_a_person(tmp_path):
@@ -275,7 +277,7 @@ def test_a_site_pays_for_no_statistics_of_a_study_in_which_it_cannot_train(tmp_p
     site = SiteBudget(SiteRecord(record), 5, 1e-5)
     first = started(tmp_path, study(evaluations=1), site)
     first.begin_sums(study(evaluations=1), 100, LOG, Mock()).release_answer(MEANS.to_json(), EXACT)
-    Budgets(tmp_path, site).charge(study(evaluations=1), Steps(0.01, 1000, 1, 1), (), Mock())
+    Budgets(tmp_path, site).charge(study(evaluations=1), ChargedSteps(0.01, 1000, 1, 1), (), Mock())
     assert histogram(first, 1)
     before = total(record.budget.read())
     with pytest.raises(PolicyError, match=r"budget is spent, or .* too little for this study with its private metrics"):

@@ -22,10 +22,10 @@ from metisfl_learner import Capability, TrainingResult
 from metisfl_learner.adapters.sklearn import SklearnLearner
 from metisfl_learner.context.persons import ROWS_PER_STEP, Persons
 from metisfl_learner.exits import FatalError
-from metisfl_learner.privacy.budgets import Budgets, SiteBudget, Steps
+from metisfl_learner.privacy.budgets import Budgets, ChargedSteps, SiteBudget
 from metisfl_learner.privacy.gate import Gate
 from metisfl_learner.privacy.record import SiteRecord
-from metisfl_learner.privacy.rules import PolicyError, Rules
+from metisfl_learner.privacy.rules import PolicyError, PolicyRules
 from metisfl_learner.privacy.safeguards import Safeguards
 from metisfl_learner.private_training import PrivateTraining
 from metisfl_learner.tables.group_rows import GroupRows, SameRowsError
@@ -42,7 +42,7 @@ from tests.support.persons import person_terms
 COLUMNS = [{"name": "age", "min": "0", "max": "1000"}, {"name": "ill", "type": "Category", "values": ["no", "yes"]}]
 TABLE = {"columns": COLUMNS, "target": "ill", "person": "Patient", "scaling": "Range", "statistics": "Disabled"}
 FOR_PERSONS = {"differentialPrivacy": {"maxEpsilon": "8", "unit": "Person"}}
-STEPS = Steps(0.1, 10, 1, 1)
+STEPS = ChargedSteps(0.1, 10, 1, 1)
 
 
 def visits(each):
@@ -64,7 +64,7 @@ def site(folder, create, terms=None, rounds=1, **policy):
     """The steps of a training, and the first model."""
     terms = terms or person_terms(TABLE)
     context = local_context(terms, {})
-    gate = Gate(Rules(PolicySpec.model_validate(policy)), budgets=Budgets(folder))
+    gate = Gate(PolicyRules(PolicySpec.model_validate(policy)), budgets=Budgets(folder))
     gate.accept(terms, context.logger)
     prepared = admit(prepare("test:Class", create, context), gate)
     training = pb.Training(epochs=2, batch_size=20, learning_rate=0.1)
@@ -177,7 +177,7 @@ def test_a_loop_that_clips_rows_sends_nothing(tmp_path):
     ],
 )
 def test_a_policy_can_require_the_unit_and_chooses_the_column(policy, terms, refused):
-    rules = Rules(PolicySpec.model_validate(policy))
+    rules = PolicyRules(PolicySpec.model_validate(policy))
     if refused is None:
         rules.check_terms(terms)
     else:

@@ -11,7 +11,7 @@ from metisfl.secure_aggregation.errors import SecureAggregationError
 from metisfl.sites.policy import PolicySpec
 from metisfl_learner.exits import ExitCode, FatalError
 from metisfl_learner.privacy.gate import Gate
-from metisfl_learner.privacy.rules import PolicyError, Rules
+from metisfl_learner.privacy.rules import PolicyError, PolicyRules
 from metisfl_learner.privacy.safeguards import Safeguards
 from tests.support.masking_sessions import identities
 from tests.unit.learner.privacy.policy_terms import LOG, terms
@@ -81,7 +81,7 @@ def test_a_roster_cannot_lower_the_accepted_number_of_contributors(announced):
 
 
 def test_a_policy_limits_the_columns_and_the_smallest_count_of_a_table():
-    rules = Rules(PolicySpec.model_validate({"table": {"columns": ["Body mass", "age"], "minCount": 20}}))
+    rules = PolicyRules(PolicySpec.model_validate({"table": {"columns": ["Body mass", "age"], "minCount": 20}}))
 
     def check(column, count, statistics="BeforeTraining", **fields):
         table = {"columns": [{"name": column}], "minCount": count, "scaling": "None", "statistics": statistics}

@@ -11,13 +11,13 @@ from metisfl.sites.record import Record
 from metisfl.tables.questions import Grid, Histograms, Moments, Presence, Ranges
 from metisfl_learner.privacy.gate import Gate
 from metisfl_learner.privacy.record import SiteRecord
-from metisfl_learner.privacy.rules import PolicyError, Rules
+from metisfl_learner.privacy.rules import PolicyError, PolicyRules
 
 TERMS = Mock(differential_privacy=None, private_statistics=False, analyses="", table="")
 
 
 def gate_of(folder, **policy):
-    return Gate(Rules(PolicySpec.model_validate(policy)), record=SiteRecord(Record(folder, "patients"), "source"))
+    return Gate(PolicyRules(PolicySpec.model_validate(policy)), record=SiteRecord(Record(folder, "patients"), "source"))
 
 
 def histograms(centre):

@@ -25,13 +25,13 @@ from metisfl_learner.adapters.sklearn import SklearnLearner
 from metisfl_learner.adapters.torch import TorchLearner
 from metisfl_learner.exits import FatalError
 from metisfl_learner.learner import TrainingResult
-from metisfl_learner.privacy.budgets import Budgets, SiteBudget, Steps
+from metisfl_learner.privacy.budgets import Budgets, ChargedSteps, SiteBudget
 from metisfl_learner.privacy.gate import Gate
 from metisfl_learner.privacy.record import SiteRecord
-from metisfl_learner.privacy.rules import PolicyError, Rules
+from metisfl_learner.privacy.rules import PolicyError, PolicyRules
 from metisfl_learner.privacy.safeguards import Safeguards
 from metisfl_learner.session.task_tracker import Continue, Start, TaskTracker
-from metisfl_learner.updates.share import Share
+from metisfl_learner.updates.share import NoisyGradients
 from metisfl_learner.user_code.checks import LearnerError
 from metisfl_learner.user_code.loading import EntrypointError
 from metisfl_site.offers.text.pages import _updates
@@ -209,7 +209,7 @@ def test_later_terms_cannot_rely_more_on_others(before, now, tmp_path):
 )
 def test_a_site_with_a_budget_decides_whether_it_shares(allowed, colluders, keys, problem, tmp_path):
     policy = PolicySpec.model_validate({"differentialPrivacy": {"maxEpsilon": "3", "sharedNoise": allowed}})
-    gate = Gate(Rules(policy), None, Budgets(tmp_path), Safeguards(identities(keys)[0] if keys else None))
+    gate = Gate(PolicyRules(policy), None, Budgets(tmp_path), Safeguards(identities(keys)[0] if keys else None))
     terms = shared_terms(5, colluders=colluders, epsilon=1)
     if problem is None:
         gate.accept(terms, LOG)
@@ -221,7 +221,7 @@ def test_a_site_with_a_budget_decides_whether_it_shares(allowed, colluders, keys
 
 def test_a_sites_record_covers_a_row_that_two_of_its_learners_have_in_one_sum(tmp_path):
     record, step = Record(tmp_path, "tumours"), SharedStep(1, 20, 6, 0.1)
-    terms, steps = shared_terms(7, epsilon=3, noise_multiplier=20), Steps(1, 1, 1, 1, shared=step)
+    terms, steps = shared_terms(7, epsilon=3, noise_multiplier=20), ChargedSteps(1, 1, 1, 1, shared=step)
     variance = 4**2 * (step.shares - 2)
     for name in "ab":
         budgets = Budgets(tmp_path / name, SiteBudget(SiteRecord(record, name), 100, 1e-5))
@@ -241,7 +241,7 @@ def test_the_ledger_and_the_stewards_page_say_that_epsilon_rests_on_the_masks():
 
 
 def share(step=STEP):
-    return Share(step, {name: np.zeros(each.shape, np.int32) for name, each in ARRAYS.items()})
+    return NoisyGradients(step, {name: np.zeros(each.shape, np.int32) for name, each in ARRAYS.items()})
 
 
 SHARING = Story(masking={"min_contributors": 3}, joined={"differential_privacy": NOISE | {"colluders": 1}})
@@ -270,7 +270,7 @@ async def test_a_sum_stays_closed_if_the_others_have_used_one_noise_for_two_tens
     layout = Layout.of({"a": np.zeros(170, np.float32), "b": np.zeros(170, np.float32)})
     own, other = np.zeros(170, np.int32), np.zeros(170, np.int32)
     for seconds, expected in [([own] * 4, {0, 1, 2, 3}), ([other, own, own, own], set())]:
-        found = controller([Share(STEP, {"a": own, "b": each}) for each in seconds])
+        found = controller([NoisyGradients(STEP, {"a": own, "b": each}) for each in seconds])
         for site in found.sites:
             with_layout(site, layout)
         assert (await found.collect()).answering(range(4)) == expected

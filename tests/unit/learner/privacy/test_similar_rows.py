@@ -19,14 +19,14 @@ from metisfl.proto.v1 import model_pb2
 from metisfl.sites.ledger import FILE, read_ledger
 from metisfl.sites.policy import PolicySpec
 from metisfl.sites.record import Record
-from metisfl.sites.row_sets import Comparison, Snapshot, UsedRows
+from metisfl.sites.row_sets import RowSetComparison, Snapshot, UsedRows
 from metisfl.spec.studies import read_analyses
 from metisfl_cli.main import main
 from metisfl_learner.exits import FatalError
 from metisfl_learner.privacy.gate import Gate
 from metisfl_learner.privacy.ledger import Ledger
 from metisfl_learner.privacy.record import SiteRecord
-from metisfl_learner.privacy.rules import PolicyError, Rules
+from metisfl_learner.privacy.rules import PolicyError, PolicyRules
 from metisfl_learner.tables.access import TableAccess
 from metisfl_learner.tables.contribution import StatisticsNeeded
 from metisfl_learner.tables.group_rows import GroupRows
@@ -93,7 +93,7 @@ class Site:
         terms, self.state = Terms.of(response), self.folder / f"state-{self.studies}"
         spec = PolicySpec.model_validate({"analyses": [SAYS, SILENT, "Table", "Glm"], **policy})
         record = SiteRecord(self.record, self.record.attach(self.state, {}))
-        gate = Gate(Rules.of_member(spec) if group else Rules(spec), Ledger(self.state), record=record)
+        gate = Gate(PolicyRules.of_member(spec) if group else PolicyRules(spec), Ledger(self.state), record=record)
         gate.accept(terms, self.log)
         with pytest.raises(StatisticsNeeded) as needed:
             TableAccess(terms.table, analyses=terms.analyses, group=group).read_for_analyses(
@@ -294,7 +294,7 @@ def test_differences_agree_with_sets_of_python(seed):
             UsedRows(digests, None if persons is None else persons[in_file[side]], {}), bytes(32)
         )
         sides.append((Snapshot.from_bytes(snapshot.to_bytes()), used[side][in_file[side]][order]))
-    found = Comparison(sides[0][0], sides[1][0]).small_difference(sides[0][1], sides[1][1], 11)
+    found = RowSetComparison(sides[0][0], sides[1][0]).small_difference(sides[0][1], sides[1][1], 11)
     rows = set(np.flatnonzero(used[0])) ^ set(np.flatnonzero(used[1]))
     true = len(rows if persons is None else {persons[row] for row in rows})
     if not edited.any():

@@ -10,7 +10,7 @@ from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.proto.v1 import model_pb2
 from metisfl.sites.policy import PolicySpec
 from metisfl.spec.learner import LearnerSpec
-from metisfl_learner.privacy.rules import PolicyError, Rules
+from metisfl_learner.privacy.rules import PolicyError, PolicyRules
 from metisfl_learner.tables.contribution import StatisticsNeeded
 from metisfl_learner.tables.errors import TableError
 from metisfl_learner.terms import Terms
@@ -147,7 +147,7 @@ def test_a_marker_for_all_columns_warns_if_it_is_a_possible_value(marker, named,
 
 
 def check_policy(parameters, own=None, /, **policy):
-    rules = Rules(PolicySpec.model_validate({"table": {"columns": ["age"]}, **policy}), own or {})
+    rules = PolicyRules(PolicySpec.model_validate({"table": {"columns": ["age"]}, **policy}), own or {})
     table = json.dumps({"columns": [{"name": "age"}]})
     rules.check_terms(Terms.of(pb.JoinResponse(codec=model_pb2.CODEC_FLOAT32, table=table, parameters=parameters)))
 

@@ -12,7 +12,7 @@ from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.wire.codecs import Codec
 from metisfl.wire.transport import Transport
 from metisfl_learner.adapters.torch import TorchLearner
-from metisfl_learner.adapters.torch.kept_state import KeptState
+from metisfl_learner.adapters.torch.kept_state import KeptOptimizerState
 from metisfl_learner.learner import Progress
 from metisfl_learner.tasks import execution
 from tests.support.ungated import train
@@ -62,11 +62,11 @@ def test_optimizer_state_of_any_dtype_and_strides_is_restored_exactly(make_conte
     trained.step()
     state, context = trained.state_dict()["state"], replace(make_context(), state_dir=tmp_path)
     if release == "this":
-        KeptState(context).keep(trained)
+        KeptOptimizerState(context).keep(trained)
     else:
         file = io.BytesIO()
         torch.save({"optimizer": ["Adam", [list(tensor.shape) for tensor in tensors]], "state": state}, file)
         name = f"optimizer-state-{hashlib.sha256(b'/silo-0').hexdigest()[:32]}.npy"
         np.save(tmp_path / name, np.frombuffer(file.getvalue(), np.uint8))
-    KeptState(context).restore(restored)
+    KeptOptimizerState(context).restore(restored)
     torch.testing.assert_close(restored.state_dict()["state"], state, rtol=0, atol=0, check_stride=True)

@@ -15,7 +15,7 @@ from metisfl_driver.local.results.comparison import compare
 from metisfl_driver.local.results.outcome import Outcome, result_lines
 from metisfl_driver.local.results.record import RunRecord
 from metisfl_driver.local.run import conclude, interrupted
-from metisfl_driver.local.session import Findings
+from metisfl_driver.local.session import CollectedResults
 from tests.support.local_samples import federation_document, overfitted, rounds
 
 
@@ -95,7 +95,7 @@ def test_the_text_of_a_warning_is_printed_once(tmp_path: Path) -> None:
 def concluded(folder: RunFolder, run: RunRecord) -> Outcome:
     for file in (folder.federation, folder.model, folder.best):
         file.write_text(run.federation_yaml)
-    findings = Findings(run.document, run.rounds, run.models, [], [], folder.model, folder.best, run.statistics)
+    findings = CollectedResults(run.document, run.rounds, run.models, [], [], folder.model, folder.best, run.statistics)
     return conclude(folder, findings, None, {}, 1.0, lambda *_: None)
 
 
